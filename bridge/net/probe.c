@@ -126,33 +126,53 @@ static bool greet(struct net_probe *probe) {
            fail(probe, "another program, not a bridge, answers there");
 }
 
-/* nng dials only the first address of a family. */
-static bool is_dialed(const struct addrinfo *list, const struct addrinfo *to) {
-    while (list->ai_family != to->ai_family) {
-        list = list->ai_next;
-    }
-    return list == to;
-}
-
-/* Try the addresses of the host until one is reached, or its certificate or ours is refused. */
-static void try_addresses(struct net_probe *probe) {
-    const struct addrinfo hints = {.ai_socktype = SOCK_STREAM, .ai_flags = AI_ADDRCONFIG};
-    struct net_probe_result *result = &probe->result;
+/* Find the addresses of the member. @return NULL: none; else call freeaddrinfo() */
+static struct addrinfo *resolve(const struct net_probe *probe, int family, int flags) {
+    const struct addrinfo hints = {
+        .ai_family = family, .ai_socktype = SOCK_STREAM, .ai_flags = flags};
     struct addrinfo *list = NULL;
     char host[CONF_URL_MAX + 1];
     const char *port;
     address_split(probe->member.url, host, sizeof host, &port);
-    if (getaddrinfo(host, port, &hints, &list) != 0) {
+    return getaddrinfo(host, port, &hints, &list) == 0 ? list : NULL;
+}
+
+static void fail_name(struct net_probe *probe) {
+    struct addrinfo *hidden = resolve(probe, AF_UNSPEC, 0);
+    if (hidden == NULL) {
         (void)fail(probe, "the host in its URL is not known: check the name and the DNS");
         return;
     }
-    for (const struct addrinfo *to = list;
-         to != NULL && !result->reached && result->why == REFUSALS; to = to->ai_next) {
-        result->reached =
-            is_dialed(list, to) && dial(probe, to) && shake_hands(probe) && greet(probe);
-        result->family = to->ai_family;
+    const bool four = hidden->ai_family == AF_INET;
+    (void)snprintf(probe->result.reason, sizeof probe->result.reason,
+                   "this host has no IPv%d address apart from loopback, so it dials none: use an "
+                   "IPv%d address in the URL",
+                   four ? 4 : 6, four ? 6 : 4);
+    freeaddrinfo(hidden);
+}
+
+/* Try each address that nng can dial, until one is reached, or its certificate or ours is refused.
+ * nng takes the first one for the family of its URL, with AI_ADDRCONFIG. Resolve in just that way,
+ * because a host with only loopback addresses finds 127.0.0.1 with AF_UNSPEC, but not with AF_INET.
+ */
+static void try_addresses(struct net_probe *probe) {
+    static const int family[] = {AF_UNSPEC, AF_INET, AF_INET6};
+    struct net_probe_result *result = &probe->result;
+    int tried = AF_UNSPEC;
+    for (size_t i = 0; i < 3 && !result->reached && result->why == REFUSALS; i++) {
+        struct addrinfo *to =
+            i == 0 || family[i] != tried ? resolve(probe, family[i], AI_ADDRCONFIG) : NULL;
+        if (to == NULL && i == 0) {
+            fail_name(probe);
+            return;
+        }
+        if (to != NULL) {
+            tried = i == 0 ? to->ai_family : tried;
+            result->reached = dial(probe, to) && shake_hands(probe) && greet(probe);
+            result->family = family[i];
+            freeaddrinfo(to);
+        }
     }
-    freeaddrinfo(list);
 }
 
 static void *run_thread(void *arg) {

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: MIT
 """Network paths with faults: large packets are lost, or one of two addresses does not answer."""
 import os
+import socket
 import subprocess
 import sys
 import tempfile
@@ -21,6 +22,30 @@ def cluster_on(network, urls):
     for node, host in zip(cluster.nodes, network.hosts):
         node.prefix = host.prefix()
     return cluster
+
+
+class Loopback(unittest.TestCase):
+    """Bridges on 127.0.0.1 of a host that has no other IPv4 address, so AI_ADDRCONFIG can hide that one."""
+
+    def test_the_probe_is_first(self):
+        """The probe reaches a member before the dialer does, and so the dialer is replaced."""
+        with Cluster(count=2, start=False) as cluster:
+            one, two = cluster.nodes
+            with socket.create_server(("127.0.0.1", int(two.url.rsplit(":", 1)[1]))) as listener:
+                one.start()
+                dialer = listener.accept()[0]  # it waits for a greeting
+            with dialer:
+                two.start()
+                wait_for("the connection", lambda: one.says("event=member_connected") or one.ended())
+            self.assertFalse(one.ended())
+
+    def test_only_ipv6(self):
+        command("ip", "address", "add", "2001:db8::9/128", "dev", "lo")
+        self.addCleanup(command, "ip", "address", "del", "2001:db8::9/128", "dev", "lo")
+        with Cluster(count=2, start=False) as cluster:
+            one = cluster.nodes[0].start()
+            wait_for("the reason", lambda: one.says("event=member_unreachable"))
+            self.assertIn("this host has no IPv4 address", one.log())
 
 
 class Paths(unittest.TestCase):
