@@ -17,6 +17,7 @@
 #include "shm/monitor/standard.h"
 #include "shm/monitor/text.h"
 
+enum { FLUSH_MS = 1000 };
 enum { EXIT_START = 1, EXIT_USAGE = 2 }; /* and enum daemon_end */
 
 struct arguments {
@@ -24,6 +25,7 @@ struct arguments {
     const char *level, *sink;
     bool foreground, version;
     struct log log;
+    struct writer writer;
     struct watchdog dog; /* never freed, because it also watches the end of the process */
 };
 
@@ -65,6 +67,7 @@ static const struct command command = {
         "SIGTERM, SIGINT: hand back unused shares and exit.\n"
         "SIGHUP: read FILE and the certificates again, and propose the file to the other members.\n"
         "'slotshare reload' does the same and prints the result.\n"
+        "SIGUSR1, SIGUSR2: ignored.\n"
         "\n"
         "If this node's address, its name or port, or the time of its certificate is not "
         "available\n"
@@ -122,8 +125,10 @@ static int block_signals(void) {
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGINT);
     sigaddset(&signals, SIGHUP);
-    return signal(SIGPIPE, SIG_IGN) != SIG_ERR && sigprocmask(SIG_BLOCK, &signals, NULL) == 0 ? 0
-                                                                                              : -1;
+    (void)signal(SIGPIPE, SIG_IGN);
+    (void)signal(SIGUSR1, SIG_IGN); /* scripts that rotate logs send these to daemons */
+    (void)signal(SIGUSR2, SIG_IGN);
+    return sigprocmask(SIG_BLOCK, &signals, NULL);
 }
 
 static int run(struct arguments *arguments) {
@@ -167,7 +172,14 @@ int main(int argc, char **argv) {
         return status;
     }
     arguments.log.events = events_create(); /* never freed; NULL: no events are kept */
+    if (!writer_start(&arguments.writer)) {
+        (void)fprintf(stderr, "slotshare-bridge: too little memory, or no thread for the log: %s\n",
+                      strerror(errno));
+        return EXIT_START;
+    }
+    arguments.log.writer = &arguments.writer;
     status = run(&arguments);
+    writer_flush(&arguments.writer, FLUSH_MS);
     /* Not exit(), because threads of the network library still run. */
     _exit(status);
 }

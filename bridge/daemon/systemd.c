@@ -50,7 +50,7 @@ static sigset_t wait_signals(void) {
     sigemptyset(&signals);
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGINT);
-    sigaddset(&signals, SIGUSR1);
+    sigaddset(&signals, SIGRTMIN);
     return signals;
 }
 
@@ -63,7 +63,7 @@ static void *run_wait_thread(void *arg) {
     while ((signal = sigtimedwait(&signals, NULL, &alive)) < 0) {
         notify_send("WATCHDOG=1");
     }
-    if (signal != SIGUSR1) {
+    if (signal != SIGRTMIN) {
         notify_send("STOPPING=1");
         _exit(0); /* no share is held yet, so there is nothing to hand back */
     }
@@ -77,7 +77,7 @@ int notify_wait_start(pthread_t *thread) {
 }
 
 void notify_wait_end(pthread_t thread) {
-    (void)pthread_kill(thread, SIGUSR1);
+    (void)pthread_kill(thread, SIGRTMIN);
     (void)pthread_join(thread, NULL);
 }
 
@@ -85,7 +85,7 @@ void notify_wait_end(pthread_t thread) {
 
 enum { ABORT_DELAY_S = 2 }; /* abort after this time, even if the last line cannot be logged */
 
-/* Use a log of its own, because the main loop may hang inside the other one. */
+/* Use a log of its own, because the other one belongs to the main loop. */
 static void log_last_line(const struct watchdog *dog, bool to_syslog) {
     const struct log log = {.fd = dog->fd, .to_syslog = to_syslog, .level = LOG_LEVEL_ERROR};
     const char *step = atomic_load_explicit(&dog->step, memory_order_relaxed);
@@ -95,8 +95,7 @@ static void log_last_line(const struct watchdog *dog, bool to_syslog) {
               NULL);
 }
 
-/* Log to standard error first, because syslog(3) blocks if the loop hangs in it. The timer then
- * ends the process. */
+/* Log to standard error first, because syslog(3) can block. The timer then ends the process. */
 static _Noreturn void end_process(const struct watchdog *dog) {
     const struct itimerspec soon = {.it_value = {.tv_sec = ABORT_DELAY_S}};
     (void)timer_settime(dog->timer, 0, &soon, NULL);

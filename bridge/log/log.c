@@ -2,22 +2,17 @@
 #include "bridge/log/log.h"
 
 #include <inttypes.h>
-#include <poll.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>
 #include <syslog.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "bridge/log/last_events.h"
 #include "shm/monitor/clock.h"
 
 static const char grant_event[] = "share_set";
-enum {
-    TIME_LENGTH = 24, /* 2026-01-31T23:59:59.123Z */
-    BLOCKED_MS = 200, /* time to wait for a slow reader, until it blocks for the first time */
-};
+enum { TIME_LENGTH = 24 }; /* 2026-01-31T23:59:59.123Z */
 
 static const char *const level_name[] = {"error", "warning", "notice", "info", "debug"};
 
@@ -30,7 +25,7 @@ struct line {
     int64_t time_ms; /* since 1970 */
     size_t head;     /* length of time, level and event */
     size_t length;
-    char text[2048];
+    char text[WRITER_LINE_MAX];
 };
 
 void log_follow(struct log *log, enum log_level level, bool to_syslog) {
@@ -167,30 +162,21 @@ struct log_number log_uint(uint64_t value) {
     return number;
 }
 
-/* Wait until the descriptor is writable. A pipe without a reader would block the caller. A writable
- * pipe has room for one line, unless another process writes at the same time. */
-static bool wait_until_writable(const struct log *log) {
-    struct pollfd at = {.fd = log->fd, .events = POLLOUT};
-    const bool blocked = log->limits != NULL && log->limits->lost > 0;
-    return poll(&at, 1, blocked ? 0 : BLOCKED_MS) != 0; /* write() reports errors */
-}
-
 static void write_line(struct line *line) {
-    struct log_limits *limits = line->log->limits;
-    if (!wait_until_writable(line->log)) {
-        if (limits != NULL) {
-            limits->lost++;
-        }
-        return;
-    }
-    if (limits != NULL && limits->lost > 0) {
-        append_pair(line, "lost", log_uint(limits->lost).text);
-        limits->lost = 0;
-    }
+    static const int priority[] = {LOG_ERR, LOG_WARNING, LOG_NOTICE, LOG_INFO, LOG_DEBUG};
+    const struct log *log = line->log;
+    const uint64_t lost = log->limits != NULL ? log->limits->lost : 0;
+    const size_t from = log->to_syslog ? TIME_LENGTH + 1 : 0;
+    append_pair(line, "lost", lost > 0 ? log_uint(lost).text : NULL);
     line->text[line->length] = '\n';
-    /* A failure to write the log cannot be logged. */
-    ssize_t written = write(line->log->fd, line->text, line->length + 1);
-    (void)written;
+    struct writer_line out = {.fd = log->to_syslog ? -1 : log->fd,
+                              .priority = LOG_DAEMON | priority[line->level],
+                              .length = line->length - from + !log->to_syslog};
+    memcpy(out.text, line->text + from, out.length);
+    const bool taken = writer_put(log->writer, &out);
+    if (log->limits != NULL) {
+        log->limits->lost = taken ? 0 : lost + 1;
+    }
 }
 
 static void end(struct line *line) {
@@ -199,17 +185,9 @@ static void end(struct line *line) {
         events_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
                    level_name[line->level], line->event, line->text + from, line->length - from);
     }
-    if (line->level > line->log->level || line->quiet) {
-        return;
+    if (line->level <= line->log->level && !line->quiet) {
+        write_line(line);
     }
-    if (line->log->to_syslog) {
-        static const int priority[] = {LOG_ERR, LOG_WARNING, LOG_NOTICE, LOG_INFO, LOG_DEBUG};
-        const char *text = line->text + TIME_LENGTH + 1;
-        syslog(LOG_DAEMON | priority[line->level], "%.*s", (int)(line->length - TIME_LENGTH - 1),
-               text);
-        return;
-    }
-    write_line(line);
 }
 
 void log_event(const struct log *log, enum log_level level, const char *event, ...) {

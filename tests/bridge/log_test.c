@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #include <fcntl.h>
+#include <pthread.h>
 #include <setjmp.h>
 #include <stdarg.h>
 #include <stdio.h>
@@ -93,6 +94,7 @@ static void followed(void **state) {
 
 static int said_priority;
 static char said[300];
+static pthread_mutex_t syslog_lock = PTHREAD_MUTEX_INITIALIZER;
 
 /* The linker defines this name, by --wrap=syslog.
  * NOLINTBEGIN(bugprone-reserved-identifier) */
@@ -100,10 +102,12 @@ void __wrap_syslog(int priority, const char *format, ...);
 
 void __wrap_syslog(int priority, const char *format, ...) {
     va_list args;
+    (void)pthread_mutex_lock(&syslog_lock);
     va_start(args, format);
     (void)vsnprintf(said, sizeof said, format, args);
     va_end(args);
     said_priority = priority;
+    (void)pthread_mutex_unlock(&syslog_lock);
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
 
@@ -216,24 +220,56 @@ static void kept(void **state) {
     free(log.events);
 }
 
+/* Log until the queue is full, and two lines are lost. */
+static void overflow(struct log *log) {
+    while (log->limits->lost < 2) { /* a line that finds room later reports those before it */
+        log_event(log, LOG_LEVEL_DEBUG, "waits", NULL);
+    }
+}
+
 /* No process reads the log: the caller continues, and later logs how many lines were lost. */
 static void unread(void **state) {
     (void)state;
+    static struct writer writer;
     struct log_limits limits = {0};
-    struct log log = {.fd = pipes[1], .level = LOG_LEVEL_INFO, .limits = &limits};
+    struct log log = {
+        .fd = pipes[1], .level = LOG_LEVEL_DEBUG, .limits = &limits, .writer = &writer};
+    assert_true(writer_start(&writer));
     while (write(pipes[1], "", 1) == 1) {
         ;
     }
     assert_int_equal(fcntl(pipes[1], F_SETFL, 0), 0); /* blocking, like standard error */
-    log_event(&log, LOG_LEVEL_INFO, "first", NULL);
-    log_event(&log, LOG_LEVEL_INFO, "second", NULL);
-    while (read(pipes[0], text, sizeof text) > 0) {
+    overflow(&log);
+    while (read(pipes[0], text, sizeof text) > 0 || writer.pending > 0) {
+        writer_flush(&writer, 1);
+    }
+    while (*written(pipes[0]) != '\0') {
         ;
     }
     log_event(&log, LOG_LEVEL_INFO, "third", NULL);
+    writer_flush(&writer, -1);
     assert_string_equal(written(pipes[0]) + 24, " level=info event=third lost=2\n");
     log_event(&log, LOG_LEVEL_INFO, "fourth", NULL);
+    writer_flush(&writer, -1);
     assert_string_equal(written(pipes[0]) + 24, " level=info event=fourth\n");
+}
+
+static void syslog_hangs(void **state) {
+    (void)state;
+    static struct writer writer;
+    struct log_limits limits = {0};
+    struct log log = {
+        .to_syslog = true, .level = LOG_LEVEL_DEBUG, .limits = &limits, .writer = &writer};
+    assert_true(writer_start(&writer));
+    assert_int_equal(pthread_mutex_lock(&syslog_lock), 0);
+    overflow(&log);
+    assert_int_equal(pthread_mutex_unlock(&syslog_lock), 0);
+    writer_flush(&writer, -1);
+    log_event(&log, LOG_LEVEL_INFO, "again", NULL);
+    writer_flush(&writer, -1);
+    assert_int_equal(pthread_mutex_lock(&syslog_lock), 0);
+    assert_string_equal(said, "level=info event=again lost=2");
+    assert_int_equal(pthread_mutex_unlock(&syslog_lock), 0);
 }
 
 int main(void) {
@@ -247,6 +283,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(long_line, set_up, tear_down),
         cmocka_unit_test_setup_teardown(unread, set_up, tear_down),
         cmocka_unit_test_setup_teardown(kept, set_up, tear_down),
+        cmocka_unit_test(syslog_hangs),
         cmocka_unit_test(rate),
     };
     return cmocka_run_group_tests(tests, NULL, NULL);

@@ -82,6 +82,8 @@ class Watchdog(unittest.TestCase):
         stopped.process.send_signal(signal.SIGSTOP)
         for _ in range(STOPPED):
             unread.process.send_signal(signal.SIGHUP)  # so that it writes to the log
+            unread.process.send_signal(signal.SIGUSR1)  # as logrotate may do
+            unread.process.send_signal(signal.SIGUSR2)
             time.sleep(1)
         stopped.process.send_signal(signal.SIGCONT)
         self.check_stopped(stopped)
@@ -112,7 +114,7 @@ class Watchdog(unittest.TestCase):
         self.assertEqual(node.kill(signal.SIGTERM), 0)
 
     def check_unread(self, node, log):
-        """Check that it continues, and logs how many lines were lost when the log is read again."""
+        """Check that it continues, and that the lines arrive when the log is read again."""
         node.process.send_signal(signal.SIGHUP)
         self.assertEqual(node.status()["node"], node.name)
         os.set_blocking(log, False)
@@ -120,13 +122,12 @@ class Watchdog(unittest.TestCase):
 
         def told():
             nonlocal text
-            node.process.send_signal(signal.SIGHUP)
             try:
                 text += os.read(log, 65536)
             except BlockingIOError:
                 pass
-            return b" lost=" in text
-        wait_for("what was lost", told)
+            return b"event=config_in_force_already" in text
+        wait_for("what has waited", told)
         node.process.terminate()
         self.assertEqual(node.process.wait(PATIENCE), 0)
 

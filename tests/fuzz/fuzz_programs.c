@@ -36,6 +36,19 @@ struct events *bridge_events(void) {
     return NULL;
 }
 
+/* No thread for each input. Nothing is logged before the bridge is open. */
+bool writer_start(struct writer *writer) {
+    return writer != NULL;
+}
+
+bool writer_put(struct writer *writer, const struct writer_line *line) {
+    return writer != NULL && line != NULL;
+}
+
+void writer_flush(struct writer *writer, int timeout_ms) {
+    must(writer != NULL && timeout_ms > 0, "the wait for the log");
+}
+
 int daemon_open(struct daemon **out, const struct daemon_options *options, struct log *log,
                 struct conf_errors *errors) {
     must(options->config != NULL, "a bridge without a configuration");

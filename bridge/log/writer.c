@@ -1,0 +1,64 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/log/writer.h"
+
+#include <errno.h>
+#include <poll.h>
+#include <pthread.h>
+#include <sys/socket.h>
+#include <syslog.h>
+#include <unistd.h>
+
+enum { WAIT_MS = 200 }; /* so that a line is normally written before the bridge acts on it */
+
+static void write_line(const struct writer_line *line) {
+    if (line->fd < 0) {
+        syslog(line->priority, "%.*s", (int)line->length, line->text);
+        return;
+    }
+    /* The descriptor can be non-blocking. A failure to write the log cannot be logged. */
+    (void)poll(&(struct pollfd){.fd = line->fd, .events = POLLOUT}, 1, -1);
+    (void)!write(line->fd, line->text, line->length);
+}
+
+static void *run_thread(void *arg) {
+    const int queue = ((const struct writer *)arg)->queue[1];
+    struct writer_line line;
+    while (TEMP_FAILURE_RETRY(recv(queue, &line, sizeof line, 0)) > 0) {
+        write_line(&line);
+        (void)send(queue, "", 1, MSG_NOSIGNAL);
+    }
+    return NULL;
+}
+
+bool writer_start(struct writer *writer) {
+    pthread_t thread;
+    writer->pending = 0;
+    return socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, writer->queue) == 0 &&
+           (errno = pthread_create(&thread, NULL, run_thread, writer)) == 0 &&
+           pthread_detach(thread) == 0;
+}
+
+void writer_flush(struct writer *writer, int timeout_ms) {
+    struct pollfd written = {.fd = writer->queue[0], .events = POLLIN};
+    char byte;
+    while (writer->pending > 0 && poll(&written, 1, timeout_ms) == 1 &&
+           recv(written.fd, &byte, 1, 0) == 1) {
+        writer->pending--;
+    }
+}
+
+bool writer_put(struct writer *writer, const struct writer_line *line) {
+    if (writer == NULL) {
+        write_line(line);
+        return true;
+    }
+    writer_flush(writer, 0);
+    if (send(writer->queue[0], line, offsetof(struct writer_line, text) + line->length,
+             MSG_DONTWAIT | MSG_NOSIGNAL) < 0) {
+        return false;
+    }
+    if (writer->pending++ == 0) {
+        writer_flush(writer, WAIT_MS);
+    }
+    return true;
+}
