@@ -103,7 +103,7 @@ static const struct shape kinds[WIRE_KINDS] = {
                      {FIELD(wire_totals, Totals, sweep), FIELD(wire_totals, Totals, number),
                       FIELD(wire_totals, Totals, last), FIELD(wire_totals, Totals, no_session),
                       FIELD(wire_totals, Totals, connections), FIELD(wire_totals, Totals, time),
-                      PAIR(wire_totals, lost, Totals, n_lost),
+                      FIELD(wire_totals, Totals, release), PAIR(wire_totals, lost, Totals, n_lost),
                       PAIR(wire_totals, lost_of, Totals, lost)}},
     [WIRE_CHANGES] = {&wire__changes__descriptor,
                       sizeof(struct wire_changes),

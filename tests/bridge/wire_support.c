@@ -166,6 +166,7 @@ void sample(enum wire_kind kind, struct name_table *table, struct wire_message *
         out->totals = (struct wire_totals){.sweep = 4,
                                            .connections = 18,
                                            .time = 19,
+                                           .release = 20,
                                            .number = 5,
                                            .last = true,
                                            .no_session = true,
