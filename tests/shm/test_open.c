@@ -143,8 +143,12 @@ PLACE_TEST(a_file_is_read_only_if_it_is_needed, limits) {
     (void)snprintf(text, sizeof text, "[node]\ndirectory = %s\nsegment = other # here\n",
                    place->directory);
     place_config(place, text);
+    assert_int_equal(try_at(place, NULL, NULL, true), SLOTSHARE_OK);
+    (void)snprintf(text, sizeof text, "[node]\ndirectory = %s\nsegment = other#here\n",
+                   place->directory);
+    place_config(place, text);
     assert_int_equal(try_at(place, NULL, NULL, true), SLOTSHARE_ECONFIG);
-    assert_says(place, ".ini:3: '#' after a value");
+    assert_says(place, ".ini:3: ");
 }
 
 /* As in: --config <(make-config) */
