@@ -98,10 +98,15 @@ static struct stanza *add_stanza(struct parse *parse) {
 
 static struct conf_override *add_override(struct parse *parse) {
     const struct conf_limit *limit = &parse->section.limit;
+    const char *counter = parse->section.counter;
     struct conf_changes *changes = &parse->conf->changes;
     struct conf_override override = {.scope = limit->scope, .option = limit->option};
     memcpy(override.binding, limit->binding, sizeof override.binding);
     memcpy(override.name, limit->name, sizeof override.name);
+    if (*counter != '\0' && !conf_override_name_counter(&override, counter)) {
+        parse_error(parse, "%s is not the name of a counter", counter);
+        return NULL;
+    }
     if (conf_override_find(changes, &override) != NULL ||
         changes->overrides == CONF_OVERRIDES_ROOM) {
         parse_error(parse, "more than %d overrides, or the same twice", CONF_OVERRIDES_ROOM);

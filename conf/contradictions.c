@@ -290,12 +290,11 @@ static void check_automatic(struct parse *parse, const struct stanza *stanza) {
     const struct conf_limit *limit = &stanza->limit;
     const struct conf_back_off *back_off =
         stanza->back_off_line != 0 ? &limit->back_off : &parse->conf->back_off;
-    const bool list = limit->scope == SLOTSHARE_SCOPE_LIMIT && stanza->count_per_line == 0 &&
-                      (limit->listed & (CONF_PART_DOMAIN | CONF_PART_HOST)) != 0;
-    if (stanza->automatic && (back_off->seconds == 0 || (*limit->name == '\0' && !list))) {
+    const unsigned parts = limit->parts | limit->listed;
+    if (stanza->automatic && (back_off->seconds == 0 || (parts & CONF_PART_RECEIVER) == 0)) {
         errors_add(&parse->errors, stanza->option[CONF_OPEN].line,
-                   "auto is possible only with back_off, for a domain or host, or for a [limit] "
-                   "that lists some and has no count_per: write a number");
+                   "auto is possible only with back_off, and for a limit that names or counts "
+                   "domains or hosts: write a number");
     }
 }
 
@@ -337,6 +336,7 @@ static void check_stanza(struct parse *parse, const struct stanza *stanza,
     check_automatic(parse, stanza);
     check_exceptions(parse, stanza);
     warn_of_names(parse, stanza);
+    warn_of_back_off(parse, stanza);
     const char *problem = section_unshared(parse->conf, &stanza->limit);
     for (int i = 0; problem != NULL && i < CONF_OPTIONS; i++) {
         if (!conf_is_local((enum conf_option)i) && stanza->option[i].line != 0) {

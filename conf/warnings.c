@@ -141,6 +141,30 @@ static void warn_of_lower(struct parse *parse, const struct ruleset *rules,
 
 /* ---- sections that do not count what they seem to ---- */
 
+void warn_of_back_off(struct parse *parse, const struct stanza *stanza) {
+    const struct conf_limit *limit = &stanza->limit;
+    const bool global = limit->scope == SLOTSHARE_SCOPE_GLOBAL && stanza->count_per_line == 0;
+    bool receiver = false;
+    bool open = false;
+    for (int i = 0; i < CONF_OPTIONS; i++) {
+        const struct stanza_option *option = &stanza->option[i];
+        const bool rate = conf_is_rate((enum conf_option)i);
+        /* Only the cluster's limit of connections counts them while it is unlimited. */
+        const bool counts = option->line != 0 && (option->limit >= 0 || i == CONF_OPEN);
+        open = open || (counts && option->limit != 0);
+        receiver = receiver || (counts && !(rate && global) &&
+                                ((limit->parts | limit->listed) & CONF_PART_RECEIVER) != 0);
+    }
+    if (stanza->back_off_line != 0 && limit->back_off.seconds != 0 && !(open && receiver)) {
+        errors_add(&parse->warnings, stanza->back_off_line,
+                   "this back_off has no effect, because %s",
+                   !open ? "the section has no limit that can be lowered: remove it"
+                         : "the section counts the connections to all receivers together, and "
+                           "replies lower only the limits of one: name domains or hosts, or add "
+                           "one of them to count_per");
+    }
+}
+
 /* Warn if another section counts some connections of a binding instead of the binding's own. */
 static void warn_of_narrower(struct parse *parse, const struct conf_limit *wide) {
     char text[CONF_SECTION_TEXT];

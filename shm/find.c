@@ -70,7 +70,7 @@ static int insert(slotshare *handle, struct thread *self, const struct ruleset_m
     return result;
 }
 
-static int find_one(slotshare *handle, struct thread *self, const struct ruleset_match *match,
+int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                     uint32_t *index, uint32_t *generation) {
     const struct segment *segment = &handle->segment;
     int result = counter_find(segment, match->counter, match->length, index, generation);
@@ -111,8 +111,8 @@ __attribute__((hot)) int find_counters(slotshare *handle,
     counters->count = result == SLOTSHARE_OK ? matches.count : 0;
     counters->rates = 0;
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < counters->count; i++) {
-        result = find_one(handle, self, &matches.match[i], &counters->counter[i].index,
-                          &counters->counter[i].generation);
+        result = find_counter_of(handle, self, &matches.match[i], &counters->counter[i].index,
+                                 &counters->counter[i].generation);
         counters->rates =
             (uint16_t)(counters->rates + (conf_is_rate(matches.match[i].option) ? 1 : 0));
     }

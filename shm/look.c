@@ -72,7 +72,8 @@ static void write_waits(const struct segment *segment, char *out, size_t size) {
 /* Write "override until ..., then ", or "lowered until ... by reply ..., then ". @return its
  * length. */
 static size_t write_override(const struct segment *segment, const struct counter_setup *setup,
-                             const char *reply, char *out, size_t size) {
+                             char *out, size_t size) {
+    const char *reply = setup->reply;
     time_t end = (time_t)setup->until;
     struct tm utc;
     char text[32];
@@ -91,9 +92,9 @@ static size_t write_override(const struct segment *segment, const struct counter
     return length > 0 && (size_t)length < size ? (size_t)length : 0;
 }
 
-void look_write_source(const struct segment *segment, const struct counter_setup *setup,
-                       const char *reply, char *out, size_t size) {
-    size_t used = setup->until ? write_override(segment, setup, reply, out, size) : 0;
+void look_write_source(const struct segment *segment, const struct counter_setup *setup, char *out,
+                       size_t size) {
+    size_t used = setup->until ? write_override(segment, setup, out, size) : 0;
     out[used] = '\0';
     if (setup->line) {
         struct ruleset rules = segment_rules(segment, NULL);

@@ -1,108 +1,145 @@
 /* SPDX-License-Identifier: MIT */
-/* Lower a limit in the whole cluster because receivers replied that too many connections are open,
- * and raise it again in steps. Both are overrides like those of operators. The coordinator makes
- * them. The other members send it the replies. */
+/* Exchange the counters that replies or operators have lowered (shm/lowering.h), and send the
+ * replies to the coordinator, which adds them up. */
 #include "bridge/daemon/parts.h"
 
-#include <stdio.h>
-#include <string.h>
-#include <time.h>
+#include <stdlib.h>
 
 enum {
-    RETRY_MS = 500,
-    REPORT_MS = 200, /* between messages, even if a worker reports without a pause */
-    OPERATOR_S = 10, /* an operator's change wins over a change made here up to this much later */
+    LOOK_MS = 100,    /* between looks at the lowerings */
+    REPORT_MS = 200,  /* between messages, even if a worker reports without a pause */
+    REPEAT_MS = 1000, /* for lost messages, and for nodes that start */
+    REPEATS = 32,     /* lowerings in such a message */
 };
 
-static void log_lowered(struct daemon *daemon, const struct back_off *found, const char *event,
-                        const char *reason) {
-    if (reason != NULL &&
-        !log_rate_ok(&daemon->changes.back_off_rate, daemon->now, COMPLAIN_MS, NULL)) {
-        return;
-    }
-    log_event(daemon->log, LOG_LEVEL_WARNING, event, "counter", found->counter, "from",
-              log_int(found->from).text, "to", log_int(found->override.limit).text, "seconds",
-              log_uint(found->override.lowered.by.seconds).text, "node",
-              found->override.lowered.node, "reply", found->override.lowered.reply, "reason",
-              reason, NULL);
-}
+/* ---- reports ---- */
 
-/* Apply an override as a change of this node. @return false: refused */
-static bool put(struct daemon *daemon, struct conf_override *override, const char *why) {
-    const struct conf_changes new = {.overrides = 1, .override = override};
-    const struct conf_override *found = conf_override_find(&daemon->changes.now, override);
-    const uint64_t before = found != NULL ? found->last.version : 0;
-    override->last = daemon_changes_stamp(daemon);
-    override->last.version -= OPERATOR_S;
-    if (override->last.version <= before) {
-        override->last.version = before + 1;
+static void pass_report(const struct back_off_report *report, void *arg) {
+    struct daemon *daemon = arg;
+    if (core_leading(daemon->core, daemon->now)) {
+        /* Workers of an earlier version only store it. */
+        control_add_report(daemon->control, daemon->conf->node, report);
+    } else {
+        daemon_send(daemon, &(struct wire_message){.kind = WIRE_REPORT, .report = *report});
     }
-    override->keep = override->ms + CHANGES_REMEMBER_MS;
-    return daemon_changes_set(daemon, &new, why);
-}
-
-static void send_report(const struct back_off_report *report, void *arg) {
-    const struct wire_message message = {.kind = WIRE_REPORT, .report = *report};
-    daemon_send(arg, &message);
 }
 
 void daemon_report_receive(struct daemon *daemon, const struct member *member,
                            const struct back_off_report *report) {
+    struct back_off_report copy = *report;
+    copy.connection ^= member->hash;
     if (daemon->serving && core_leading(daemon->core, daemon->now)) {
-        control_add_report(daemon->control, member->hash, report);
+        control_add_report(daemon->control, member->name, &copy);
     }
+}
+
+/* ---- lowerings ---- */
+
+static const char *or_null(const char *text) {
+    return *text != '\0' ? text : NULL;
+}
+
+/* Log a lowering that was made or ended on this node. */
+static void log_lowering(struct daemon *daemon, const struct conf_override *new) {
+    const struct conf_lowered *lowered = &new->lowered;
+    char section[CONF_SECTION_TEXT];
+    if (new->over && !conf_is_lowered(new)) {
+        log_event(daemon->log, LOG_LEVEL_NOTICE, "override_ended", "of",
+                  conf_override_section(new, section), NULL);
+    } else if (!new->over ||
+               log_rate_ok(&daemon->lowerings.observed_rate, daemon->now, COMPLAIN_MS, NULL)) {
+        log_event(
+            daemon->log, LOG_LEVEL_WARNING, new->over ? "would_back_off" : "backed_off", "counter",
+            new->counter, "from", log_int(lowered->before).text, "to", log_int(new->limit).text,
+            "seconds",
+            log_uint(conf_is_lowered(new) ? lowered->by.seconds : new->until - lowered->at).text,
+            "node", lowered->node, "reply", or_null(lowered->reply), "user",
+            or_null(new->note.user), "reason",
+            new->over ? "enforce = no" : or_null(new->note.reason), NULL);
+    }
+}
+
+/* Add a lowering to a message, with the time that it has left. */
+static void add_to_message(const struct daemon *daemon, struct conf_changes *list,
+                           struct conf_override lowering) {
+    lowering.ms = lowering.ms > daemon->now ? lowering.ms - daemon->now : 0;
+    list->version = 1;
+    (void)conf_override_put(list, &lowering);
+}
+
+static void send_lowerings(struct daemon *daemon, struct conf_changes *list) {
+    char *text = list->overrides > 0 ? conf_changes_text(list, true) : NULL;
+    if (text != NULL) {
+        const struct wire_changes changes = {"", conf_changes_sum(&daemon->changes.now), text};
+        daemon_send(daemon, &(struct wire_message){.kind = WIRE_CHANGES, .changes = changes});
+    }
+    free(text);
+    conf_changes_free(list);
+}
+
+/* Log and send the new lowerings, and some of the others in turn. Then pass all to the core. */
+static void look(struct daemon *daemon) {
+    struct lowerings *state = &daemon->lowerings;
+    const bool clustered = daemon->conf->clustered;
+    const bool leads = clustered && core_leading(daemon->core, daemon->now);
+    const bool repeats = daemon->now >= state->repeat_next;
+    uint32_t left = repeats ? REPEATS : 0;
+    struct conf_changes list = {0};
+    struct lowering_found found;
+    struct control_counter counter;
+    for (uint32_t next = 0; control_next_lowering(daemon->control, &next, &found);) {
+        const bool shared = clustered && !conf_is_local(found.override.option);
+        if ((leads || !shared) && control_review_lowering(daemon->control, &found)) {
+            continue; /* it has another row now */
+        }
+        const bool own = state->known[next - 1] != found.number && !found.received;
+        const bool turn = shared && left > 0 && next > state->repeat_row;
+        state->known[next - 1] = found.number;
+        if (own && state->look_next != 0) { /* otherwise an earlier bridge has logged it */
+            log_lowering(daemon, &found.override);
+        }
+        if (turn) {
+            left--;
+            state->repeat_row = next;
+        }
+        if (shared && (own || turn)) {
+            add_to_message(daemon, &list, found.override);
+        }
+    }
+    state->repeat_row = left > 0 ? 0 : state->repeat_row;
+    state->repeat_next = repeats ? daemon->now + REPEAT_MS : state->repeat_next;
+    state->look_next = daemon->now + LOOK_MS;
+    send_lowerings(daemon, &list);
+    for (uint32_t next = 0; leads && control_next_lowering(daemon->control, &next, &found);) {
+        if (!found.override.over &&
+            control_counter_read(daemon->control, found.index, &counter) == SLOTSHARE_OK) {
+            (void)daemon_update_counter(&counter, daemon);
+            daemon_perform(daemon);
+        }
+    }
+}
+
+void daemon_lowerings_receive(struct daemon *daemon, const char *text) {
+    struct conf_changes said = {0};
+    const size_t size = strnlen(text, CONF_CHANGES_TEXT);
+    if (daemon->serving && size > 0 && conf_changes_parse(text, size, &said) == 0) {
+        daemon_changes_set_ends(daemon, &said);
+        for (uint32_t i = 0; i < said.overrides; i++) {
+            if (said.override[i].limit >= 0) {
+                control_add_lowering(daemon->control, &said.override[i]);
+            }
+        }
+    }
+    conf_changes_free(&said);
 }
 
 void daemon_back_off(struct daemon *daemon) {
-    struct back_off found;
-    if (!daemon->serving || !daemon_may_change(daemon)) {
-        return;
+    struct lowerings *state = &daemon->lowerings;
+    if (daemon->serving && daemon->now >= state->look_next) {
+        look(daemon);
     }
-    if (!core_leading(daemon->core, daemon->now)) {
-        if (daemon->now >= daemon->changes.report_next) {
-            daemon->changes.report_next = daemon->now + REPORT_MS;
-            control_each_report(daemon->control, send_report, daemon);
-        }
-        return;
-    }
-    while (control_back_off(daemon->control, &daemon->changes.now, &found)) {
-        if (found.node != 0) {
-            (void)snprintf(found.override.lowered.node, sizeof found.override.lowered.node, "%s",
-                           daemon_member_name(daemon, found.node));
-        }
-        const char *problem =
-            found.observed ? "enforce = no"
-                           : conf_override_problem(daemon->configs.committed.conf, &found.override);
-        if (problem != NULL) {
-            log_lowered(daemon, &found, "would_back_off", problem);
-        } else if (put(daemon, &found.override, "a receiver refuses connections")) {
-            log_lowered(daemon, &found, "backed_off", NULL);
-        }
-    }
-}
-
-/* ---- raising ---- */
-
-/* Raise a limit by a step. @return false: it is not time, there is none, or another node is
- * coordinator */
-static bool climb(const struct daemon *daemon, struct conf_override *override) {
-    return !override->over && !override->guessed && core_leading(daemon->core, daemon->now) &&
-           override->ms <= daemon->now + LOWERED_AHEAD_MS && lowered_climb(override);
-}
-
-void daemon_back_off_climb(struct daemon *daemon) {
-    struct changes *changes = &daemon->changes;
-    if (daemon->now < changes->climb_next) {
-        return;
-    }
-    for (uint32_t i = 0; i < changes->now.overrides; i++) {
-        struct conf_override next = changes->now.override[i];
-        if (climb(daemon, &next)) {
-            /* One at a time, because this replaces the list. */
-            const bool good =
-                daemon_may_change(daemon) && put(daemon, &next, "a limit climbs back");
-            changes->climb_next = good ? 0 : daemon->now + RETRY_MS;
-            return;
-        }
+    if (daemon->serving && daemon->conf->clustered && daemon->now >= state->report_next) {
+        state->report_next = daemon->now + REPORT_MS;
+        control_each_report(daemon->control, pass_report, daemon);
     }
 }

@@ -168,7 +168,8 @@ class Overrides(Case):
             for words in (("set", "1", "--for", "1h"), ("set", *HOST, "1"), ("set", *HOST),
                           ("set", *HOST, "many", "--for", "1h"), ("set", *HOST, "1", "--for", "1w"),
                           ("set", *HOST, "--domain", "d", "1", "--for", "1h"),
-                          ("set", *HOST, "--limit", "l", "1", "--for", "1h"), ("set", "--host", "a b", "1", "--for", "1h"), ("show",), (),
+                          ("set", *HOST, "--domain", "d", "--limit", "l", "1", "--for", "1h"),
+                          ("set", "--host", "a b", "1", "--for", "1h"), ("show",), (),
                           ("set", *HOST, "--scope", "global", "1", "--for", "1h"),
                           ("set", *HOST, "1", "--for", "367d"), ("list", "x"), ("clear",)):
                 self.assertEqual(self.override(a, *words)[0], 64, words)

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The overrides that follow from receivers' replies. */
+/* Which counter a receiver's reply lowers, and to what. */
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -15,22 +15,23 @@ TEST(a_reply_to_display) {
     assert_string_equal(out, "?");
 }
 
-/* Each counter has an override that lowers it and no other, or none. */
+/* Replies lower the counters that depend on the receiver. Each is shown by its section, if that has
+ * no other. */
 TEST(sections) {
     static const struct {
-        const char *binding, *domain, *host, *counter, *section;
+        const char *binding, *domain, *host, *counter, *shown;
     } rows[] = {
         {"b", "d", "x", "host:x", "[host \"x\"]"},
         {"b", "d", "a.y", "host:*.y", "[host \"*.y\"]"},
         {"b", "d", "a.z", "host:a.z", "[host \"a.z\"]"},
         {"b", "d", "", "domain:d", "[domain \"d\"]"},
         {"bulk", "d", "", "binding:bulk,domain:d", "[binding \"bulk\" domain \"d\"]"},
-        {"bulk", "", "", "binding:bulk", NULL}, /* one of several */
+        {"bulk", "", "", "binding:bulk", NULL}, /* the domain is unknown */
         {"own", "d", "", "binding:own", NULL},  /* nothing of the receiver */
         {"b", "off", "", "domain:off", NULL},
         {"b", "", "", "global", NULL},
         {"b", "d", "mx.google", "limit:google", "[limit \"google\"]"},
-        {"b", "d", "mx.apart", "limit:apart,binding:b", NULL},
+        {"b", "d", "mx.apart", "limit:apart,binding:b", "limit:apart,binding:b"},
         {"b", "d", "x", "limit:total", NULL},
     };
     const struct ruleset rules = support_rules(
@@ -49,7 +50,7 @@ TEST(sections) {
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         const struct slotshare_connection to = {rows[i].binding, rows[i].domain, rows[i].host};
         struct ruleset_matches all;
-        struct conf_override override;
+        struct conf_override override = {0};
         char section[CONF_SECTION_TEXT] = "";
         uint32_t k = 0;
         assert_int_equal(ruleset_resolve(&rules, &to, false, &all), SLOTSHARE_OK);
@@ -57,13 +58,13 @@ TEST(sections) {
             k++;
         }
         assert_int_not_equal(k, all.count);
-        const bool found = lowered_section(&rules, &all.match[k], &override);
-        if (found) {
+        if (lowered_rank(&rules, &all.match[k], false) > 0) {
+            assert_true(conf_override_name_counter(&override, rows[i].counter));
             conf_override_section(&override, section);
             assert_int_equal(all.match[k].back_off.percent, 30);
             assert_int_equal(all.match[k].back_off.seconds, 600);
         }
-        assert_string_equal(section, rows[i].section != NULL ? rows[i].section : "");
+        assert_string_equal(section, rows[i].shown != NULL ? rows[i].shown : "");
     }
 }
 
@@ -167,7 +168,8 @@ TEST(follows_a_hidden_limit) {
     }
 }
 
-/* Why an override is there survives text, a rule set, and the way back. */
+/* Earlier versions stored a reply as an override. Its reason survives text, a rule set, and the way
+ * back. */
 TEST(the_reason_is_kept) {
     static const char text[] = "[node]\nname = a\n[host \"x\"]\n"
                                "cluster_max_outbound_connections = 8\nback_off = 25% for 2h\n"
@@ -196,27 +198,92 @@ TEST(the_reason_is_kept) {
     assert_int_equal(lowered->at, 77);
     assert_string_equal(lowered->node, "mta2");
     assert_string_equal(lowered->reply, "421 too many: mx");
-    char reply[CONF_REPLY_MAX + 1] = "";
-    assert_true(lowered_reason(&rules, "[host \"x\"]", CONF_OPEN, reply));
-    assert_string_equal(reply, lowered->reply);
-    assert_false(lowered_reason(&rules, "[domain \"x\"]", CONF_OPEN, reply));
-    assert_false(lowered_reason(&rules, "[host \"x\"]", CONF_STARTS, reply));
     free(base);
     conf_free(conf);
     conf_free(back);
 }
 
+/* The text has overrides of single counters with any name. They are no part of a configuration. */
+TEST(counters_in_the_text) {
+    char longest[SLOTSHARE_COUNTER_MAX + 1];
+    (void)snprintf(longest, sizeof longest, "limit:%064d,binding:%0128d,host:%0253d,messages", 1, 2,
+                   3);
+    const char *const names[] = {"limit:g,binding:a;#b", "limit:g,binding:a", "host:a,node",
+                                 "domain:$", longest};
+    struct conf_changes changes = {.version = 1};
+    struct conf_changes back;
+    for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
+        struct conf_override one = {.limit = (int32_t)i, .last = {5, "a"}};
+        assert_true(conf_override_name_counter(&one, names[i]));
+        assert_non_null(conf_override_put(&changes, &one));
+    }
+    char *text = conf_changes_text(&changes, true);
+    assert_int_equal(conf_changes_parse(text, strlen(text), &back), 0);
+    assert_int_equal(back.overrides, changes.overrides);
+    for (uint32_t i = 0; i < back.overrides; i++) {
+        assert_string_equal(back.override[i].counter, names[back.override[i].limit]);
+    }
+    free(text);
+    conf_changes_free(&changes);
+    conf_changes_free(&back);
+
+    static const char wrong[] = "[changes]\nversion = 1\n[override counter \"a,b\"]\nlimit = 1\n";
+    assert_int_equal(conf_changes_parse(wrong, sizeof wrong - 1, &back), -1);
+    static const char stored[] =
+        "[node]\nname = a\n[host \"x\"]\ncluster_max_outbound_connections = 8\n"
+        "[changes]\nversion = 1\n[override counter \"host:x\"]\nlimit = 99\n";
+    struct conf *conf = NULL;
+    struct conf_errors errors = {0};
+    assert_int_equal(
+        conf_load_stored("t", stored, sizeof stored - 1, NULL, conf_defaults(), &conf, &errors), 0);
+    assert_int_equal(conf->limits, 1);
+    assert_int_equal(conf->limit[0].limit, 8);
+    conf_free(conf);
+}
+
+/* `slotshare check` names a back_off that no reply can use, and no other. */
+TEST(without_effect) {
+    static const struct {
+        const char *section, *says;
+    } rows[] = {
+        {"[binding \"b\"]\ncluster_max_outbound_connections = 4\n", "all receivers together"},
+        {"[limit \"l\"]\nbindings = b\nmax_outbound_connections = 4\n", "all receivers together"},
+        {"[global]\noutbound_throttle_messages = 4/10\n", "all receivers together"},
+        {"[host \"h\"]\ncluster_max_outbound_connections = 0\n", "no limit that can be lowered"},
+        {"[host \"h\"]\nmax_outbound_connections = -1\n", "no limit that can be lowered"},
+        {"[global]\ncluster_max_outbound_connections = 4\n", NULL},
+        {"[binding \"b\"]\ncount_per = binding host\nmax_outbound_connections = 4\n", NULL},
+        {"[limit \"l\"]\nhosts = h\ncount_per = binding\noutbound_throttle_messages = 4/10\n",
+         NULL},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        char text[512];
+        struct conf *conf = NULL;
+        struct conf_errors errors = {0};
+        (void)snprintf(text, sizeof text, "[node]\nname = a\n%sback_off = 50%% for 1h\n",
+                       rows[i].section);
+        assert_int_equal(conf_load_text("t", text, strlen(text), NULL, &conf, &errors), 0);
+        assert_int_equal(conf->warnings.count, rows[i].says != NULL);
+        if (rows[i].says != NULL) {
+            assert_non_null(strstr(conf->warnings.line[0], "this back_off has no effect"));
+            assert_non_null(strstr(conf->warnings.line[0], rows[i].says));
+        }
+        conf_free(conf);
+    }
+}
+
 #define AUTO "cluster_max_outbound_connections = auto\n"
 #define AUTO_ADVICE                                                                                \
-    "auto is possible only with back_off, for a domain or host, or for a [limit] that lists some " \
-    "and has no count_per: write a number\n"
+    "auto is possible only with back_off, and for a limit that names or counts domains or "        \
+    "hosts: write a number\n"
 
 /* `auto` is a number that back_off can lower. */
 TEST(automatic) {
     static const char text[] =
         "[node]\nname = a\n[defaults]\nback_off = no\n"
         "[domain \"*.example\"]\n" AUTO "back_off = 50% for 1h\n"
-        "[limit \"x\"]\nhosts = *.example !a.example\n" AUTO "back_off = 0% for 1h\n";
+        "[limit \"x\"]\nhosts = *.example !a.example\ncount_per = binding\n" AUTO
+        "back_off = 0% for 1h\n";
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
     assert_int_equal(conf_load_text("t", text, sizeof text - 1, NULL, &conf, &errors), 0);
@@ -238,7 +305,7 @@ TEST(mistakes) {
          "10s to 7d, such as 50% for 1h\n"},
         {"[binding \"x\"]\n" AUTO, "2: " AUTO_ADVICE},
         {"[limit \"x\"]\nbindings = b\nhosts = !a.example\n" AUTO, "4: " AUTO_ADVICE},
-        {"[limit \"x\"]\nhosts = *.a\ncount_per = host\n" AUTO, "4: " AUTO_ADVICE},
+        {"[global]\ncount_per = binding\n" AUTO, "3: " AUTO_ADVICE},
         {"[host \"x\"]\n" AUTO "back_off = no\n", "2: " AUTO_ADVICE},
         {"[host \"x\"]\n" AUTO "[defaults]\nback_off = no\n", "2: " AUTO_ADVICE},
         {"[host \"x\"]\nback_off = no\n",

@@ -330,6 +330,20 @@ class Named(Case):
         self.assertEqual(self.ask("yahoo.com"), "yahoo.com: mail WAITS: this node is drained, and gets "
                                                 "no new slots; end that: slotshare resume")
 
+    def test_advice_raises_what_was_asked_about(self) -> None:
+        """A section that counts each name has one full counter. The advice raises that, and no other."""
+        each = self.config("[global]\ncluster_max_outbound_connections = 1\n"
+                           '[host "*.each.example"]\ncount_per = host\ncluster_max_outbound_connections = 1\n')
+        self.assertEqual(self.call(SLOTSHARE, "reload", "--config", each)[0], 0)
+        for part, full, other in (("--domain", "a.example", "b.example"),
+                                  ("--host", "a.each.example", "b.each.example")):
+            self.hold(part, full)
+            advice = re.search("allow more: slotshare (.*) NUMBER --for 1h", self.ask(part, full))
+            self.assertEqual(advice and advice[1], f"override set {part} {full}")
+            self.assertEqual(self.call(SLOTSHARE, "override", "set", part, full, "5", "--for", "1h")[0], 0)
+            self.assertRegex(self.ask(part, full), "mail flows: 1 of 5 in use .*, raised from 1 to 5 by ")
+            self.assertIn("mail flows: 0 of 1 in use", self.ask(part, other))
+
     def test_some_hosts(self):
         """Mail flows while one MX host is open."""
         self.assertEqual(self.ask("half.example"), "half.example: mail flows: no limit applies; "

@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "conf/name.h"
+#include "conf/ruleset.h"
 #include "shm/monitor/text.h"
 #include "tools/slotshare/explain.h"
 
@@ -79,6 +80,7 @@ const struct slotshare_limit *found_winner(const struct found *found) {
 const json_t *found_override(const struct found *found, const struct slotshare_limit *limit,
                              size_t *at) {
     const json_t *overrides = json_object_get(found->changes, "overrides");
+    const size_t count = json_array_size(overrides);
     char section[CONF_SECTION_TEXT];
     int option = 0;
     while (option < CONF_OPTIONS - 1 &&
@@ -86,39 +88,61 @@ const json_t *found_override(const struct found *found, const struct slotshare_l
         option++;
     }
     (void)snprintf(section, sizeof section, "%s%s", limit->section, name_option[option].text);
-    while (*at < json_array_size(overrides)) {
-        const json_t *override = json_array_get(overrides, (*at)++);
-        if (strcmp(ask_text(override, "of"), section) == 0) {
+    while (*at < 2 * count) {
+        const bool of_counter = *at < count;
+        const json_t *override = json_array_get(overrides, (*at)++ - (of_counter ? 0 : count));
+        const char *counter = ask_text(override, "counter");
+        if (of_counter ? strcmp(counter, limit->counter) == 0
+                       : *counter == '\0' && strcmp(ask_text(override, "of"), section) == 0) {
             return override;
         }
     }
     return NULL;
 }
 
-/* Return the limit that the file sets instead of an override. */
-static int limit_before(const struct found *found, const json_t *override) {
+/* Return the limit that the file sets for this counter. An override may have made its section. */
+static int limit_before(const struct found *found, const struct slotshare_limit *limit,
+                        const json_t *override) {
     const json_t *lowered = json_object_get(override, "lowered");
-    char section[CONF_SECTION_TEXT];
-    for (size_t i = 0; found->conf != NULL && i < found->conf->limits; i++) {
-        const struct conf_limit *limit = &found->conf->limit[i];
-        if (strcmp(conf_limit_section(limit, section), ask_text(override, "of")) == 0) {
-            return limit->limit;
+    struct name_parts name;
+    struct ruleset_match match = {.limit = SLOTSHARE_UNLIMITED};
+    struct ruleset rules = {.size = 0};
+    void *base = NULL;
+    if (lowered != NULL) {
+        return (int)ask_number(lowered, "from");
+    }
+    if (found->conf != NULL && name_split(limit->counter, &name) &&
+        ruleset_compile(found->conf, &base, &rules.size) == 0) {
+        struct ruleset_matches all;
+        rules.base = base;
+        if (ruleset_counter(&rules, limit->counter, &match) != SLOTSHARE_OK && name.limit == NULL &&
+            ruleset_resolve(&rules, &found->connection, conf_is_message(name.option), &all) ==
+                SLOTSHARE_OK) {
+            match.limit = SLOTSHARE_UNLIMITED;
+            for (uint32_t i = 0; i < all.count; i++) {
+                const bool same = all.match[i].scope != SLOTSHARE_SCOPE_LIMIT &&
+                                  all.match[i].option == name.option;
+                match.limit = same ? all.match[i].limit : match.limit;
+            }
         }
     }
-    return lowered != NULL ? (int)ask_number(lowered, "from") : SLOTSHARE_UNLIMITED;
+    free(base);
+    return match.limit;
 }
 
-/* Add the override of this limit, if it has one. @return false: it has none */
-static bool add_override(FILE *line, const struct found *found,
-                         const struct slotshare_limit *limit) {
+/* Add the override of this limit, if it has one. @return it; NULL: it has none */
+static const json_t *add_override(FILE *line, const struct found *found,
+                                  const struct slotshare_limit *limit) {
     size_t at = 0;
     const json_t *override = found_override(found, limit, &at);
+    const json_t *lowered = json_object_get(override, "lowered");
+    struct name_parts name;
     if (override == NULL) {
-        return false;
+        return NULL;
     }
     const char *waits = ask_text(override, "waits_for");
     const char *user = ask_text(override, "user");
-    const int before = *waits != '\0' ? limit->limit : limit_before(found, override);
+    const int before = *waits != '\0' ? limit->limit : limit_before(found, limit, override);
     const int now = (int)ask_number(override, "limit");
     const int64_t end = ask_number(override, "until");
     const int64_t left = end - time(NULL);
@@ -129,12 +153,16 @@ static bool add_override(FILE *line, const struct found *found,
         fprintf(line, ", %s from %s to %s", lower ? "lowered" : "raised", limit_text(before).text,
                 limit_text(now).text);
     }
+    if (name_split(ask_text(override, "counter"), &name) && name.connection.binding != NULL) {
+        fprintf(line, " for %s", name.connection.binding);
+    }
     fprintf(line, " by %s",
-            json_object_get(override, "lowered") != NULL ? "a receiver's reply"
-            : *user != '\0'                              ? user
-                                                         : "an override");
-    if (*ask_text(override, "reason") != '\0') {
-        fprintf(line, " (%s)", ask_text(override, "reason"));
+            lowered != NULL ? "a receiver's reply"
+            : *user != '\0' ? user
+                            : "an override");
+    const char *why = lowered != NULL ? ask_text(lowered, "reply") : ask_text(override, "reason");
+    if (*why != '\0') {
+        fprintf(line, " (%s)", why);
     }
     fprintf(line, " until %s, %s left",
             text_local(end, left < DAY_S ? "%H:%M %Z" : "%Y-%m-%d %H:%M %Z").text,
@@ -142,44 +170,61 @@ static bool add_override(FILE *line, const struct found *found,
     if (*waits != '\0') {
         fprintf(line, ", not yet confirmed by %s", waits);
     }
-    return true;
+    return override;
 }
 
 /* ---- what to type ---- */
 
-/* Add a word for a shell. */
-static void add_word(FILE *line, const char *word, size_t length) {
+/* Add an option with its value, quoted for a shell. NULL: add nothing */
+static void add_option(FILE *line, const char *option, const char *word) {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                 "._:-@%+/";
-    if (strspn(word, plain) >= length) {
-        fprintf(line, "%.*s", (int)length, word);
+    if (word == NULL) {
         return;
     }
-    fprintf(line, "'");
-    for (size_t i = 0; i < length; i++) {
-        fprintf(line, word[i] == '\'' ? "'\\''" : "%c", word[i]);
+    const char *quote = word[strspn(word, plain)] != '\0' ? "'" : "";
+    fprintf(line, " --%s %s", option, quote);
+    for (; *word != '\0'; word++) {
+        fprintf(line, *word == '\'' ? "'\\''" : "%c", *word);
     }
-    fprintf(line, "'");
+    fprintf(line, "%s", quote);
 }
 
 /* Add the options of slotshare override that name a limit. Its section is [global] or
- * [part "name" ...]. */
-static void add_options(FILE *line, const struct slotshare_limit *limit) {
-    const char *at = limit->section + 1;
-    if (strcmp(limit->section, "[global]") == 0) {
-        fprintf(line, " --scope global");
-    }
-    for (const char *quote = strchr(at, '"'); quote != NULL; quote = strchr(at, '"')) {
-        const size_t length = strcspn(quote + 1, "\"");
-        fprintf(line, " --%.*s ", (int)strcspn(at, " "), at);
-        add_word(line, quote + 1, length);
-        at = quote + 1 + length;
-        at += strspn(at, "\" ");
+ * [part "name" ...].
+ * @param counter  name its counter, and not all that the section counts */
+static void add_options(FILE *line, const struct slotshare_limit *limit, bool counter) {
+    struct name_parts name;
+    char section[sizeof limit->section];
+    if (counter && name_split(limit->counter, &name)) {
+        add_option(line, "limit", name.limit);
+        add_option(line, "binding", name.connection.binding);
+        add_option(line, "domain", name.connection.domain);
+        add_option(line, "host", name.connection.host);
+    } else if (strcmp(limit->section, "[global]") == 0) {
+        add_option(line, "scope", "global");
+    } else {
+        memcpy(section, limit->section, sizeof section);
+        for (char *rest = section + 1; rest != NULL && strchr(rest, '"') != NULL;) {
+            rest += strspn(rest, " ");
+            const char *part = strsep(&rest, " ");
+            (void)strsep(&rest, "\"");
+            add_option(line, part, strsep(&rest, "\""));
+        }
     }
     if (limit->seconds != 0) {
-        fprintf(line, " --rate %s",
-                strstr(limit->option, "messages") != NULL ? "messages" : "connections");
+        add_option(line, "rate",
+                   strstr(limit->option, "messages") != NULL ? "messages" : "connections");
     }
+}
+
+/* Return whether an override with the names of the counter raises it, and leaves the other counters
+ * of its section alone. Such an override makes a section, which must come before this one. */
+static bool is_raised_alone(const struct slotshare_limit *limit) {
+    struct conf_override own = {.scope = SLOTSHARE_SCOPE_NONE};
+    return limit->seconds == 0 && limit->scope != SLOTSHARE_SCOPE_LIMIT &&
+           conf_override_name_counter(&own, limit->counter) && own.scope != SLOTSHARE_SCOPE_NONE &&
+           own.scope != SLOTSHARE_SCOPE_GLOBAL && own.scope <= limit->scope;
 }
 
 static void add_raise(FILE *line, const struct slotshare_limit *limit) {
@@ -187,22 +232,22 @@ static void add_raise(FILE *line, const struct slotshare_limit *limit) {
         fprintf(line, "; set at %s", limit->source);
     } else {
         fprintf(line, "; allow more: slotshare override set");
-        add_options(line, limit);
+        add_options(line, limit, is_raised_alone(limit));
         fprintf(line, " NUMBER --for 1h");
     }
 }
 
 static void add_command(FILE *line, const struct found *found, const struct slotshare_limit *limit,
-                        bool overridden) {
+                        const json_t *override) {
     if (found->snapshot.segment.stat.drained) {
         fprintf(line, "; end that: slotshare resume");
     } else if (limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share)) {
         return; /* this limit refuses nothing */
     } else if (found->why.clustered && !found->why.session) {
         fprintf(line, "; why: slotshare status");
-    } else if (overridden) {
+    } else if (override != NULL) {
         fprintf(line, "; end that: slotshare override clear");
-        add_options(line, limit);
+        add_options(line, limit, json_object_get(override, "counter") != NULL);
     } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
         add_raise(line, limit);
     }
@@ -249,8 +294,7 @@ static void add_waits(FILE *line, const struct found *found) {
         fprintf(line, ": %s: %s", name_of(limit), found->why.reason);
         add_holders(line, &found->snapshot);
     }
-    const bool overridden = !drained && add_override(line, found, limit);
-    add_command(line, found, limit, overridden);
+    add_command(line, found, limit, drained ? NULL : add_override(line, found, limit));
 }
 
 static void add_flows(FILE *line, const struct found *found) {

@@ -26,7 +26,8 @@ static const struct option_row option_rows[] = {
     {0, OPTION_TEXT, "binding", "B", AT(of.binding), 0, 0, "of this sending identity"},
     {0, OPTION_TEXT, "domain", "D", AT(of.domain), 0, 0, "of this domain of recipients"},
     {0, OPTION_TEXT, "host", "H", AT(of.host), 0, 0, "of this MX host"},
-    {0, OPTION_TEXT, "limit", "L", AT(of.limit), 0, 0, "of the section [limit \"L\"]"},
+    {0, OPTION_TEXT, "limit", "L", AT(of.limit), 0, 0,
+     "of the section [limit \"L\"]; with the names above, of one of its counters"},
     {0, OPTION_TEXT, "rate", "WHAT", AT(of.rate), 0, 0,
      "the rate of 'connections' or 'messages' in that section, and not its limit\n"
      "of open connections; LIMIT is the number, and the time stays"},
@@ -42,11 +43,22 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
+/* Return whether the names are those of one of the counters of a [limit]. */
+static bool is_of_counter(const struct settings *settings) {
+    const struct slotshare_section *of = &settings->of;
+    return of->limit != NULL && (of->binding != NULL || of->domain != NULL || of->host != NULL);
+}
+
 /* Set what the override is of. Check that the given names, and --scope, belong to one scope. */
 static int name_section(const struct command *self, const struct settings *settings,
                         struct conf_override *override) {
+    const struct slotshare_section whole = {.limit = settings->of.limit, .rate = settings->of.rate};
+    struct slotshare_section names = settings->of;
+    const bool counter = is_of_counter(settings);
     const char *problem = NULL;
-    if (conf_override_name(override, &settings->of, &problem) != SLOTSHARE_OK) {
+    names.limit = counter ? NULL : names.limit;
+    if (conf_override_name(override, &names, &problem) != SLOTSHARE_OK ||
+        (counter && conf_override_name(override, &whole, &problem) != SLOTSHARE_OK)) {
         return command_usage(self, problem);
     }
     if (settings->all) {
@@ -76,7 +88,7 @@ static bool limit_of(const char *text, int64_t *out) {
     return strcmp(text, "unlimited") == 0 || value_number(text, 0, CONF_LIMIT_MAX, out);
 }
 
-/* ---- on a single host ---- */
+/* ---- on a single host, or of one counter ---- */
 
 static int change_here(const struct command *self, const struct settings *settings, bool set,
                        int64_t limit, int64_t seconds) {
@@ -144,7 +156,7 @@ static int change(const struct command *self, const struct settings *settings, b
     override.until = (uint64_t)(time(NULL) + seconds);
     override.ms = (uint64_t)seconds * 1000;
     ask_init(&ask, self->program, settings->name, settings->directory);
-    return ask_possible(&ask)
+    return (settings->all || !is_of_counter(settings)) && ask_possible(&ask)
                ? ask_change(&ask, &new, settings->all, settings->reason, settings->wait_ms)
                : change_here(self, settings, set, limit, seconds);
 }
@@ -193,6 +205,10 @@ const struct command command_override = {
         "a wrong clock or a stopped bridge can delay the end, but never makes the cluster exceed\n"
         "a limit. Operators can set different overrides on several nodes at the same time. Of\n"
         "the same one, the last counts.\n"
+        "\n"
+        "If a [limit] has count_per, lower one of its counters by naming that, as a receiver's\n"
+        "reply does: --limit google --binding ip1. This needs no commit, and lasts while one node\n"
+        "has its segment. 'list' and 'clear' include the counters that replies have lowered.\n"
         "\n"
         "On a single host, an override takes effect at once. It is lost when the segment is\n"
         "removed.",

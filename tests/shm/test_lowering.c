@@ -1,0 +1,305 @@
+/* SPDX-License-Identifier: MIT */
+/* A reply, or an operator, lowers one counter and no other. */
+#include <sys/syscall.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "shm/lowering.h"
+#include "tests/shm/support.h"
+
+#define MAX "cluster_max_outbound_connections = "
+#define GOOGLE "[limit \"g\"]\nhosts = mx\ncount_per = binding\n" MAX "4\n"
+#define MANY "421 4.7.0 too many concurrent connections"
+#define FAST "421 4.7.0 unusual rate"
+
+static time_t ahead; /* in s, on all clocks */
+
+/* This replaces the function of the C library. */
+int clock_gettime(clockid_t id, struct timespec *out) {
+    const int result = (int)syscall(SYS_clock_gettime, id, out);
+    out->tv_sec += ahead;
+    return result;
+}
+
+static slotshare *open_with(struct place *place, const char *limits) {
+    char text[8192];
+    (void)snprintf(text, sizeof text, "[node]\nname = mta1\nowners = 16\nslots = 256\n%s", limits);
+    (void)unlink(place->segment);
+    place_config(place, text);
+    slotshare *handle = place_open(place);
+    ahead += 70; /* until a new segment has its rates */
+    return handle;
+}
+
+/* Open as many connections as slotshare allows, up to `most`. Send a message in each, and let it
+ * get the reply, unless that is NULL. @return their number */
+static int send_all(slotshare *handle, struct slotshare_connection to, int most,
+                    const char *reply) {
+    slotshare_slot slot[32];
+    int count = 0;
+    while (count < most && slotshare_acquire(handle, &to, &slot[count]) == SLOTSHARE_OK) {
+        (void)slotshare_message(handle, slot[count++], NULL);
+    }
+    for (int i = 0; reply != NULL && i < count; i++) {
+        assert_true(slotshare_report(handle, slot[i], reply) > SLOTSHARE_REPLY_OTHER);
+    }
+    for (int i = 0; i < count; i++) {
+        assert_int_equal(slotshare_release(handle, slot[i]), SLOTSHARE_OK);
+    }
+    return count;
+}
+
+static struct slotshare_connection from(const char *binding) {
+    return (struct slotshare_connection){binding, "d", "mx"};
+}
+
+static int note_lowered(const struct slotshare_counter_stat *counter, void *arg) {
+    char *list = arg;
+    if (counter->lowered) {
+        (void)snprintf(list + strlen(list), 1024 - strlen(list), "%s=%d ", counter->name,
+                       counter->limit);
+    }
+    return 0;
+}
+
+static void assert_lowered(slotshare *handle, const char *expected) {
+    char list[1024] = "";
+    assert_int_equal(slotshare_stat_counters(handle, note_lowered, list), SLOTSHARE_OK);
+    assert_string_equal(list, expected);
+}
+
+/* Four connections of the address "bad" get a reply. */
+PLACE_TEST(what_a_reply_is_about, NULL) {
+    static const struct {
+        const char *limits, *reply, *lowered;
+    } rows[] = {
+        {GOOGLE, MANY, "limit:g,binding:bad=2 "},
+        {GOOGLE, FAST, "limit:g,binding:bad=2 "},
+        {GOOGLE "back_off = 0% for 2h\n", FAST, "limit:g,binding:bad=0 "},
+        {GOOGLE "back_off = no\n", MANY, ""},
+        /* the address before all, also if their limit is a rate */
+        {GOOGLE "[host \"mx\"]\n" MAX "4\n", MANY, "limit:g,binding:bad=2 "},
+        {GOOGLE "[host \"mx\"]\ncluster_outbound_throttle_messages = 9/60\n", FAST,
+         "limit:g,binding:bad=2 "},
+        {GOOGLE "cluster_outbound_throttle_messages = 9/60\n", FAST,
+         "limit:g,binding:bad,messages=2 "},
+        {GOOGLE "cluster_outbound_throttle_messages = 9/60\n", MANY, "limit:g,binding:bad=2 "},
+        /* a rate for all receivers is not what one of them speaks of */
+        {"[host \"mx\"]\n" MAX "9\n[binding \"bad\"]\ncluster_outbound_throttle_messages = 9/60\n",
+         FAST, "host:mx=2 "},
+        /* limits of a node, as slotshare import writes them */
+        {"[domain \"d\"]\ncount_per = binding domain\nmax_outbound_connections = 4\n", MANY,
+         "binding:bad,domain:d,node=2 "},
+        {"[domain \"d\"]\ncount_per = binding domain\nmax_outbound_connections = "
+         "4\noutbound_throttle_messages = 9/60\n",
+         FAST, "binding:bad,domain:d,node-messages=2 "},
+        /* no new limit while another one counts the connection */
+        {"", MANY, "domain:d=2 "},
+        {"", FAST, "domain:d=2 "},
+        {"[limit \"campaign\"]\nbindings = bad\n" MAX "4\n", MANY, ""},
+        {"[limit \"g\"]\nhosts = mx\ncount_per = binding\ncluster_outbound_throttle_messages = "
+         "9/60\n",
+         MANY, "limit:g,binding:bad,messages=2 "},
+        {GOOGLE "enforce = no\n", MANY, ""},
+        {GOOGLE "enforce = no\n[host \"mx\"]\n" MAX "9\n", MANY, "host:mx=2 "},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        slotshare *handle = open_with(place, rows[i].limits);
+        assert_int_equal(send_all(handle, from("bad"), 4, rows[i].reply), 4);
+        assert_lowered(handle, rows[i].lowered);
+        if (strstr(rows[i].lowered, "bad") != NULL && strstr(rows[i].limits, "[host") == NULL) {
+            assert_int_equal(send_all(handle, from("good"), 4, NULL), 4);
+        }
+        place_close(handle);
+    }
+}
+
+/* With the limits that slotshare ships, each reply lowers the refused address at its receiver. */
+PLACE_TEST(large_receivers, NULL) {
+    static const struct {
+        const char *host, *reply, *lowered;
+    } rows[] = {
+        {"gmail-smtp-in.l.google.com", "421 4.7.28 Gmail has detected an unusual rate of mail",
+         "google"},
+        {"aspmx2.googlemail.com", "421 4.7.0 Too many concurrent SMTP connections", "google"},
+        {"eur.olc.protection.outlook.com",
+         "451 4.7.652 The mail server has exceeded the maximum number of connections (S3115)",
+         "outlook.com"},
+        {"a.mail.protection.outlook.com",
+         "421 4.3.2 The maximum number of concurrent connections has exceeded a limit",
+         "microsoft-365"},
+        {"mta5.am0.yahoodns.net",
+         "421 4.7.0 [TSS04] Messages temporarily deferred due to unexpected volume", "yahoo"},
+        {"mx01.mail.icloud.com", "421 4.7.1 Too many connections", "apple"},
+        {"smtp-in.orange.fr",
+         "421 Trop de connexions, veuillez verifier votre configuration. OFR004_104", "orange"},
+        {"mx00.gmx.net", "421 Too many mails, try again later", "gmx"},
+        {"mx-ha03.web.de", "421 Too many connections", "gmx"},
+        {"mx1.comcast.net", "421 Too many sessions opened", "comcast"},
+        {"eu-smtp-inbound-1.mimecast.com", "451 Too many connections", "mimecast"},
+    };
+    char path[512];
+    size_t size;
+    (void)snprintf(path, sizeof path, "%s/conf/providers.ini.example", getenv("SLOTSHARE_SOURCE"));
+    char *shipped = file_read(path, &size);
+    char *text = strndup(shipped, size);
+    slotshare *handle = open_with(place, text);
+    free(shipped);
+    free(text);
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        char expected[256];
+        const bool regions = strcmp(rows[i].lowered, "mimecast") == 0;
+        struct slotshare_connection to = {"bad", "d", rows[i].host};
+        (void)snprintf(expected, sizeof expected, "limit:%s,binding:bad%s%s=1 ", rows[i].lowered,
+                       regions ? ",host:" : "", regions ? rows[i].host : "");
+        assert_int_equal(send_all(handle, to, 2, rows[i].reply), 2);
+        assert_lowered(handle, expected);
+        assert_int_equal(send_all(handle, to, 2, NULL), 1);
+        to.binding = "good";
+        assert_int_equal(send_all(handle, to, 2, NULL), 2);
+        assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
+        ahead += 1;
+    }
+}
+
+/* No process raises it. A refusal at the last step returns to the step before. */
+PLACE_TEST(rises_by_the_clock, NULL) {
+    slotshare *handle = open_with(place, GOOGLE);
+    assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
+    ahead += 3000;
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 2);
+    ahead += 700;
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 3);
+    ahead += 900;
+    assert_lowered(handle, "");
+    assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
+    assert_lowered(handle, "limit:g,binding:bad=3 ");
+    ahead += 86400;
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 4);
+    assert_lowered(handle, "");
+}
+
+PLACE_TEST(closed_for_its_time, NULL) {
+    slotshare *handle = open_with(place, GOOGLE "back_off = 0% for 2h\n");
+    assert_int_equal(send_all(handle, from("bad"), 9, FAST), 4);
+    ahead += 6600;
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 0);
+    ahead += 700;
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 1);
+}
+
+/* In a burst, the reply comes before this node knows what the others have open. They keep their
+ * half, too. A sum that comes much later says nothing about the reply. */
+PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    struct lowering_found found;
+    session_until(control, UINT64_MAX);
+    ahead += 600;
+    assert_int_equal(send_all(handle, from("a"), 4, MANY), 4);
+    assert_lowered(handle, "host:mx=2 ");
+    ahead -= 600; /* however slow this machine is */
+    for (int32_t sum = 12; sum <= 20; sum += 8) {
+        uint32_t next = 0;
+        assert_true(control_next_lowering(control, &next, &found));
+        control_cluster_in_use(control, found.index, sum);
+        assert_int_equal(control_review_lowering(control, &found), sum == 12);
+        assert_lowered(handle, "host:mx=6 ");
+        ahead += 700;
+    }
+}
+
+/* Of the lowerings that members send, the later one counts, in any order. */
+PLACE_TEST(from_members, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
+    static const struct {
+        uint64_t version;
+        int32_t limit;
+        bool over;
+        int then;
+    } rows[] = {{5, 9, false, 9},   {4, 3, false, 9}, {5, 10, false, 9},  {5, 8, false, 8},
+                {6, 20, false, 20}, {7, 0, true, 40}, {6, 20, false, 40}, {8, 99, false, 40}};
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        struct conf_override sent = {.limit = rows[i].limit,
+                                     .over = rows[i].over,
+                                     .ms = control_now() + 3600000,
+                                     .until = 1,
+                                     .last = {rows[i].version, "mta2"}};
+        assert_true(conf_override_name_counter(&sent, "host:mx"));
+        control_add_lowering(control, &sent);
+        assert_int_equal(stat_of(handle, "host:mx").limit, rows[i].then);
+    }
+}
+
+PLACE_TEST(by_hand, NULL) {
+    static char text[4096];
+    const struct slotshare_section bad = {.limit = "g", .binding = "bad"};
+    const struct slotshare_section wrong[] = {{.limit = "other", .binding = "bad"},
+                                              {.limit = "g", .binding = "bad", .host = "mx"},
+                                              {.limit = "g", .binding = "bad", .rate = "messages"},
+                                              {.limit = "two", .binding = "bad"}};
+    slotshare *handle =
+        open_with(place, GOOGLE "[limit \"two\"]\nhosts = b\ncount_per = binding host\n" MAX "4\n");
+    for (size_t i = 0; i < sizeof wrong / sizeof *wrong; i++) {
+        assert_int_equal(slotshare_override_set(handle, &wrong[i], 1, 60, NULL, 0),
+                         SLOTSHARE_ECONFIG);
+    }
+    assert_int_equal(slotshare_override_set(handle, &bad, 5, 60, text, sizeof text),
+                     SLOTSHARE_ECONFIG);
+    assert_non_null(strstr(text, "can only be lowered"));
+    assert_int_equal(slotshare_override_set(place_watch(place), &bad, 1, 60, NULL, 0),
+                     SLOTSHARE_EREADONLY);
+    assert_int_equal(slotshare_override_clear(handle, &bad, NULL, 0), SLOTSHARE_ECONFIG);
+
+    assert_int_equal(slotshare_sign(handle, "anna", "cold"), SLOTSHARE_OK);
+    assert_int_equal(slotshare_override_set(handle, &bad, 3, 3600, NULL, 0), SLOTSHARE_OK);
+    assert_int_equal(send_all(handle, from("bad"), 9, MANY), 3);
+    assert_int_equal(place_reload(place, handle, GOOGLE "back_off = no\n"), SLOTSHARE_OK);
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 3); /* neither has changed it */
+    assert_int_equal(send_all(handle, from("good"), 9, NULL), 4);
+    assert_int_equal(slotshare_changes(handle, text, sizeof text), SLOTSHARE_OK);
+    assert_non_null(strstr(text, "[override counter \"limit:g,binding:bad\"]\nlimit = 3\n"));
+    assert_non_null(strstr(text, "user = anna\n;+ reason = cold\n"));
+    ahead += 3601;
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 4);
+
+    const struct slotshare_section ends[] = {bad, {.limit = "g"}};
+    for (size_t i = 0; i < sizeof ends / sizeof *ends; i++) {
+        assert_int_equal(slotshare_override_set(handle, &bad, 0, 3600, NULL, 0), SLOTSHARE_OK);
+        assert_int_equal(send_all(handle, from("bad"), 9, NULL), 0);
+        assert_int_equal(slotshare_override_clear(handle, &ends[i], NULL, 0), SLOTSHARE_OK);
+        assert_int_equal(send_all(handle, from("bad"), 9, NULL), 4);
+        assert_int_equal(slotshare_override_clear(handle, &ends[i], NULL, 0), SLOTSHARE_ECONFIG);
+    }
+}
+
+/* Each keeps its reply. If there is no room for more, the others can still change and end. */
+PLACE_TEST(many_at_once, NULL) {
+    const struct slotshare_section first = {.limit = "g", .binding = "ip0"};
+    slotshare *handle = open_with(place, GOOGLE);
+    char name[64];
+    for (int i = 0; i <= LOWERINGS; i++) {
+        (void)snprintf(name, sizeof name, "ip%d", i);
+        assert_int_equal(send_all(handle, from(name), 9, i == 0 ? FAST : MANY), 4);
+        assert_int_equal(send_all(handle, from(name), 9, NULL), i < LOWERINGS ? 2 : 4);
+    }
+    assert_non_null(strstr(stat_of(handle, "limit:g,binding:ip0").source, FAST));
+    assert_int_equal(slotshare_override_clear(handle, &first, NULL, 0), SLOTSHARE_OK);
+    assert_int_equal(send_all(handle, from("ip0"), 9, NULL), 4);
+    assert_int_equal(send_all(handle, from(name), 9, MANY), 4);
+    assert_int_equal(send_all(handle, from(name), 9, NULL), 2);
+    assert_int_equal(send_all(handle, from("ip1"), 9, NULL), 2);
+}
+
+/* A counter that nobody uses is not retired while it is lowered. */
+PLACE_TEST(outlasts_other_names, NODE_SMALL "counters_max = 64\n" GOOGLE) {
+    slotshare *handle = place_open(place);
+    assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
+    for (int i = 0; i < 1000; i++) {
+        char name[32];
+        (void)snprintf(name, sizeof name, "ip%d", i);
+        assert_int_equal(send_all(handle, from(name), 9, NULL), 4);
+    }
+    assert_int_equal(send_all(handle, from("bad"), 9, NULL), 2);
+}
