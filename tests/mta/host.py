@@ -79,10 +79,13 @@ class Host:
             process.wait()
 
     def kill_mail_server(self):
-        """Kill all processes of the host, and return when their locks are free. An ending process still has its files
+        self.kill_programs(*self.programs)
+
+    def kill_programs(self, *names):
+        """Kill their processes on this host, and return when their locks are free. An ending process still has its files
         for a moment when it has no program any more."""
         killed = set()
-        while pids := self.pids(*self.programs):
+        while pids := self.pids(*names):
             killed.update(pids)
             for pid in pids:
                 try:
@@ -100,6 +103,7 @@ class Host:
         self.kill_mail_server()
         for process in self.own():
             self.kill(process)
+        self.kill_programs("slotshare-socket")  # its keeper
         self.bridge = None
 
     def lose(self):

@@ -49,7 +49,7 @@ class Node(Host):
             write(self.path("mail", recipient), f"Message-ID: <{identity}@test.example>\r\n\r\nHello.\r\n")
 
     def start_mail_server(self) -> None:
-        command = [sys.executable, "-B", SENDER, *map(str, self.lease), self.plan.receiver.address, self.path("mail")]
+        command = [sys.executable, "-B", SENDER, *map(str, self.lease), self.plan.receiver.address, self.path("mail"), "20"]
         self.sender = subprocess.Popen(command, stdin=subprocess.DEVNULL, stderr=self.errors())
 
     def queued(self) -> int:

@@ -67,7 +67,8 @@ static bool find_section(const struct conf *conf, struct target *out) {
 
 /* ---- connections ---- */
 
-/* List the bindings to try, as keys: the given one, or none and all that have counters. */
+/* List the bindings to try, as keys: the given one, or none and all that this node has used.
+ * Counters of other nodes are here, too, without a share. */
 static json_t *find_bindings(const struct snapshot *snapshot, const char *given) {
     static const char part[] = "binding:";
     char name[SLOTSHARE_BINDING_MAX + 1];
@@ -76,8 +77,10 @@ static json_t *find_bindings(const struct snapshot *snapshot, const char *given)
     for (size_t i = 0; given == NULL && snapshot != NULL && i < snapshot->counters &&
                        json_object_size(out) < BINDINGS_MAX;
          i++) {
-        const char *at = strstr(snapshot->counter[i].stat.name, part);
-        if (at != NULL) {
+        const struct slotshare_counter_stat *stat = &snapshot->counter[i].stat;
+        const char *at = strstr(stat->name, part);
+        if (at != NULL && (stat->in_use > 0 || stat->waiting > 0 || stat->peak > 0 ||
+                           stat->takes > 0 || stat->refusals > 0)) {
             at += strlen(part);
             (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(at, ","), at);
             (void)json_object_set_new_nocheck(out, name, json_true());

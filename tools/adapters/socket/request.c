@@ -45,13 +45,6 @@ static const char *read_request(struct request *request, char *line) {
     return request->verb[0] != '\0' ? words_read(rows, request, line, blanks) : "an empty line";
 }
 
-int request_read_name(struct slotshare_connection *to, char *line) {
-    struct request request;
-    const bool good = read_request(&request, line) == NULL;
-    *to = request.to;
-    return strcmp(request.verb, "slotshare") != 0 ? 0 : good ? 1 : -1;
-}
-
 /* ---- refusals ---- */
 
 static const char *or_empty(const char *text) {

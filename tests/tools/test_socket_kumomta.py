@@ -1,0 +1,445 @@
+# SPDX-License-Identifier: MIT
+"""slotshare-socket with the stand-in for KumoMTA (tests/mta/sender.py), and a receiver that counts connections."""
+import contextlib
+import itertools
+import os
+import re
+import shutil
+import signal
+import socket
+import socketserver
+import subprocess
+import sys
+import threading
+import time
+import unittest
+from typing import Any
+
+from support import BUILD, SLOTSHARE, Case, eventually, gone, own_network, serve_dns
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.append(os.path.join(HERE, "..", "bridge"))
+import bridges  # noqa: E402, found there
+import sender  # noqa: E402
+
+SERVICE = os.path.join(BUILD, "bin", "slotshare-socket")
+ADAPTER = os.path.join(HERE, "..", "..", "tools", "adapters", "socket")
+HOST = "mx.one.example"
+COUNTER = f"host:{HOST}"
+GOOGLE = "(alt1|alt2)?.aspmx?.(l|aspmx2|aspmx3).(google|googlemail).com"
+ADDRESSES = (f"127.0.1.{i}" for i in itertools.count(1))
+
+
+def limit(number: object, section: str = f'host "{HOST}"', option: str = "max_outbound_connections") -> str:
+    return f"[{section}]\ncluster_{option} = {number}\n"
+
+
+class Session(socketserver.StreamRequestHandler):
+    """One connection of the receiver."""
+
+    server: "Receiver"
+
+    def handle(self) -> None:
+        server = self.server
+        with server.lock:
+            refused = server.open >= server.accepts
+            server.open += not refused
+            server.most = max(server.most, server.open)
+        if refused:
+            self.wfile.write(b"421 4.7.0 Too many concurrent connections from your address\r\n")
+            return
+        with contextlib.suppress(OSError):
+            self.talk()
+        with server.lock:
+            server.open -= 1
+
+    def talk(self) -> None:
+        self.wfile.write(b"220 ready\r\n")
+        recipient = ""
+        for line in self.rfile:
+            if line.lower().startswith(b"rcpt"):
+                recipient = line.decode()
+            elif line.lower().startswith(b"data"):
+                self.wfile.write(b"354 go on\r\n")
+                while self.rfile.readline() not in (b".\r\n", b""):
+                    pass
+                self.server.stalled.append(recipient)
+                self.server.flows.wait()
+                time.sleep(0.02)
+                self.server.mail.append(recipient)
+            self.wfile.write(b"250 ok\r\n")
+
+
+class Receiver(socketserver.ThreadingTCPServer):
+    """Accepts no message while `flows` is not set."""
+
+    daemon_threads, request_queue_size = True, 128
+
+    def __init__(self, port: int) -> None:
+        self.address = (next(ADDRESSES), port)
+        super().__init__(self.address, Session)
+        self.lock, self.flows = threading.Lock(), threading.Event()
+        self.open, self.most, self.accepts = 0, 0, 1000
+        self.mail: list[str] = []
+        self.stalled: list[str] = []
+        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+
+    def count(self, part: str) -> int:
+        return sum(part in recipient for recipient in self.mail[:])
+
+    def end(self) -> None:
+        self.flows.set()
+        self.shutdown()
+        self.server_close()
+
+
+class KumoCase(Case):
+    """A service, and queues of the stand-in."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.receiver = self.receive()
+
+    def receive(self, port: int = 25) -> Receiver:
+        receiver = Receiver(port)
+        self.addCleanup(receiver.end)
+        return receiver
+
+    def serve(self, limits: str = "", *options: str, name: str = "", prefix: tuple[str, ...] = (), **more: Any) -> Any:
+        """Start a service, and a pool of connections to it."""
+        path = self.path(f"socket{name}")
+        options += ("--config", self.config(limits)) if limits else ()
+        with open(self.path("log"), "ab") as log:
+            service = self.start(*prefix, SERVICE, "--socket", path, "--redis", self.path(f"redis{name}"), *options,
+                                 stderr=log, **more)
+
+        def answers() -> bool:
+            with socket.socket(socket.AF_UNIX) as client:
+                return client.connect_ex(path) == 0 and client.send(b"hello\n") > 0 and client.recv(100) != b""
+        eventually("the service answers", answers)
+        self.pool = sender.Pool(f"unix://{self.path(f'redis{name}')}")
+        self.addCleanup(self.pool.close)
+        return service
+
+    def send(self, count: int = 5000, names: str = f"host={HOST}", tag: str = "a", **path: Any) -> sender.Queue:
+        queue = sender.Queue(self.pool, sender.Path(f"slotshare {names}", self.receiver.address, **path))
+        self.addCleanup(self.stop, queue, self.receiver)
+        queue.add(f"{tag}-{i}@one.example" for i in range(count))
+        return queue
+
+    @staticmethod
+    def stop(queue: sender.Queue, receiver: Receiver) -> None:
+        queue.stop()
+        receiver.flows.set()
+
+    def stall(self, count: int) -> None:
+        eventually(f"{count} connections are in a message", lambda: len(self.receiver.stalled) >= count)
+
+    def log(self) -> str:
+        with open(self.path("log"), encoding="utf-8") as log:
+            return log.read()
+
+    def assert_limited(self, names: str, counter: str, number: int) -> None:
+        """A queue with these names gets so many connections, and is then refused."""
+        self.receiver = self.receive()
+        before = (self.counter(counter) or {"refusals": 0})["refusals"]
+        queue = self.send(names=names)
+        eventually("a refusal", lambda: queue.errors or self.receiver.most > number or (
+            self.receiver.open == number and (self.counter(counter) or {"refusals": 0})["refusals"] > before))
+        self.assertEqual((queue.errors, self.receiver.most), ([], number))
+        self.stop(queue, self.receiver)
+        eventually("the slots are free", lambda: self.receiver.open == 0 and self.in_use(counter) == 0)
+
+
+def keepers(service: Any) -> list[int]:
+    with open(f"/proc/{service.pid}/task/{service.pid}/children", encoding="ascii") as children:
+        return [int(pid) for pid in children.read().split()]
+
+
+class EndTest(KumoCase):
+    """The slots of a service that ends last as long as their connections."""
+
+    def is_free(self) -> bool:
+        return bool(self.call(SLOTSHARE, "run", "--host", HOST, "true")[0] == 0)
+
+    def assert_kept(self) -> None:
+        """Longer than the keeper waits for connections that are being opened."""
+        end = time.monotonic() + 1
+        while time.monotonic() < end:
+            self.assertFalse(self.is_free())
+
+    def test_killed_and_away(self) -> None:
+        service = self.serve(limit(2), start_new_session=True)
+        queue = self.send()
+        self.stall(2)
+        os.killpg(service.pid, signal.SIGKILL)
+        service.wait()
+        self.assert_kept()
+        self.assertIn("its 2 slots stay counted", self.log())
+
+        def is_refused() -> bool:
+            with contextlib.suppress(OSError):
+                return bool(self.pool.ask("EVALSHA", "0", 1, queue.path.name, 0, 9, 9, "0" * 36) == 1)
+            return False
+        eventually("a refusal instead of an error", is_refused)
+        self.serve(limit(2))
+        self.assertFalse(self.is_free())
+        self.receiver.flows.set()
+        eventually("mail flows again", lambda: len(self.receiver.mail) > 20)
+        self.assertEqual(self.receiver.most, 2)
+
+    def test_stopped_with_a_client_that_sends_lines(self) -> None:
+        """Its connection has any port. An older one of the same user does not matter."""
+        other = self.receive(0)
+        with socket.create_connection(other.socket.getsockname()), socket.socket(socket.AF_UNIX) as client:
+            service = self.serve(limit(1))
+            client.connect(self.path("socket"))
+            client.sendall(f"take host={HOST}\n".encode())
+            self.assertEqual(client.recv(100), b"ok 1\n")
+            keeper, = keepers(service)
+            with socket.create_connection(other.socket.getsockname()):
+                service.terminate()
+                self.assertEqual((service.wait(), client.recv(100)), (0, b""))
+                self.assert_kept()
+            eventually("the slot is free", self.is_free)
+            eventually("no process is left", lambda: gone(keeper))
+
+    def test_the_keeper_is_killed_first(self) -> None:
+        service = self.serve(limit(1))
+        self.send()
+        self.stall(1)
+        first, = keepers(service)
+        os.kill(first, signal.SIGKILL)
+        eventually("another keeper", lambda: set(keepers(service)) - {first})
+        service.kill()
+        self.assert_kept()
+
+    def test_systemd_keeps_the_descriptor(self) -> None:
+        """Both processes are killed. This test stores the descriptor and passes it on, as systemd does."""
+        with socket.socket(socket.AF_UNIX, socket.SOCK_DGRAM) as manager:
+            manager.bind(self.path("notify"))
+            manager.settimeout(60)
+            self.environment["NOTIFY_SOCKET"] = self.path("notify")
+            service = self.serve(limit(1))
+            self.assertEqual(manager.recv(100), b"FDSTOREREMOVE=1\nFDNAME=slots")
+            text, (stored,), _, _ = socket.recv_fds(manager, 100, 1)
+        self.assertEqual(text, b"FDSTORE=1\nFDPOLL=0\nFDNAME=slots")
+        self.send()
+        self.stall(1)
+        service.send_signal(signal.SIGSTOP)
+        os.kill(keepers(service)[0], signal.SIGKILL)
+        service.kill()
+        service.wait()
+        passes = 'LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=slots exec "$@" 3<&0 </dev/null'
+        self.serve(prefix=("sh", "-c", passes, "sh"), stdin=stored)
+        os.close(stored)
+        self.assert_kept()
+        self.receiver.flows.set()
+        eventually("mail flows again", lambda: len(self.receiver.mail) > 5)
+        self.assertEqual(self.receiver.most, 1)
+
+
+class NameTest(KumoCase):
+    """Limits apply however KumoMTA names a connection."""
+
+    def test_lists_and_ports(self) -> None:
+        self.serve(limit(2) + limit(1, 'domain "d.example"') + limit(3, 'host "192.0.2.1"') + limit(1, 'host "2001:db8::1"'))
+        for names, counter, number in (
+                (f"host=mx_list:{HOST}", COUNTER, 2), (f"host=mx_list:other.example:25,{HOST}:2525", COUNTER, 2),
+                ("host=mx_list:[192.0.2.1]:587", "host:192.0.2.1", 3), ("host=mx_list:192.0.2.1:587", "host:192.0.2.1", 3),
+                ("host=mx_list:[2001:db8::1]:25", "host:2001:db8::1", 1), (f"host=(a|b).(c|d) mx=a.c.,{HOST}.", COUNTER, 2),
+                ("domain=d.example:2525 host=mx.d.example:2525", "domain:d.example", 1)):
+            with self.subTest(names):
+                self.assert_limited(names, counter, number)
+
+    def test_a_source_with_spaces(self) -> None:
+        self.serve(limit(2, 'binding "pool_one__a"'))
+        self.assert_limited(f"binding=pool one, a domain=d.example host={HOST}", "binding:pool_one__a", 2)
+
+    def test_many_names(self) -> None:
+        """Each of 36 combinations has a counter for connections, and one for their rate."""
+        self.serve(limit(2, 'limit "each"') + "count_per = host\ncluster_outbound_throttle_connections = 1000\n")
+        self.assert_limited(f"host={GOOGLE}", "limit:each,host:alt1.aspmx.l.google.com", 2)
+
+    def test_domains_with_the_same_hosts(self) -> None:
+        """KumoMTA has named the site after a domain without a limit. Then mail for another one comes."""
+        self.serve(limit(2, 'domain "b.example"'))
+        self.send(names=f"domain=a.example host={HOST}", connections=5)
+        self.stall(5)
+        self.assertEqual(self.pool.ask("DOMAIN", HOST, "b.example"), "OK")
+        self.receiver.flows.set()
+        eventually("the limit applies", lambda: (self.counter("domain:b.example") or {}).get("refusals") and
+                   self.receiver.open == 2)
+        self.assertEqual(self.in_use("domain:b.example"), 2)
+        self.assertRegex(self.log(), "a.example and b.example have the same MX hosts.*limit the hosts instead")
+
+    def test_internal_queues(self) -> None:
+        self.serve(limit(0, 'binding "b"'))
+        self.receiver.flows.set()
+        for name in ("generator.kumomta.internal", "webhook.log_hook"):
+            self.send(1, f"binding=b domain={name} host={name}")
+        eventually("they are not limited", lambda: len(self.receiver.mail) == 2)
+
+
+class LimitTest(KumoCase):
+    """What limits say reaches KumoMTA, and what receivers say reaches the limits."""
+
+    def test_a_lower_limit_ends_connections(self) -> None:
+        self.serve(limit(4))
+        self.send()
+        self.stall(4)
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "--host", HOST, "1", "--for", "1h")[0], 0)
+        self.receiver.flows.set()
+        eventually("one is left", lambda: self.receiver.open == 1)
+        self.assertLess(len(self.receiver.mail), 1024, "before a connection has carried all its messages")
+
+    def test_an_idle_connection_gives_way(self) -> None:
+        self.serve(limit(1))
+        self.receiver.flows.set()
+        self.send(1, f"binding=a host={HOST}", idle_s=0.2)
+        self.send(1, f"binding=b host={HOST}", idle_s=0.2)
+        eventually("both have sent", lambda: len(self.receiver.mail) == 2)
+        self.assertEqual(self.receiver.most, 1)
+
+    def test_a_full_rate_of_an_hour(self) -> None:
+        self.serve(limit("3/3600", option="outbound_throttle_messages"))
+        self.receiver.flows.set()
+        queue = self.send(10)
+        eventually("the queue is put off", lambda: queue.delays)
+        self.assertLessEqual(max(queue.delays), 60)
+        self.assertRegex(self.log(), f'mail of KumoMTA waits for "slotshare host={HOST}": .*3')
+
+    def test_no_segment_yet(self) -> None:
+        """That is a refusal, because KumoMTA rests for a minute after an error. The reason is logged once."""
+        self.serve()
+        self.receiver.flows.set()
+        queues = [self.send(1), self.send(1)]
+        eventually("the reason", lambda: f'waits for "slotshare host={HOST}": ' in self.log())
+        self.make_segment(limit(2))
+        eventually("the mail arrives", lambda: len(self.receiver.mail) == 2 or queues[0].errors)
+        self.assertEqual((queues[0].errors, self.log().count("waits for")), ([], 1))
+
+    def test_replies_lower_the_limit(self) -> None:
+        self.serve(limit("auto"))
+        self.receiver.accepts = 3
+        self.send(names="binding=b domain=one.example host=(other|mx).one.example", connections=12,
+                  site="b->(other|mx).one.example@smtp_client")
+        counter = eventually("a lower limit", lambda: (found := self.counter(COUNTER)) and found["lowered"] and found)
+        self.assertIn("421 4.7.0 Too many concurrent", counter["source"])
+
+    def test_records(self) -> None:
+        self.serve(limit(2))
+        quoted = 'Command rejected Response { code: 421, enhanced_code: None, content: "a \\"b\\"", command: None }'
+        for site, response, replies in (
+                ("smtp_client", "451 4.7.1 later", 1), ("lua:hook", "451 4.7.1 later", 0),
+                ("smtp_client", "400 KumoMTA internal: connection refused", 0), ("smtp_client", "", 0),
+                ("smtp_client", f"400 KumoMTA internal: {quoted}, {quoted}", 2),
+                ("smtp_client", f"400 KumoMTA internal: {quoted[:30]}", 0)):
+            self.assertEqual(self.pool.ask("REPORT", f"s->{HOST}@{site}", "c:t@d.example!r.example:25", HOST, response), replies)
+
+
+class ClusterTest(KumoCase):
+    """Three nodes with bridges."""
+
+    def nodes(self, limits: str) -> list[sender.Pool]:
+        self.cluster = bridges.Cluster(limits, session="30", drain="30")
+        self.addCleanup(self.cluster.__exit__, None, None, None)
+        pools, self.services = [], []
+        for node in self.cluster.nodes:
+            self.services.append(self.serve("", "--name", node.segment, "--directory", node.directory, name=node.name))
+            pools.append(self.pool)
+        return pools
+
+    def share(self, number: int) -> None:
+        """Each node starts when the one before it has the limit."""
+        self.receiver.flows.set()
+        for i, pool in enumerate(self.nodes(limit(number))):
+            self.pool = pool
+            self.send(100000, tag=f"n{i}", connections=1000, messages=1024 if number > 1 else 5)
+            eventually(f"node {i} sends", lambda: self.receiver.count(f"n{i}-") >= 5 and self.receiver.most >= number)  # noqa: B023
+        self.assert_all_send()
+        self.assertEqual(self.receiver.most, number)
+
+    def assert_all_send(self, nodes: tuple[int, ...] = (0, 1, 2)) -> None:
+        self.receiver.mail.clear()
+        eventually("all send", lambda: all(self.receiver.count(f"n{i}-") >= 5 for i in nodes))
+
+    def test_a_limit_of_1(self) -> None:
+        self.share(1)
+
+    def test_a_limit_of_60(self) -> None:
+        self.share(60)
+
+    def test_a_service_is_killed(self) -> None:
+        self.share(6)
+        self.receiver.flows.clear()
+        self.services[0].kill()
+        time.sleep(1.5)  # in which the others would get its slots
+        self.receiver.flows.set()
+        self.assert_all_send((1, 2))
+        self.assertEqual(self.receiver.most, 6)
+
+    def test_explain_names_no_source_of_another_node(self) -> None:
+        self.pool = self.nodes(limit(2, 'limit "warm"') + "bindings = warm-*\ncount_per = binding\n")[1]
+        self.send(names=f"binding=warm-1 host={HOST}")
+        self.stall(2)
+        server = serve_dns({"mx": {"one.example": [HOST]}}, self.addCleanup)
+        first, second = (node.ask("explain", "--server", server, "one.example")[1] for node in self.cluster.nodes[:2])
+        self.assertIn("mail flows: no limit applies", first)
+        self.assertIn('mail WAITS: [limit "warm"]', second)
+
+
+# Enough of KumoMTA to run a policy: it has its own handler for init, and the service is there at the second attempt.
+MOCK = """
+handlers, attempts = {}, 0
+local several = { pre_init = true, should_enqueue_log_record = true, throttle_insert_ready_queue = true }
+local function same(value) return value end
+kumo = { make_egress_path = same, memoize = same, sleep = same, configure_log_hook = same, log_error = print }
+function kumo.on(event, handler)
+  assert(several[event] or not handlers[event], event .. ' already has a handler')
+  handlers[event] = handlers[event] or {}
+  table.insert(handlers[event], handler)
+end
+function kumo.configure_redis_throttles(server)
+  attempts = attempts + 1
+  assert(attempts > 1 and server.connect_timeout and server.recycle_timeout, 'no service')
+end
+kumo.dns = { lookup_mx = function() return { site_name = '(a|b).(c|d)', hosts = { 'b.d.', 'a.c.' } } end }
+package.loaded.kumo = kumo
+package.loaded.redis = { open = function() return { query = function(_, ...) print(...) end } end }
+kumo.on('init', same)
+local function shape(_, _, _, as_table) return as_table and { connection_limit = 7 } end
+shaper = SHAPER
+POLICY
+for _, handler in ipairs(handlers.pre_init) do handler() end
+local path = handlers.get_egress_path_config[1]('d.example', 's', '(a|b).(c|d)')
+print(path.connection_limit, path.idle_timeout, (next(path.additional_connection_limits)))
+handlers.throttle_insert_ready_queue[1] { queue_name = function() return 'campaign:tenant@e.example' end }
+handlers.should_enqueue_log_record[1]({ get_meta = function() return { site = 'S', queue = 'Q', peer_address = { name = 'P' },
+  response = { code = 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = 'later' } } end }, 'slotshare')
+"""
+
+
+class StartTest(Case):
+    """What the README tells people to install."""
+
+    @unittest.skipUnless(shutil.which("lua5.4"), "lua5.4 is not installed")
+    def test_the_policy(self) -> None:
+        with open(os.path.join(ADAPTER, "README.md"), encoding="utf-8") as page:
+            policy = re.findall(r"^```lua\n(.*?)^```", page.read(), re.MULTILINE | re.DOTALL)[0].replace("/usr/share/slotshare", ADAPTER)
+        for shaper, own in (("shape", "7"), ("{ get_egress_path_config = shape }", "7"), ("nil", "nil")):
+            status, out, errors = self.call("lua5.4", "-e", MOCK.replace("SHAPER", shaper).replace("POLICY", policy))
+            self.assertEqual((status, errors), (0, ""))
+            self.assertRegex(out, r"\Awaiting for slotshare-socket at unix:///run/slotshare/redis.*group slotshare")
+            self.assertEqual(out.splitlines()[1:], [
+                f"{own}\t2s\tslotshare binding=s domain=d.example host=(a|b).(c|d) mx=a.c.,b.d.",
+                "DOMAIN\t(a|b).(c|d)\te.example", "REPORT\tS\tQ\tP\t421 4.7.0 later"])
+
+    def test_version(self) -> None:
+        self.assertRegex(subprocess.check_output([SERVICE, "--version"], text=True), r"\Aslotshare-socket \d+\.\d+\.\d+\S*\n\Z")
+
+
+if __name__ == "__main__":
+    if not own_network():
+        KumoCase.setUp = lambda self: self.skipTest("needs a network namespace")  # type: ignore[method-assign]
+    unittest.main(warnings="ignore")  # Threads of the stand-in outlive their tests.

@@ -1,0 +1,40 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Read the names and log records of KumoMTA. All functions change the text that they get. */
+#include <slotshare/slotshare.h>
+#include <stdbool.h>
+#include <stddef.h>
+
+/** What the name of a lease says. Absent texts are NULL. */
+struct lease_name {
+    struct slotshare_connection to; /**< its host as site_acquire() takes it */
+    const char *site;               /**< KumoMTA's name for these hosts */
+};
+
+enum name_kind {
+    NAME_INVALID,
+    NAME_OWN, /**< a limit of KumoMTA, or a queue that opens no SMTP connections */
+    NAME_SLOT
+};
+
+/** Read "slotshare binding=B domain=D host=SITE mx=HOST,HOST". Each part is optional. */
+enum name_kind kumomta_read_name(struct lease_name *out, char *text);
+
+/** Return a domain without its port. */
+const char *kumomta_read_domain(char *text);
+
+/**
+ * Read the names of a log record.
+ * @param site   "SOURCE->SITE@PROTOCOL"
+ * @param queue  "CAMPAIGN:TENANT@DOMAIN!ROUTING_DOMAIN", or a part of it with the domain
+ * @return false: it is not about an SMTP connection
+ */
+bool kumomta_read_record(struct slotshare_connection *out, char *site, char *queue);
+
+/**
+ * Get the next reply of a receiver from the response of a log record. That is either the reply, or
+ * a text of KumoMTA that quotes one for each host that it has tried.
+ * @param rest  the response; advanced to what is left of it
+ * @return false: there is no further one
+ */
+bool kumomta_next_reply(const char **rest, char *out, size_t size);
