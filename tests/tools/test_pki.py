@@ -35,7 +35,8 @@ class Pki(Case):
         for name in ("mta1", "mta2.example.com"):
             status, out, errors = self.pki("member", name)
             self.assertEqual((status, errors), (0, ""))
-            self.assertIn(f"certificate = /etc/slotshare/{name}.pem", out)
+            self.assertIn(f"install -m 644 {name}.pem /etc/slotshare/node.pem", out)
+            self.assertIn("certificate = /etc/slotshare/node.pem", out)
             self.assertEqual(self.openssl("verify", "-x509_strict", "-purpose", "sslserver",
                                           "-verify_hostname", name, "-CAfile", "ca.pem",
                                           f"{name}.pem"), f"{name}.pem: OK\n")
