@@ -215,7 +215,7 @@ static void *sleep_long(void *arg) {
         struct wait_turn turn = {0};
         (void)wait_sleep(counter, &value, &last, &turn, 1000000);
     }
-    wait_leave(counter, wait_ask(counter, WAIT_SLEEPERS), false); /* ends the claim for it */
+    wait_leave(NULL, counter, wait_ask(counter, WAIT_SLEEPERS), false); /* ends the claim for it */
     return NULL;
 }
 
