@@ -69,6 +69,9 @@ static const struct command command = {
         "'slotshare reload' does the same and prints the result.\n"
         "SIGUSR1, SIGUSR2: ignored.\n"
         "\n"
+        "If FILE has errors, a member of a cluster starts with the text that it has loaded last,\n"
+        "and all displays warn about that.\n"
+        "\n"
         "If this node's address, its name or port, or the time of its certificate is not "
         "available\n"
         "yet, the bridge logs that and retries. If its main loop hangs for a minute, the bridge "
@@ -83,7 +86,7 @@ static const struct command command = {
              "  3  the segment was removed or replaced while the bridge ran\n"
              "  4  the network library is stuck: restart the bridge\n"
              "  5  a committed configuration could not be stored: see the log\n"
-             "  78  the configuration has errors: correct it, then start again",
+             "  78  the configuration has errors, and no good one is stored: correct it",
 };
 
 static int refuse(const char *option, const char *words, const char *value) {

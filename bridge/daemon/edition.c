@@ -19,25 +19,31 @@ void edition_error(struct conf_errors *errors, const char *path, const char *for
     va_end(args);
     char **grown = reallocarray(errors->line, errors->count + 1, sizeof *grown);
     errors->line = grown != NULL ? grown : errors->line;
-    if (grown != NULL && asprintf(&errors->line[errors->count], "%s: %s", path, what) >= 0) {
+    if (grown != NULL && asprintf(&errors->line[errors->count], "%s%s%s", path != NULL ? path : "",
+                                  path != NULL ? ": " : "", what) >= 0) {
         errors->count++;
     }
+}
+
+/* Parse out->text as a file. */
+static int parse_file(struct edition *out, const char *path, struct conf_errors *errors) {
+    out->file_size = out->size;
+    if (conf_load_text(path, out->text, out->size, NULL, &out->conf, errors) != 0) {
+        return -1;
+    }
+    out->digest = conf_digest(out->conf);
+    return 0;
 }
 
 int edition_read(struct edition *out, const char *path, struct conf_errors *errors) {
     *out = (struct edition){0};
     /* Check the same bytes that are kept, because the file may change in between. */
-    int result = conf_read(path, &out->text, &out->size, errors);
-    if (result == 0) {
-        result = conf_load_text(path, out->text, out->size, NULL, &out->conf, errors);
-    }
-    out->file_size = out->size;
-    if (result != 0) {
+    if (conf_read(path, &out->text, &out->size, errors) != 0 ||
+        parse_file(out, path, errors) != 0) {
         edition_free(out);
-    } else {
-        out->digest = conf_digest(out->conf);
+        return -1;
     }
-    return result;
+    return 0;
 }
 
 uint64_t edition_hash_file(const char *path) {
@@ -56,6 +62,18 @@ static size_t file_size(const char *text, size_t size) {
     static const char head[] = "\n[changes]\n";
     const char *at = memmem(text, size, head, sizeof head - 1);
     return at != NULL ? (size_t)(at - text) : size;
+}
+
+int edition_parse(struct edition *out, const char *path, const char *text, size_t size) {
+    struct conf_errors errors = {0};
+    *out = (struct edition){.text = strndup(text, file_size(text, size))};
+    out->size = out->text != NULL ? strlen(out->text) : 0;
+    const int result = out->text != NULL ? parse_file(out, path, &errors) : -1;
+    conf_errors_free(&errors);
+    if (result != 0) {
+        edition_free(out);
+    }
+    return result;
 }
 
 /* Parse a text that was checked before. @return 0; -1 */

@@ -19,7 +19,7 @@
 #include "conf/deal.h"
 #include "shm/monitor/text.h"
 
-enum { FILES = STATE_COMMAND + 1, LINE_MAX_BYTES = 512, SUFFIX_MAX = 16 };
+enum { FILES = STATE_LOADED + 1, LINE_MAX_BYTES = 512, SUFFIX_MAX = 16 };
 
 /* Every format begins with this and its number, and ends with this comment and a version. */
 #define HEAD "; slotshare state "
@@ -81,9 +81,9 @@ static int open_directory(const char *path, char *error, size_t size) {
 
 int state_open(struct state **out, const char *directory, const char *name, const char *node,
                const char *cluster, char *error, size_t error_size) {
-    static const char *const suffix[FILES] = {"committed", "promised",  "proposed1",
-                                              "proposed2", "proposed3", "proposed4",
-                                              "starts",    "adopted",   "command"};
+    static const char *const suffix[FILES] = {"committed", "promised",  "proposed1", "proposed2",
+                                              "proposed3", "proposed4", "starts",    "adopted",
+                                              "command",   "loaded"};
     *out = NULL;
     int fd = open_directory(directory, error, error_size);
     if (fd < 0) {
@@ -213,8 +213,9 @@ static int check_content(const struct state *state, enum state_file file, struct
                           state_path(state, file), wrong);
     }
     take_version(out);
+    memcpy(out->node, head.node, sizeof out->node);
     /* What a host has begun counts also after it was renamed, or has joined a cluster. */
-    if (file == STATE_STARTS ||
+    if (file == STATE_STARTS || state->node[0] == '\0' ||
         (strcmp(head.node, state->node) == 0 && strcmp(head.cluster, state->cluster) == 0)) {
         return 1;
     }

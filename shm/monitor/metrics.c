@@ -52,6 +52,8 @@ static const struct metric {
 };
 enum { METRICS = sizeof metrics / sizeof *metrics };
 
+#define WARNING_HELP "1 while the bridge warns: file-refused, files-differ, or twin"
+
 /* Write the help of a column as a sentence, without what is said about its special values. */
 static const char *describe(const struct metric *metric, char out[128]) {
     const char *help = view_column(metric->view, metric->field)->help;
@@ -146,6 +148,11 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
             write_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
         }
     }
+    metrics_write_head(out, format, "bridge_warning", WARNING_HELP);
+    for (enum bulletin_kind kind = 0; kind < BULLETIN_KINDS; kind++) {
+        fprintf(out, "slotshare_bridge_warning{kind=\"%s\"} %d\n", bulletin_word(kind),
+                snapshot->bulletin.text[kind][0] != '\0');
+    }
     metrics_write_head(out, format, "counters_left_out", "Counters that are not shown here");
     fprintf(out, "slotshare_counters_left_out %zu\n", snapshot->left_out);
 }
@@ -166,4 +173,5 @@ void metrics_describe(FILE *out) {
     for (size_t i = 0; i < METRICS; i++) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name, describe(&metrics[i], help));
     }
+    fputs("  slotshare_bridge_warning\n      " WARNING_HELP "\n", out);
 }

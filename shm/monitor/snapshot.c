@@ -369,6 +369,7 @@ int snapshot_read(struct source *source, const struct snapshot_choice *choice,
     int members = slotshare_stat_members(source->handle, visit_member, &reading);
     (void)slotshare_stat_blocked(source->handle, visit_blocked, out);
     out->apart = slotshare_trouble(source->handle, out->problem, sizeof out->problem) == EXDEV;
+    bulletin_read(stat.path, &out->bulletin);
     out->damaged = slots != SLOTSHARE_OK || owners != SLOTSHARE_OK || counters != SLOTSHARE_OK ||
                    members != SLOTSHARE_OK;
     if (is_whole) {

@@ -256,6 +256,11 @@ void trouble_find(const struct snapshot *snapshot, int64_t wait_ms, struct troub
     if (snapshot->from == NULL) { /* else the counters are of another node */
         add_limits(snapshot, wait_ms, out);
     }
+    for (size_t i = 0; i < BULLETIN_KINDS; i++) {
+        if (snapshot->bulletin.text[i][0] != '\0') {
+            trouble_add(out, TROUBLE_WARNING, "%s", snapshot->bulletin.text[i]);
+        }
+    }
     add_blocked(snapshot, out);
     add_members(snapshot, out);
     add_without_slot(snapshot->without_slot, out);

@@ -53,11 +53,21 @@ tests:
         values: 5x29 9x1600
       - series: slotshare_blocked_seconds{instance="mta1", receiver="mx.example.com"}
         values: _x29 1+60x1600
+      - series: slotshare_bridge_warning{instance="mta1", kind="twin"}
+        values: 0x29 1x1600
     alert_rule_test:
       - {eval_time: 30m, alertname: SlotshareLimitLowered}
       - {eval_time: 30m, alertname: SlotshareLimitsDiffer}
       - {eval_time: 30m, alertname: SlotshareBlocked}
+      - {eval_time: 30m, alertname: SlotshareBridgeWarns}
       - {eval_time: 12h, alertname: SlotshareDrained}
+      - eval_time: 2h
+        alertname: SlotshareBridgeWarns
+        exp_alerts:
+          - exp_labels: {severity: warning, instance: mta1, kind: twin}
+            exp_annotations:
+              summary: "The bridge on mta1 warns: twin"
+              description: "The cause, and what to do, on that node: slotshare status"
       - eval_time: 2h
         alertname: SlotshareLimitLowered
         exp_alerts:
