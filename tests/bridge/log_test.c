@@ -96,9 +96,21 @@ static int said_priority;
 static char said[300];
 static pthread_mutex_t syslog_lock = PTHREAD_MUTEX_INITIALIZER;
 
-/* The linker defines this name, by --wrap=syslog.
+/* The linker calls these names, by --wrap. With _FORTIFY_SOURCE, syslog() is the second one.
  * NOLINTBEGIN(bugprone-reserved-identifier) */
 void __wrap_syslog(int priority, const char *format, ...);
+void __wrap___syslog_chk(int priority, int flag, const char *format, ...);
+
+void __wrap___syslog_chk(int priority, int flag, const char *format, ...) {
+    va_list args;
+    (void)flag;
+    (void)pthread_mutex_lock(&syslog_lock);
+    va_start(args, format);
+    (void)vsnprintf(said, sizeof said, format, args);
+    va_end(args);
+    said_priority = priority;
+    (void)pthread_mutex_unlock(&syslog_lock);
+}
 
 void __wrap_syslog(int priority, const char *format, ...) {
     va_list args;
