@@ -28,6 +28,7 @@ static const char limited[] = "[global]\ncluster_max_outbound_connections = %d\n
                               "[host \"hot\"]\ncluster_max_outbound_connections = %d\n"
                               "[host \"full\"]\ncluster_max_outbound_connections = %d\n"
                               "[host \"heal\"]\ncluster_max_outbound_connections = %d\n"
+                              "[host \"fresh\"]\ncluster_max_outbound_connections = %d\n"
                               "[host \"rated\"]\ncluster_outbound_throttle_connections = %d/60\n"
                               "[binding \"%s\"]\ncluster_max_outbound_connections = 40\n"
                               "count_per = binding domain\n";
@@ -49,7 +50,7 @@ static bool write_config(const struct world *world, const char *path, struct lim
     /* In the cluster, three nodes share each limit. On a single host, the share is the limit. */
     int nodes = clustered ? 3 : 1;
     good = good && fprintf(file, limited, limits.other, nodes * limits.hot, nodes * limits.full,
-                           nodes, nodes * 4, connection_of("long").binding) > 0;
+                           nodes, nodes, nodes * 4, connection_of("long").binding) > 0;
     if (limits.all > 0) {
         good = good && fprintf(file, "[limit \"all\"]\ncluster_max_outbound_connections = %d\n",
                                nodes * limits.all) > 0;
