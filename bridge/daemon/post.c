@@ -38,6 +38,21 @@ static void describe_differences(struct daemon *daemon, char *out) {
     }
 }
 
+static void describe_twin(struct daemon *daemon, char *out) {
+    struct net_twin twin;
+    if (!net_find_twin(daemon->net, daemon->now, &twin)) {
+        return;
+    }
+    (void)snprintf(out, BULLETIN_TEXT_MAX,
+                   "two machines are member %s, at %s and %s, so limits can be exceeded: stop the "
+                   "mail server and the bridge of one",
+                   twin.name, twin.address[0], twin.address[1]);
+    if (log_rate_ok(&daemon->twin_rate, daemon->now, COMPLAIN_MS, NULL)) {
+        log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason", out,
+                  NULL);
+    }
+}
+
 void daemon_post(struct daemon *daemon) {
     struct bulletin bulletin = {0};
     if (daemon->own_file.refused[0] != '\0') {
@@ -48,6 +63,7 @@ void daemon_post(struct daemon *daemon) {
     }
     if (daemon->conf->clustered) {
         describe_differences(daemon, bulletin.text[BULLETIN_FILES_DIFFER]);
+        describe_twin(daemon, bulletin.text[BULLETIN_TWIN]);
     }
     if (memcmp(&bulletin, &daemon->posted, sizeof bulletin) != 0 &&
         bulletin_post(control_path(daemon->control), &bulletin, &daemon->posted_fd) == 0) {

@@ -96,6 +96,15 @@ enum net_renewal net_renew(struct net *net, const struct conf *conf, char *error
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
     error[0] = '\0';
     set_joins(net, conf);
+    const char *url = conf->listen[0] != '\0' || conf->self == CONF_SELF_NONE
+                          ? conf->listen
+                          : conf->member[conf->self].url;
+    if (*url != '\0' && strcmp(url, net->own.url) != 0 &&
+        net_tls_wanted(url) == net_tls_wanted(net->own.url)) {
+        net_probe_free(net->own.probe);
+        net->own = (struct net_own){.changed = true};
+        (void)snprintf(net->own.url, sizeof net->own.url, "%s", url);
+    }
     return net_has_tls(net) ? renew(net, path, error, error_size) : NET_RENEWAL_NONE;
 }
 
@@ -165,6 +174,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
         return errno == EAGAIN ? NET_LATER : -1;
     }
+    (void)snprintf(net->own.url, sizeof net->own.url, "%s", listen_url(net));
     const int result = publisher_open(net, url, error, error_size);
     if (result != 0) {
         return result;

@@ -5,7 +5,6 @@
 
 #include <errno.h>
 #include <mbedtls/net_sockets.h>
-#include <netdb.h>
 #include <pthread.h>
 #include <stdatomic.h>
 #include <stdio.h>
@@ -22,7 +21,7 @@ enum { RUNS, FINISHED, ABANDONED };
 
 struct net_probe {
     atomic_int state;
-    struct conf_member member;
+    struct conf_member member; /* without a name: only find its addresses */
     mbedtls_net_context socket;
     struct tls_side *side; /* NULL: no TLS */
     mbedtls_ssl_context session;
@@ -34,6 +33,9 @@ static void destroy(struct net_probe *probe) {
     mbedtls_ssl_free(&probe->session);
     mbedtls_net_free(&probe->socket);
     tls_side_close(probe->side);
+    if (probe->result.addresses != NULL) {
+        freeaddrinfo(probe->result.addresses);
+    }
     free(probe);
 }
 
@@ -177,7 +179,11 @@ static void try_addresses(struct net_probe *probe) {
 
 static void *run_thread(void *arg) {
     struct net_probe *probe = arg;
-    try_addresses(probe);
+    if (probe->member.name[0] == '\0') {
+        probe->result.addresses = resolve(probe, AF_UNSPEC, 0);
+    } else {
+        try_addresses(probe);
+    }
     if (atomic_exchange(&probe->state, FINISHED) == ABANDONED) {
         destroy(probe);
     }
@@ -207,13 +213,19 @@ struct net_probe *net_probe_start(const struct conf_member *member,
     probe->member = *member;
     mbedtls_net_init(&probe->socket);
     mbedtls_ssl_init(&probe->session);
-    if ((net_tls_wanted(member->url) && !set_up_tls(probe, files)) ||
+    if ((files != NULL && net_tls_wanted(member->url) && !set_up_tls(probe, files)) ||
         pthread_create(&thread, NULL, run_thread, probe) != 0) {
         destroy(probe);
         return NULL;
     }
     (void)pthread_detach(thread);
     return probe;
+}
+
+struct net_probe *net_probe_find(const char *url) {
+    struct conf_member nobody = {0};
+    (void)snprintf(nobody.url, sizeof nobody.url, "%s", url);
+    return net_probe_start(&nobody, NULL);
 }
 
 const struct net_probe_result *net_probe_read(const struct net_probe *probe) {

@@ -37,6 +37,9 @@ enum {
     MEMBER_CONNECTIONS = 4, /* of one member; with more, its oldest is closed */
     PLAIN_CONNECTIONS = MEMBER_CONNECTIONS * CONF_MEMBERS_MAX, /* without TLS, of all members */
     UNACKNOWLEDGED_MS = 30000,                                 /* TCP_USER_TIMEOUT */
+    FOLLOW_MS = 5000, /* between two looks at the address of this node */
+    COMPLAIN_MS = 300000,
+    TWIN_MS = 5000, /* both must live for so long; a probe's connection ends earlier */
     BACKLOG = 128,
     ENDED = EPOLLRDHUP | EPOLLHUP | EPOLLERR,
 };
@@ -287,12 +290,11 @@ static bool set_option(int fd, int level, int name, int value) {
     return setsockopt(fd, level, name, &value, sizeof value) == 0;
 }
 
-/* @return 0; -1: errno says why */
+/* Replace the listener. @return 0; -1: errno says why, and the old one stays */
 static int listen_at(struct net *net, const struct addrinfo *to) {
     struct sockaddr_in6 bound = {0};
     socklen_t size = sizeof bound;
     int fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_TCP);
-    net->listener = fd;
     if (to->ai_family == AF_INET6) { /* "::" includes IPv4, whatever the system's default is */
         (void)set_option(fd, IPPROTO_IPV6, IPV6_V6ONLY, 0);
     }
@@ -303,9 +305,15 @@ static int listen_at(struct net *net, const struct addrinfo *to) {
         !set_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS) ||
         !set_option(fd, IPPROTO_TCP, TCP_MAXSEG, SEGMENT_MAX) ||
         bind(fd, to->ai_addr, to->ai_addrlen) != 0 || listen(fd, BACKLOG) != 0 ||
-        getsockname(fd, (struct sockaddr *)&bound, &size) != 0) {
+        getsockname(fd, (struct sockaddr *)&bound, &size) != 0 ||
+        !watch(net, fd, EPOLLIN | EPOLLET, NULL)) {
+        const int code = errno;
+        close(fd);
+        errno = code;
         return -1;
     }
+    close(net->listener);
+    net->listener = fd;
     net->port = ntohs(bound.sin6_port); /* IPv4 has it at the same place */
     write_address(&bound, net->address);
     return 0;
@@ -348,8 +356,7 @@ int publisher_open(struct net *net, const char *url, char *error, size_t error_s
     net->greeting = message_new(connection_publisher, NULL, 0);
     net->epoll = epoll_create1(EPOLL_CLOEXEC);
     const int result = listen_on(net, url, error, error_size);
-    if (result != 0 || (net->greeting != NULL && watch(net, net->event_fd, EPOLLIN, NULL) &&
-                        watch(net, net->listener, EPOLLIN | EPOLLET, NULL))) {
+    if (result != 0 || (net->greeting != NULL && watch(net, net->event_fd, EPOLLIN, NULL))) {
         return result;
     }
     return text_error(error, error_size, "cannot listen on %s: %s", url, strerror(errno));
@@ -359,10 +366,110 @@ void publisher_close(struct net *net) {
     while (net->connections > 0) {
         connection_close(net->connection[--net->connections]);
     }
+    net_probe_free(net->own.probe);
     tls_side_close(net->tls);
     close(net->listener);
     close(net->epoll);
     message_drop(net->greeting);
+}
+
+/* ---- another address ---- */
+
+static bool is_loopback(const char *address) {
+    return strncmp(address, "127.", 4) == 0 || strcmp(address, "::1") == 0;
+}
+
+/* Listen on one of these addresses, unless the listener serves one already. Do not follow a name to
+ * loopback, where no member can reach this node. @return false: none is of this host */
+static bool move_listener(struct net *net, const struct addrinfo *list) {
+    const bool everywhere = strcmp(net->address, "::") == 0 || strcmp(net->address, "0.0.0.0") == 0;
+    char address[INET6_ADDRSTRLEN];
+    for (const struct addrinfo *to = list; to != NULL; to = to->ai_next) {
+        const struct sockaddr_in *any =
+            (const void *)to->ai_addr; /* IPv6 has the port there, too */
+        write_address((const void *)to->ai_addr, address);
+        if (ntohs(any->sin_port) == net->port &&
+            (everywhere || strcmp(address, net->address) == 0)) {
+            return true;
+        }
+    }
+    for (const struct addrinfo *to = list; to != NULL; to = to->ai_next) {
+        write_address((const void *)to->ai_addr, address);
+        if ((!is_loopback(address) || is_loopback(net->address)) && listen_at(net, to) == 0) {
+            log_event(net->log, LOG_LEVEL_NOTICE, "address_changed", "address", net->address,
+                      "port", log_uint(net->port).text, NULL);
+            return true;
+        }
+    }
+    return false;
+}
+
+void publisher_follow(struct net *net, uint64_t now) {
+    struct net_own *own = &net->own;
+    const struct net_probe_result *found = net_probe_read(own->probe);
+    if (found != NULL) {
+        if (move_listener(net, found->addresses)) {
+            own->changed = false;
+        } else if (found->addresses != NULL && log_rate_ok(&own->rate, now, COMPLAIN_MS, NULL)) {
+            log_event(net->log, LOG_LEVEL_WARNING, "address_not_changed", "url", own->url,
+                      "address", net->address, "reason",
+                      "the URL has no address of this host now, or its port is in use", NULL);
+        }
+        net_probe_free(own->probe);
+        own->probe = NULL;
+    }
+    if (own->probe == NULL && now >= own->next_ms) {
+        own->next_ms = now + FOLLOW_MS;
+        own->probe = own->changed || address_kind(own->url) == ADDRESS_NAME
+                         ? net_probe_find(own->url)
+                         : NULL;
+    }
+}
+
+/* ---- two machines with one identity ---- */
+
+/* Return whether the other side has acknowledged data after this time. The connection from a
+ * member's former address stays open for a while, but acknowledges nothing. */
+static bool lives_after(const struct connection *c, uint64_t time, uint64_t now) {
+    struct tcp_info info;
+    socklen_t size = sizeof info;
+    return getsockopt(c->socket.fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
+           now > time + info.tcpi_last_ack_recv;
+}
+
+/* If the URL of this node has changed, one member can be connected to both of its addresses. */
+static bool have_same_end(const struct connection *a, const struct connection *b) {
+    struct sockaddr_in6 end[2] = {0};
+    return getsockname(a->socket.fd, (struct sockaddr *)&end[0], &(socklen_t){sizeof *end}) == 0 &&
+           getsockname(b->socket.fd, (struct sockaddr *)&end[1], &(socklen_t){sizeof *end}) == 0 &&
+           memcmp(&end[0], &end[1], sizeof *end) == 0;
+}
+
+/* Several nodes can share a certificate with several names, or with a pattern. */
+static bool names_only_one(const struct net *net, const struct connection *c) {
+    const mbedtls_x509_crt *certificate = mbedtls_ssl_get_peer_cert(&c->session);
+    size_t names = tls_names(certificate, net->conf->node);
+    for (size_t i = 0; i < NET_NAMES_MAX && net->known[i].name[0] != '\0'; i++) {
+        names += tls_names(certificate, net->known[i].name);
+    }
+    return names == 1 && strchr(c->name, '*') == NULL;
+}
+
+bool net_find_twin(const struct net *net, uint64_t now, struct net_twin *out) {
+    for (size_t i = 0; i < net->connections; i++) {
+        const struct connection *a = net->connection[i];
+        for (size_t j = 0; j < i && a->admitted && a->member != CONNECTION_NO_MEMBER; j++) {
+            const struct connection *b = net->connection[j];
+            const uint64_t both = (a->since_ms > b->since_ms ? a->since_ms : b->since_ms) + TWIN_MS;
+            if (b->admitted && a->member == b->member && strcmp(a->address, b->address) != 0 &&
+                lives_after(a, both, now) && lives_after(b, both, now) && have_same_end(a, b) &&
+                names_only_one(net, a)) {
+                *out = (struct net_twin){net->known[a->member].name, {b->address, a->address}};
+                return true;
+            }
+        }
+    }
+    return false;
 }
 
 /* ---- members ---- */

@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: MIT
 """Network paths with faults: large packets are lost, or one of two addresses does not answer."""
 import os
+import shutil
 import socket
 import subprocess
 import sys
@@ -9,6 +10,7 @@ import tempfile
 import unittest
 
 from nodes import Cluster, SLOTSHARE, wait_for
+from bridges import Node
 from space import Network, command, isolate
 
 ROOM = 1280  # bytes of a packet that every IPv6 path can carry
@@ -51,12 +53,12 @@ class Loopback(unittest.TestCase):
 class Paths(unittest.TestCase):
     @classmethod
     def setUpClass(cls):
-        cls.network = Network(2)
+        cls.network = Network(3)
         cls.addClassCleanup(cls.network.close)
 
     def transfer(self):
         """Send some packets by TCP from the first host to the second. @return whether they arrive."""
-        one, two = self.network.hosts
+        one, two = self.network.hosts[:2]
         receive = ("import socket; s = socket.create_server(('', 7000)); print(flush=True);"
                    "c = s.accept()[0]; c.settimeout(3); n = 0\n"
                    "while n < 9000: n += len(c.recv(9999))")
@@ -76,7 +78,7 @@ class Paths(unittest.TestCase):
             host.run("iptables", "-w", "-A", "INPUT", "-m", "length", "--length", f"{ROOM + 1}:65535",
                      "-j", "DROP")
         self.assertFalse(self.transfer())
-        with cluster_on(self.network, [f"tcp://{h.address}:7946" for h in self.network.hosts]) as cluster:
+        with cluster_on(self.network, [f"tcp://{h.address}:7946" for h in self.network.hosts[:2]]) as cluster:
             one, two = cluster.nodes
             one.start()
             two.start(found=False)
@@ -88,7 +90,7 @@ class Paths(unittest.TestCase):
 
     def test_one_address_of_a_name(self):
         """The second host's name has an IPv6 and an IPv4 address. Its bridge listens on one of them."""
-        first, second = (host.address for host in self.network.hosts)
+        first, second = (host.address for host in self.network.hosts[:2])
         for i, host in enumerate(self.network.hosts, 1):
             host.run("ip", "address", "add", f"2001:db8::{i}/64", "dev", host.device, "nodad")
         self.name("two.example", "2001:db8::2", second)
@@ -104,7 +106,7 @@ class Paths(unittest.TestCase):
 
     def test_the_own_name_leads_nowhere(self):
         """Debian's installer writes "127.0.1.1 HOST" into /etc/hosts. Members are given by name."""
-        urls = [f"tls+tcp://{host.name}:7946" for host in self.network.hosts]
+        urls = [f"tls+tcp://{host.name}:7946" for host in self.network.hosts[:2]]
         with Cluster(limits=LIMITS, urls=urls, scheme="tls+tcp", start=False) as cluster:
             for node, own in zip(cluster.nodes, self.network.hosts):
                 path = os.path.join(cluster.directory, own.name + ".hosts")
@@ -130,6 +132,56 @@ class Paths(unittest.TestCase):
                 "[cluster]", "[cluster]\ntls = off\ninsecure = yes"))
             two.run()
             wait_for("the reason", lambda: two.says("event=start_waits") and two.says("set listen = "))
+
+    def tls_cluster(self, second):
+        """Return two running bridges with certificates. second: the host in the URL of mta2"""
+        urls = [f"tls+tcp://{host}:7946" for host in (self.network.hosts[0].address, second)]
+        cluster = self.enterContext(Cluster(urls=urls, scheme="tls+tcp", start=False))
+        for node, host in zip(cluster.nodes, self.network.hosts):
+            node.prefix = host.prefix()
+            node.start()
+        wait_for("sessions", lambda: all(n.says("event=session ") for n in cluster.nodes))
+        return cluster
+
+    def test_another_address(self):
+        """A member gets another address, and its name follows. Then its file names another port."""
+        host, new = self.network.hosts[1], "10.1.0.22"
+
+        def move(old, to):
+            host.run("ip", "address", "del", f"{old}/24", "dev", host.device)
+            host.run("ip", "address", "add", f"{to}/24", "dev", host.device)
+        self.name("two.example", host.address)
+        cluster = self.tls_cluster("two.example")
+        one, two = cluster.nodes
+        move(host.address, new)
+        self.addCleanup(move, new, host.address)
+        with open("/etc/hosts", "w", encoding="ascii") as out:  # the file of name()
+            out.write(f"{new} two.example\n")
+        wait_for("the new address", lambda: two.says(f"event=address_changed address={new} port=7946"))
+        wait_for("new connections", lambda: all(n.log().count("event=member_connected") > 1 for n in cluster.nodes))
+        cluster.take_until([cluster.worker(1)], 12, 12)
+        two.url = f"tls+tcp://{new}:7947"
+        for node in cluster.nodes:
+            node.reload(cluster.config_of(node))
+        wait_for("the new port", lambda: one.says(f"event=member_connected member=mta2 url={two.url}"))
+        self.assertFalse(one.says("event=member_twice"))
+
+    def test_a_clone(self):
+        """A copy of a member, with its name, certificate and state, runs on a third host."""
+        cluster = self.tls_cluster(self.network.hosts[1].address)
+        one, two = cluster.nodes
+        clone = Node(cluster, "clone", two.url)
+        clone.prefix = self.network.hosts[2].prefix()
+        shutil.copy(os.path.join(two.state, "mta2.committed"), clone.state)
+        clone.write_config(cluster.config_of(two).replace(two.state, clone.state).replace(
+            f"directory = {two.directory}", f"directory = {clone.directory}\nlisten = tls+tcp://0.0.0.0:7946"))
+        cluster.nodes.append(clone.start())
+        wait_for("the log", lambda: one.says("event=member_twice member=mta2"))
+        code, out, _ = one.ask("status", "--check")
+        self.assertEqual(code, 1)
+        self.assertIn("two machines are member mta2, at 10.1.0.2 and 10.1.0.3", out.splitlines()[0])
+        clone.kill()
+        wait_for("the end of the warning", lambda: "two machines" not in one.ask("status")[1])
 
     def name(self, name, *addresses):
         """Set /etc/hosts for the processes here."""
