@@ -26,8 +26,10 @@ static void describe_differences(struct daemon *daemon, char *out) {
             member->differs_since = daemon->now;
         } else if (daemon->now > member->differs_since + UINT64_C(2) * daemon->timers.session &&
                    length < sizeof who) {
-            length += (size_t)snprintf(who + length, sizeof who - length, "%s%s",
-                                       length > 0 ? ", " : "", member->name);
+            const char *version = daemon_member_version(daemon, member);
+            length += (size_t)snprintf(who + length, sizeof who - length,
+                                       *version != '\0' ? "%s%s (%s)" : "%s%s%s",
+                                       length > 0 ? ", " : "", member->name, version);
         }
     }
     if (length > 0) {
