@@ -9,6 +9,7 @@ import unittest
 import urllib.request
 
 from bridges import BUILD, Cluster, free_ports, wait_for
+from warm_up_test import set_day
 
 SHMSTAT = os.path.join(BUILD, "bin", "shmstat")
 HOST = "mx.example.com"
@@ -57,6 +58,39 @@ class Alone(unittest.TestCase):
         wait_for("all that is left", lambda: self.begin(worker) >= 8 and rate["limit"] <= json.loads(
             self.node.ask("explain", "--host", HOST, "--json")[1])["counters"][-1]["in_use"])
         self.assertLessEqual(self.begun, 20)
+
+    def test_a_time_off(self):
+        """What has begun ends while the host is off, but not when its clock jumps."""
+        node = self.node
+        self.configure(DAY)
+        set_day(node, 0)
+        node.start()
+        boot = os.path.join(self.cluster.directory, "boot")
+
+        def restart(days, booted, wanted):
+            """Start with a new segment, and wait until so many can begin, but no more."""
+            self.cluster.workers.pop().close()
+            node.kill(signal.SIGTERM if days % 2 else signal.SIGKILL)
+            node.reboot()
+            set_day(node, days)
+            if booted:
+                with open(boot, "a", encoding="ascii") as out:
+                    out.write("1")
+            node.start(found=False)
+            spend(wanted)
+
+        def spend(wanted):
+            worker = self.cluster.worker(0)
+            self.begun = 0
+            wait_for(f"{wanted} starts", lambda: self.begin(worker) >= wanted)
+            node.ask("history")  # the bridge has had a turn
+            self.assertLessEqual(self.begin(worker), 20 if wanted else 0)
+        spend(20)
+        restart(2, False, 0)  # a jump
+        restart(4, True, 17)  # an eighth was allowed in advance, and counts
+        restart(7, True, 17)
+        restart(7, True, 0)
+        restart(300, True, 0)  # workers may have continued without the bridge, or the clock is wrong
 
     def test_limits_from_before_the_boot(self):
         """Nobody knows what workers began before, if no bridge ran. But the operator may know that it was nothing."""
