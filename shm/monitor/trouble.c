@@ -187,7 +187,7 @@ static void add_members(const struct snapshot *snapshot, struct troubles *out) {
                     "the bridge is dead: this node keeps to its reserves; start it");
         return; /* so nothing is known about the others */
     }
-    if (stat->clustered && !stat->session) {
+    if (stat->clustered && !stat->session && !stat->drained) { /* a drained node gets none */
         trouble_add(
             out, TROUBLE_WARNING,
             "no session: this node keeps to its reserves; 'slotshare status' shows the members");

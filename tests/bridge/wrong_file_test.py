@@ -140,6 +140,7 @@ class Members(unittest.TestCase):
     def test_another_file(self) -> None:
         with Cluster() as cluster:
             *others, wrong = cluster.nodes
+            self.check_draft(wrong)
             wrong.reload(cluster.config_of(wrong, limit(60)))
             for node in others:
                 wait_for("the warning", lambda n=node: "differs on mta3;" in shmstat(n, "check").stdout)
@@ -149,6 +150,31 @@ class Members(unittest.TestCase):
             wait_for("their end", lambda: not any(warns(n, "differs on") for n in cluster.nodes))
             self.assertEqual(wrong.kill(signal.SIGTERM), 0)
             self.assertFalse([name for name in os.listdir(wrong.directory) if "bulletin" in name])
+
+    def test_drained(self) -> None:
+        """A drained node has no session, which is no reason for a warning."""
+        with Cluster() as cluster:
+            node = cluster.nodes[1]
+            wait_for("the drain", lambda: node.ask("drain", "--wait", "60")[0] == 0)
+            node.kill(signal.SIGTERM)
+            node.start()
+            wait_for("what operators wait for", lambda: node.says("event=coordinator"))
+            self.assertFalse(node.status()["session"])
+            self.assertFalse(warns(node, "no session"))
+
+    def check_draft(self, node: Node) -> None:
+        """An operator can try a file before it replaces the one of the bridge."""
+        draft = os.path.join(node.cluster.directory, "draft.ini")
+        text = node.cluster.config_of(node, limit(60))
+        for content, status, said in ((text, 0, "12 -> 60"), (text + TYPO, BAD_CONFIG, "unknown option"),
+                                      (text.replace("drain = 2", "drain = 3"), BAD_CONFIG, "cannot change"),
+                                      (node.cluster.config_of(node, "\n"), BAD_CONFIG, "sets no limits")):
+            with open(draft, "w", encoding="ascii") as file:
+                file.write(content)
+            code, out, errors = node.ask("reload", "--dry-run", draft)
+            self.assertEqual(code, status, out + errors)
+            self.assertIn(said, out + errors)
+        self.assertNotIn("pending", node.status())
 
 
 if __name__ == "__main__":

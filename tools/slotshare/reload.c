@@ -8,6 +8,7 @@
 #include <sysexits.h>
 
 #include "conf/conf.h"
+#include "conf/whole.h"
 #include "shm/monitor/text.h"
 #include "tools/slotshare/commands.h"
 
@@ -55,17 +56,49 @@ static int reload_single(const struct command *self, const struct settings *sett
     return EX_OK;
 }
 
-/* Check that the given file is the bridge's own, because the bridge would not read another one. */
-static int same_file(const struct ask *ask, const char *config) {
+/* Compare a draft with the file that the bridge reads, because the bridge reads no other. */
+static int try_draft(const struct settings *settings, const struct conf *draft, const char *path) {
+    char changes[1000];
+    struct conf *now = load_file(path);
+    const char *wrong = NULL;
+    if (now == NULL) {
+        wrong = "cannot be compared, because the file of the bridge has errors or cannot be read";
+    } else if (strcmp(now->node, draft->node) != 0 || strcmp(now->cluster, draft->cluster) != 0 ||
+               now->session_ms != draft->session_ms || now->drain_ms != draft->drain_ms ||
+               now->take_over_after_ms != draft->take_over_after_ms) {
+        wrong = "the names of node and cluster, session, drain and take_over_after cannot change "
+                "while the cluster runs";
+    } else if (!settings->no_limits && conf_loses_limits(now, draft)) {
+        wrong = CONF_LOSES_LIMITS;
+    }
+    if (wrong != NULL) {
+        fprintf(stderr, "%s: %s\n", settings->config, wrong);
+    } else {
+        print_conf_warnings(draft);
+        conf_difference(now, draft, changes, sizeof changes);
+        print_reload(settings->config, changes);
+        print_line(stdout, "%s: " NOT_LOADED "; compared with %s", settings->config, path);
+    }
+    conf_free(now);
+    return wrong != NULL ? EX_CONFIG : EX_OK;
+}
+
+/* Handle a file that is not the bridge's own. @return -1: it is; otherwise the exit status */
+static int check_other_file(const struct ask *ask, const struct settings *settings,
+                            const struct conf *conf) {
     json_t *status = NULL;
     int result = ask_bridge(ask, json_pack("{s:s}", "command", "status"), &status);
     if (result != EX_OK) {
         return result;
     }
-    char *own = realpath(config, NULL);
-    if (own == NULL || strcmp(own, ask_text(status, "file")) != 0) {
+    char *own = realpath(settings->config, NULL);
+    if (own != NULL && strcmp(own, ask_text(status, "file")) == 0) {
+        result = -1;
+    } else if (settings->dry_run) {
+        result = try_draft(settings, conf, ask_text(status, "file"));
+    } else {
         fprintf(stderr, "%s: the bridge reads %s, not %s: change that file\n", ask->program,
-                ask_text(status, "file"), own != NULL ? own : config);
+                ask_text(status, "file"), own != NULL ? own : settings->config);
         result = EX_USAGE;
     }
     free(own);
@@ -80,8 +113,8 @@ static int reload_cluster(const struct command *self, const struct settings *set
     if (conf == NULL && !ask_possible(&ask)) {
         return command_usage(self, "name the configuration file");
     }
-    int status = conf != NULL ? same_file(&ask, settings->config) : EX_OK;
-    if (status != EX_OK) {
+    const int status = conf != NULL ? check_other_file(&ask, settings, conf) : -1;
+    if (status >= 0) {
         return status;
     }
     return ask_reload(&ask, settings->dry_run, settings->no_limits, settings->all,
@@ -134,7 +167,8 @@ const struct command command_reload = {
         "the same file, and hold no more than it allows. Until then, you can load another file,\n"
         "or the old one again. With --all, you need not copy the file: the other members use it\n"
         "instead of their own, until that changes. They keep their own [node], certificates and\n"
-        "addresses of members.",
+        "addresses of members. With --dry-run, FILE can be a draft: it is compared with the\n"
+        "file of the bridge.",
     .options = option_rows,
     .exits =
         "  0      the new limits are in force; in a cluster: all members have committed them.\n"
