@@ -423,6 +423,7 @@ class HostDown(Case):
                              r"\noverride +3 .* until .* left, by \S+\n +not yet confirmed by .*" + victim.name)
             self.assertRegex(a.ask("explain", *HOST)[1].partition("\n")[0],
                              r"lowered from 12 to 3 by \S+ until .* not yet confirmed by .*" + victim.name)
+            self.assertEqual([w.explain().limit for w in live], [3, 3])
             found = json.loads(b.ask("override", "list", "--json")[1])["overrides"]
             self.assertEqual([(o["limit"], o["scope"], victim.name in o["waits_for"])
                               for o in found], [(3, "host", True)])

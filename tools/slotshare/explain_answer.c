@@ -142,11 +142,11 @@ static const json_t *add_override(FILE *line, const struct found *found,
     }
     const char *waits = ask_text(override, "waits_for");
     const char *user = ask_text(override, "user");
-    const int before = *waits != '\0' ? limit->limit : limit_before(found, limit, override);
+    const int before = limit_before(found, limit, override);
     const int now = (int)ask_number(override, "limit");
     const int64_t end = ask_number(override, "until");
     const int64_t left = end - time(NULL);
-    if (now == before) {
+    if (now == before || (found->conf == NULL && lowered == NULL)) {
         fprintf(line, ", set");
     } else {
         const bool lower = now >= 0 && (before < 0 || now < before);
