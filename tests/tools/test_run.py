@@ -25,6 +25,23 @@ while number != signal.SIGTERM:
 sys.exit(3)
 """
 
+# Leaves a daemon, and prints its number. That reads a named pipe to its end, and leaves another one that does the same.
+DAEMON = """
+import os, signal, sys
+if child := os.fork():
+    print(child)
+    sys.exit(7)
+os.setsid()
+os.closerange(0, 1024)
+for _ in range(2):
+    signal.alarm(120)
+    with open(sys.argv[1]) as pipe:
+        pipe.read()
+    if os.fork():
+        break
+os._exit(0)
+"""
+
 
 class Status(Case):
     def setUp(self):
@@ -204,6 +221,20 @@ class Slot(Case):
         for holder in holders:
             self.let_go(holder)
 
+    def test_no_wait_for_a_rate_that_has_no_room_in_time(self) -> None:
+        """In a new segment, a rate has room when its time has passed. A full limit of connections does not hide that."""
+        self.environment["SLOTSHARE_DIR"] = self.path("rates")
+        os.mkdir(self.path("rates"))
+        self.make_segment(CONFIG + '[domain "late"]\ncluster_outbound_throttle_messages = 5/3600\n'
+                                   '[domain "soon"]\ncluster_outbound_throttle_messages = 5/1\n')
+        self.assertEqual(self.call(*RUN, "--domain", "soon", "--wait", "1000", "true")[0], 0)
+        for _ in range(3):
+            status, _, errors = self.call(*RUN, "--domain", "late", "--wait", "1000", "true")
+            self.assertEqual(status, FULL)
+            self.assertRegex(errors, r"no slot on domain:late,messages: .* 3\d\d\d s")
+            if self.in_use() < 2:
+                self.hold()
+
     def test_a_waiter_that_is_ended_takes_nothing(self):
         holders = [self.hold(), self.hold()]
         waiter = self.start(*RUN, "--wait", "forever", "true")
@@ -253,14 +284,31 @@ class Slot(Case):
         self.let_go(holders[0])
         self.assertEqual(self.in_use(), 0)
 
-    def test_what_the_command_has_left_behind_does_not_keep_it_otherwise(self):
-        status, out, _ = self.call(*RUN, "sh", "-c", "sleep 1000 > /dev/null 2>&1 & echo $!")
-        try:
-            self.assertEqual(status, 0)
-            self.assertEqual(self.in_use(), 0)
-            self.assertEqual(self.call(*RUN, "true")[0], 0)
-        finally:
-            os.kill(int(out), signal.SIGKILL)
+    def test_processes_in_the_background_keep_the_slot(self) -> None:
+        """Also if they close all descriptors, and fork again later, as mail servers do."""
+        os.mkfifo(self.path("go"))
+        status, out, _ = self.call(*RUN, sys.executable, "-c", DAEMON, self.path("go"))
+        self.assertEqual(status, 7)
+        holder = self.hold()
+        for forks in (True, False):
+            with open(self.path("go"), "w", encoding="ascii"):
+                full = self.call(*RUN, "--wait", "0.3", "true")[0]
+            self.assertEqual(full, FULL)
+            if forks:
+                eventually("the first one has ended", lambda: gone(int(out)))
+        self.assertEqual(self.call(*RUN, "--wait", str(PATIENCE), "true")[0], 0)
+        self.let_go(holder)
+
+    def test_a_script_does_not_overwrite_the_descriptor(self) -> None:
+        """It keeps the slot for what is left of a killed command."""
+        self.hold()
+        redirect = " ".join(f"{number}</dev/null" for number in range(3, 10))
+        holder = self.start(*RUN, "sh", "-c", f"exec {redirect}; sleep 1000 & echo $$ $!; wait", stdout=subprocess.PIPE)
+        command, behind = map(int, holder.stdout.readline().split())
+        self.addCleanup(os.kill, behind, signal.SIGKILL)
+        holder.kill()
+        eventually("the command ends", lambda: gone(command))
+        self.assertEqual(self.call(*RUN, "--wait", "0.3", "true")[0], FULL)
 
     def test_a_stopped_holder_keeps_its_slot(self):
         holders = [self.hold(), self.hold()]

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare run: run a command while holding a slot, like flock(1). */
+/* slotshare run: run a command while holding a slot, like flock(1).
+ *
+ * The command can leave processes in the background, and mail servers close all descriptors that
+ * they inherit. So a keeper stands between this process and the command. It adopts these processes,
+ * and keeps the slot until they have ended. */
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
@@ -7,12 +11,18 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
+#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <sysexits.h>
 #include <unistd.h>
 
 #include "shm/monitor/text.h"
+#include "tools/lib/guard.h"
 #include "tools/slotshare/commands.h"
+
+#ifndef SYS_close_range /* in Linux since 5.9 */
+#define SYS_close_range 436
+#endif
 
 struct settings {
     const char *name, *directory, *config;
@@ -21,6 +31,9 @@ struct settings {
 };
 
 enum { NOT_EXECUTABLE = 126, NOT_FOUND = 127, BY_SIGNAL = 128 };
+
+/* Sent by the keeper if it stays. Its value is the exit status of the command. */
+#define SIGNAL_STAYS SIGRTMIN
 
 static const struct option_row option_rows[] = {
     {'n', OPTION_TEXT, "name", "NAME", AT(name), 0, 0,
@@ -36,11 +49,12 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_DOMAIN(AT(domain)),
     OPTION_ROW_HOST(AT(host)),
     {'w', OPTION_FOREVER, "wait", "SECONDS", AT(wait_ms), -1, 2147483000,
-     "longest wait for a slot, or 'forever' (default: 0)"},
+     "longest wait for a slot, or 'forever' (default: 0); if a rate has no\n"
+     "room within this time, do not wait, and print when it has"},
     OPTION_ROW_HELP,
 };
 
-/* Make the set of signals to pass on to the command, and SIGCHLD. */
+/* Make the set of signals to pass on to the command, and those of a child. */
 static void watched_signals(sigset_t *set) {
     sigemptyset(set);
     sigaddset(set, SIGTERM);
@@ -48,18 +62,30 @@ static void watched_signals(sigset_t *set) {
     sigaddset(set, SIGHUP);
     sigaddset(set, SIGQUIT);
     sigaddset(set, SIGCHLD);
+    sigaddset(set, SIGNAL_STAYS);
 }
 
-/* Run the command in the child. It must end if the process that holds its slot dies. The inherited
- * descriptor `keep` keeps the slot taken until the command has really ended. */
-_Noreturn static void become(const char *program, char **command, pid_t parent, int keep,
-                             const sigset_t *mask) {
-    if (prctl(PR_SET_PDEATHSIG, SIGKILL) != 0 || fcntl(keep, F_SETFD, 0) != 0) {
-        fprintf(stderr, "%s: cannot tie the command to its slot: %s\n", program, strerror(errno));
-        _exit(EX_OSERR);
+/* Start a child that the kernel kills if this process dies. @return as fork() */
+static pid_t fork_tied(const char *program) {
+    const pid_t parent = getpid();
+    const pid_t child = fork();
+    if (child < 0 || (child == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) != 0)) {
+        fprintf(stderr, "%s: cannot start a process: %s\n", program, strerror(errno));
+        if (child == 0) {
+            _exit(EX_OSERR);
+        }
     }
-    if (getppid() != parent) {
+    if (child == 0 && getppid() != parent) {
         _exit(EX_OSERR); /* the parent died before prctl() took effect */
+    }
+    return child;
+}
+
+/* Become the command. It inherits `keep`, which keeps the slot if the keeper is killed. */
+_Noreturn static void become(const char *program, char **command, int keep, const sigset_t *mask) {
+    enum { OUT_OF_THE_WAY = 100 }; /* because scripts redirect low numbers */
+    if (fcntl(keep, F_DUPFD, OUT_OF_THE_WAY) < 0) {
+        (void)fcntl(keep, F_SETFD, 0); /* cannot fail */
     }
     (void)sigprocmask(SIG_SETMASK, mask, NULL);
     (void)execvp(command[0], command);
@@ -74,53 +100,98 @@ static bool is_typed(const siginfo_t *info) {
     return info->si_code == SI_KERNEL && (info->si_signo == SIGINT || info->si_signo == SIGQUIT);
 }
 
-static int wait_for(const char *program, pid_t child, const sigset_t *watched) {
+/* Pass signals on to a child, until the command has ended. Also reap adopted processes.
+ * @param from   pass on only the signals of this process; 0: of all
+ * @param stays  set if the child is a keeper that stays
+ * @return the exit status */
+static int wait_for(const char *program, pid_t child, pid_t from, bool *stays) {
+    sigset_t watched;
+    watched_signals(&watched);
     for (;;) {
         siginfo_t info;
         int status = 0;
-        pid_t done = waitpid(child, &status, WNOHANG);
+        const pid_t done = waitpid(-1, &status, WNOHANG);
 
         if (done == child) {
+            *stays = WIFSIGNALED(status); /* then nobody knows what is left */
             return WIFSIGNALED(status) ? BY_SIGNAL + WTERMSIG(status) : WEXITSTATUS(status);
         }
         if (done < 0) {
             fprintf(stderr, "%s: cannot wait for the command: %s\n", program, strerror(errno));
             return EX_OSERR;
         }
-        if (sigwaitinfo(watched, &info) > 0 && info.si_signo != SIGCHLD && !is_typed(&info)) {
+        if (done > 0 || sigwaitinfo(&watched, &info) < 0 || info.si_signo == SIGCHLD) {
+            continue;
+        }
+        if (info.si_signo == SIGNAL_STAYS && info.si_pid == child && from == 0) {
+            *stays = true;
+            return info.si_value.sival_int;
+        }
+        if (!is_typed(&info) && (from == 0 || info.si_pid == from || info.si_pid == child)) {
             (void)kill(child, info.si_signo);
         }
     }
 }
 
-static int start(const char *program, char **command, int keep) {
+/* Be the keeper. @return the exit status of the command */
+static int keep_slot(const char *program, char **command, slotshare *handle, int keep,
+                     const sigset_t *mask) {
+    const pid_t parent = getppid();
+    bool killed;
+    pid_t done;
+    (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
+    const pid_t child = fork_tied(program);
+    if (child == 0) {
+        become(program, command, keep, mask);
+    }
+    const int status = child < 0 ? EX_OSERR : wait_for(program, child, parent, &killed);
+    do {
+        done = waitpid(-1, NULL, WNOHANG);
+    } while (done > 0);
+    if (done < 0) {
+        return status; /* no process is left */
+    }
+    /* Keep no pipe of the caller open, and no directory busy. */
+    (void)prctl(PR_SET_PDEATHSIG, 0);
+    (void)!chdir("/");
+    (void)dup2(keep, 0);
+    (void)close(STDOUT_FILENO);
+    (void)close(STDERR_FILENO);
+    (void)syscall(SYS_close_range, 1U, ~0U, 0);
+    (void)sigqueue(parent, SIGNAL_STAYS, (union sigval){.sival_int = status});
+    do {
+        done = wait(NULL);
+    } while (done > 0 || errno == EINTR);
+    (void)slotshare_reclaim(handle, 0);
+    return status;
+}
+
+/* Run the command, and close `keep`. @param stays  set if processes of the command may be left */
+static int start(const char *program, char **command, slotshare *handle, int keep, bool *stays) {
     sigset_t watched;
     sigset_t before;
     struct sigaction usual = {.sa_handler = SIG_DFL};
-    pid_t self = getpid();
 
     watched_signals(&watched);
     /* If our parent ignored SIGCHLD, waitpid() would return no status. */
     (void)sigaction(SIGCHLD, &usual, NULL);
     (void)sigprocmask(SIG_BLOCK, &watched, &before);
     (void)fflush(NULL);
-    pid_t child = fork();
-    if (child < 0) {
-        fprintf(stderr, "%s: cannot start a process: %s\n", program, strerror(errno));
-        (void)close(keep);
-        return EX_OSERR;
-    }
-    if (child == 0) {
-        become(program, command, self, keep, &before);
+    const pid_t keeper = fork_tied(program);
+    if (keeper == 0) {
+        _exit(keep_slot(program, command, handle, keep, &before));
     }
     (void)close(keep);
-    return wait_for(program, child, &watched);
+    return keeper < 0 ? EX_OSERR : wait_for(program, keeper, 0, stays);
 }
 
-static int refused(const struct command *self, slotshare *handle) {
+/* late: the rate that has no room in time; NULL: none */
+static int refused(const struct command *self, slotshare *handle,
+                   const struct slotshare_limit *late) {
     struct slotshare_explanation why;
 
-    if (slotshare_refused(handle, &why) == SLOTSHARE_OK) {
+    if ((late != NULL ? slotshare_explain_counter(handle, late->counter, &why)
+                      : slotshare_refused(handle, &why)) == SLOTSHARE_OK) {
         const struct slotshare_limit *limit = &why.counter[0];
         if (limit->seconds != 0) {
             fprintf(stderr, "%s: no slot on %s: %s\n", self->program, limit->counter, why.reason);
@@ -135,25 +206,27 @@ static int refused(const struct command *self, slotshare *handle) {
     return EX_TEMPFAIL;
 }
 
+/* Run the command in a slot, and close the handle. */
 static int run_in_slot(const struct command *self, slotshare *handle,
                        const struct settings *settings, char **command) {
     struct slotshare_connection connection = {settings->binding, settings->domain, settings->host};
     slotshare_slot slot;
-    int result = slotshare_acquire_wait(handle, &connection, &slot, (int)settings->wait_ms);
-
-    if (result == SLOTSHARE_FULL) {
-        return refused(self, handle);
-    }
-    if (result != SLOTSHARE_OK) {
-        return command_fail(self->program, result, "");
-    }
-    int keep = slotshare_keep_fd(handle);
-    int status =
-        keep >= 0 ? start(self->program, command, keep) : command_fail(self->program, keep, "");
-    result = slotshare_release(handle, slot);
-    if (result != SLOTSHARE_OK) {
-        /* Return the command's status. The slot is released when this process ends. */
-        (void)command_fail(self->program, result, "");
+    bool stays = false;
+    struct slotshare_explanation why;
+    const struct slotshare_limit *late =
+        settings->wait_ms > 0 && slotshare_explain(handle, &connection, &why) == SLOTSHARE_OK
+            ? find_late_rate(&why, settings->wait_ms)
+            : NULL;
+    const int result = slotshare_acquire_wait(handle, &connection, &slot,
+                                              late != NULL ? 0 : (int)settings->wait_ms);
+    const int keep = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
+    const int status = result == SLOTSHARE_FULL ? refused(self, handle, late)
+                       : keep < 0               ? command_fail(self->program, keep, "")
+                                  : start(self->program, command, handle, keep, &stays);
+    if (!stays) {
+        slotshare_close(handle); /* releases the slot */
+    } else {
+        (void)close(slotshare_leave(handle)); /* if that fails, the end of this process does it */
     }
     return status;
 }
@@ -180,9 +253,7 @@ static int run(const struct command *self, int argc, char **argv) {
     if (result != SLOTSHARE_OK) {
         return command_fail(self->program, result, error);
     }
-    const int status = run_in_slot(self, handle, &settings, argv + first);
-    slotshare_close(handle);
-    return status;
+    return run_in_slot(self, handle, &settings, argv + first);
 }
 
 const struct command command_run = {
@@ -195,9 +266,12 @@ const struct command command_run = {
         "leave out those that you do not know. This also counts as one message. SIGTERM, SIGINT,\n"
         "SIGHUP and SIGQUIT are passed on to COMMAND.\n"
         "\n"
+        "If COMMAND leaves processes in the background, this command returns, and the slot stays\n"
+        "until all of them have ended. That includes daemons.\n"
+        "\n"
         "If this process is killed, the kernel also kills COMMAND, unless COMMAND is\n"
-        "set-user-ID. The slot is released when COMMAND and all processes that it started have\n"
-        "ended, or have closed the descriptor that they inherit.",
+        "set-user-ID. Then the slot is released when COMMAND and all processes that it started\n"
+        "have ended, or have closed the descriptor that they inherit.",
     .options = option_rows,
     .stop = true,
     .exits = "  n      the exit status of COMMAND\n"
