@@ -4,11 +4,12 @@ its own /etc, /var, /run."""
 
 import os
 import shutil
+import sysconfig
 
 from unpack import libraries
 
 DAEMONS = {"heavy": "exim4-daemon-heavy", "light": "exim4-daemon-light"}
-LIBRARIES = "lib/x86_64-linux-gnu"
+LIBRARIES = f"lib/{sysconfig.get_config_var('MULTIARCH')}"
 # Unused on this machine, in case the directory is listed from outside.
 EXIM_UID, EXIM_GID, SLOTSHARE_GID = 931, 931, 932
 PASSWD = f"""\
@@ -29,13 +30,15 @@ def install(folder, unpacked, build, flavour):
     own = [os.path.join(build, "bin", name)
            for name in ("slotshare-bridge", "slotshare-socket", "slotshare", "shmstat")]
     adapter = os.path.join(build, "lib", "slotshare-exim.so")
-    for path in ("usr/sbin", "usr/bin", LIBRARIES, "lib64"):
+    for path in ("usr/sbin", "usr/bin", LIBRARIES):
         os.makedirs(os.path.join(folder, path))
     needed = set()
     for program in [exim, *own, *([adapter] if flavour == "heavy" else [])]:
         needed |= libraries(program, folders)
     for library in needed:
-        where = "lib64" if "ld-linux" in library else LIBRARIES
+        # Programs name the loader by its path: in /lib64 or /lib, depending on the processor.
+        where = os.path.dirname(library)[1:] if "ld-linux" in library else LIBRARIES
+        os.makedirs(os.path.join(folder, where), exist_ok=True)
         shutil.copy(library, os.path.join(folder, where, os.path.basename(library)))
     for program in own:
         shutil.copy(program, os.path.join(folder, "usr/bin"))

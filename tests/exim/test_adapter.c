@@ -292,6 +292,49 @@ static void test_order(void **state) {
     assert_true(in_child(order));
 }
 
+static void connect_only(void) {
+    MUST(strcmp(connect_event("one.example", " 0 192.0.2.1 25"), "") == 0);
+}
+
+static void connect_and_close(void) {
+    connect_only();
+    MUST(strcmp(close_event("one.example", "192.0.2.9 40000 192.0.2.1 25"), "") == 0);
+}
+
+/* Exim 4.99 and later: the child sends its connection to the parent, and ends without an event. */
+static void return_connection(void) {
+    for (int i = 0; i < 3; i++) {
+        (void)CALL(begin, "");
+        MUST(in_child(i < 2 ? connect_and_close : connect_only));
+    }
+    for (int i = 0; i < 2; i++) {
+        (void)CALL(begin, "");
+        MUST(in_child(be_refused));
+    }
+}
+
+static void test_returned(void **state) {
+    (void)state;
+    assert_true(in_child(return_connection));
+    set("waiters=0 wait=30");
+    assert_true(in_child(connect_and_close)); /* the parent has ended */
+}
+
+/* In a new segment, a rate has room when its time has passed. A wait would outlast in_child(). */
+static void late_rate(void) {
+    MUST(strcmp(CALL(hold, "bulk", "example.org", "slow.example", settings), "*") == 0);
+    MUST(strstr(connect_event("slow.example", " 0 192.0.2.1 25"), "no slot") != NULL);
+}
+
+static void test_late_rate(void **state) {
+    (void)state;
+    set("waiters=2 wait=600");
+    assert_true(in_child(late_rate));
+    set("waiters=0 wait=600");
+    assert_true(in_child(late_rate));
+    assert_int_equal(*logged, 2);
+}
+
 /* A real connection that is passed on: the slot lasts as long as the process that got it. */
 static int server, ready[2], end[2];
 
@@ -627,6 +670,7 @@ static int set_up(void **state) {
     (void)fputs("[node]\ncounters = 64\nowners = 64\nslots = 64\n"
                 "[host \"one.example\"]\ncluster_max_outbound_connections = 1\n"
                 "[host \"two.example\"]\ncluster_max_outbound_connections = 2\n"
+                "[host \"slow.example\"]\ncluster_outbound_throttle_messages = 5/3600\n"
                 "[host \"fast.example\"]\ncluster_outbound_throttle_connections = 10000\n",
                 conf);
     (void)fclose(conf);
@@ -647,6 +691,8 @@ int main(void) {
         cmocka_unit_test_setup(test_refusal, fresh),
         cmocka_unit_test_setup(test_order, fresh),
         cmocka_unit_test_setup(test_passed_on, fresh),
+        cmocka_unit_test_setup(test_returned, fresh),
+        cmocka_unit_test_setup(test_late_rate, fresh),
         cmocka_unit_test_setup(test_missing, fresh),
         cmocka_unit_test_setup(test_unusable, fresh),
         cmocka_unit_test_setup(test_back_again, fresh),

@@ -150,6 +150,7 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
     refused_begin();
+    slots_prepare_child();
     return answer(yield, "false");
 }
 

@@ -7,6 +7,7 @@
 #include <string.h>
 #include <strings.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -111,6 +112,11 @@ const char *refused_pattern(void) {
  * Exim can pass a connection to another process. So each slot belongs to a descriptor, which that
  * process inherits with the connection. The slot is free when the last process has closed the
  * descriptor or has ended.
+ *
+ * Exim 4.99 and later send the connection to the parent instead, over a socket, and without an
+ * event. So the parent makes a box for each child: a pair of sockets. The child puts a copy of the
+ * descriptor into it, and takes that out when it has closed the connection. Otherwise, the copy
+ * keeps the slot until the parent and its later children have ended.
  */
 
 enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify addresses */
@@ -123,6 +129,63 @@ static struct slot {
 static int64_t waited_ms;         /* all waits of this process */
 static char reported[HOST_BYTES]; /* a host whose reply counts already; empty: none */
 
+enum { BOXES_MAX = 256 };
+static int boxes[BOXES_MAX]; /* the ends to read, of earlier children */
+static size_t box_count;
+static int box[2] = {-1, -1}; /* of the next child, or of this one: the ends to read and to write */
+static pid_t box_maker;
+
+void slots_prepare_child(void) {
+    char byte;
+    size_t kept = 0;
+    if (box[0] >= 0 && box_count < BOXES_MAX) { /* otherwise, it stays open */
+        boxes[box_count++] = box[0];
+    }
+    (void)close(box[1]);
+    for (size_t i = 0; i < box_count; i++) {
+        if (recv(boxes[i], &byte, 1, MSG_PEEK | MSG_DONTWAIT) == 0) {
+            (void)close(boxes[i]); /* it is empty, and its child has ended */
+        } else {
+            boxes[kept++] = boxes[i];
+        }
+    }
+    box_count = kept;
+    box_maker = getpid();
+    /* Not close-on-exec, because the parent can continue with the connection as a new program. */
+    if (socketpair(AF_UNIX, SOCK_SEQPACKET, 0, box) != 0) {
+        box[0] = box[1] = -1;
+    }
+}
+
+/* Put a copy of a descriptor into the box. A child has one connection at a time. */
+static void box_put(int keep) {
+    char byte = 0;
+    struct iovec part = {&byte, 1};
+    union {
+        char bytes[CMSG_SPACE(sizeof keep)];
+        struct cmsghdr header;
+    } control = {{0}};
+    const struct msghdr sent = {.msg_iov = &part,
+                                .msg_iovlen = 1,
+                                .msg_control = control.bytes,
+                                .msg_controllen = sizeof control.bytes};
+    control.header.cmsg_level = SOL_SOCKET;
+    control.header.cmsg_type = SCM_RIGHTS;
+    control.header.cmsg_len = CMSG_LEN(sizeof keep);
+    memcpy(CMSG_DATA(&control.header), &keep, sizeof keep);
+    if (box_maker != getpid()) {
+        (void)sendmsg(box[1], &sent, MSG_DONTWAIT | MSG_NOSIGNAL);
+    }
+}
+
+/* Close the copy in the box. The kernel does that if a message is read without its descriptor. */
+static void box_clear(void) {
+    char byte;
+    if (box_maker != getpid()) {
+        (void)recv(box[0], &byte, 1, MSG_DONTWAIT);
+    }
+}
+
 /* Return the last two of the words "LOCAL PORT REMOTE PORT". The first can be empty. */
 static const char *find_remote(const char *ends) {
     for (int i = 0; i < 2; i++) {
@@ -132,11 +195,28 @@ static const char *find_remote(const char *ends) {
     return ends;
 }
 
+/* Log when mail can leave. A process delivers one message, so it does that once. */
+static void log_late(const struct slotshare_limit *rate) {
+    static bool logged;
+    char line[2 * TEXT_BYTES];
+    if (!logged) {
+        (void)snprintf(line, sizeof line, "mail waits for %s: the next can begin in %" PRIu64 " s",
+                       rate->counter, (rate->retry_ms + 999) / 1000);
+        exim_log(line);
+    }
+    logged = true;
+}
+
 int slot_look(const struct settings *settings, const struct slotshare_connection *connection) {
     struct call call = {.connection = *connection};
     const int result = segment_call(settings, &call, call_explain);
     if (result != SLOTSHARE_OK) {
         return result;
+    }
+    const struct slotshare_limit *rate = find_late_rate(&call.why, settings->wait_ms);
+    if (rate != NULL) {
+        log_late(rate);
+        return SLOTSHARE_FULL;
     }
     return call.why.would_admit || call.why.counter[call.why.decisive].waiting < settings->waiters
                ? SLOTSHARE_OK
@@ -157,8 +237,9 @@ int slot_take(const struct settings *settings, const struct slotshare_connection
     }
     struct call call = {.connection = *connection, .until = -1};
     /* The first check has let this mail pass because of a later host. */
-    if (waited_ms < settings->wait_ms &&
-        (settings->waiters == 0 || slot_look(settings, connection) != SLOTSHARE_FULL)) {
+    struct settings any = *settings;
+    any.waiters = settings->waiters == 0 ? INT64_MAX : settings->waiters;
+    if (waited_ms < settings->wait_ms && slot_look(&any, connection) != SLOTSHARE_FULL) {
         call.wait_ms = (int)(settings->wait_ms - waited_ms);
     }
     const int64_t began = clock_ms();
@@ -166,6 +247,7 @@ int slot_take(const struct settings *settings, const struct slotshare_connection
     waited_ms += clock_ms() - began;
     if (result == SLOTSHARE_OK) {
         (void)fcntl(call.held.keep, F_SETFD, 0); /* cannot fail */
+        box_put(call.held.keep);
         free->held = call.held;
         (void)snprintf(free->remote, sizeof free->remote, "%s", find_remote(ends));
     }
@@ -219,6 +301,7 @@ void slots_tidy(const struct settings *settings, const struct slotshare_connecti
             has_limit(&call.why)) {
             await_receiver(slot, closed);
         }
+        box_clear();
         call.held = slot->held;
         (void)segment_call(settings, &call, call_give);
         (void)close(call.held.keep);
