@@ -90,6 +90,8 @@ RELAY_PORT = 2525
 DEFAULT_ROUTES = (
     ({"relayhost": f"[{RELAY.host}]:{RELAY_PORT}"}, RELAY_PORT, "one.example", "relay.example, for two domains"),
     ({"default_transport": f"smtp:[{RELAY.host}]:{RELAY_PORT}"}, RELAY_PORT, "one.example", "relay.example, for two domains"),
+    ({"relayhost": f"[{RELAY.host}]", "smtp_tcp_port": str(RELAY_PORT)}, RELAY_PORT, "one.example",
+     "relay.example, for two domains"),
     ({"default_transport": "bulk:", "transport_maps": ""}, 25, "net.example", "bulk to mx.net.example"),
 )
 

@@ -77,6 +77,24 @@ TEST(hosts_with_one_address) {
     expect(0xc0000203, "mx3.a.example", "a.example");
 }
 
+static void learn_srv(const char *name, uint16_t port, const char *host) {
+    unsigned char *length = begin(name, ns_t_srv);
+    put(10 << 16 | 1, 4); /* priority and weight */
+    put(port, 2);
+    put_name(host);
+    learn(length);
+}
+
+TEST(srv_records_name_hosts_and_ports) {
+    assert_false(names_have_port(2525));
+    learn_srv("_submission._tcp.c.example", 2525, "relay.c.example");
+    learn_srv("_ldap._tcp.c.example", 389, "tables.c.example");
+    learn_address("relay.c.example", 0xc0000207);
+    expect(0xc0000207, "relay.c.example", "c.example");
+    assert_true(names_have_port(2525));
+    assert_false(names_have_port(389));
+}
+
 TEST(the_newest_domain_with_an_address) {
     learn_mx("b.example", 50, "mx.b.example");
     learn_address("mx.b.example", 0xc0000201);

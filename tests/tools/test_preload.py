@@ -9,7 +9,7 @@ import sys
 import time
 import unittest
 
-from support import BUILD, SIZES, Case, eventually, gone
+from support import BUILD, FULL, SIZES, SLOTSHARE, Case, eventually, gone, own_network
 
 LIBRARY = os.path.join(BUILD, "lib", "libslotshare-preload.so")
 COMPLAINTS = os.path.join(BUILD, "tests", "complaints.so")
@@ -22,10 +22,16 @@ cluster_max_outbound_connections = 1
 [host "127.0.0.2"]
 cluster_max_outbound_connections = 0
 """
+# An answer of a name server: relay.example has the address 127.0.0.9.
+ANSWER = b"\0\1\x81\x80\0\1\0\1\0\0\0\0\5relay\7example\0\0\1\0\1\xc0\x0c\0\1\0\1\0\0\0\x3c\0\4\x7f\0\0\x09"
+# Stands for a sandbox that forbids memfd_create(), by a filter of system calls.
+NO_MEMFD = ("(lambda c: (c.seccomp_rule_add(f := ctypes.c_void_p(c.seccomp_init(0x7fff0000)), 0x5000d, "
+            "c.seccomp_syscall_resolve_name(b'memfd_create'), 0), c.seccomp_load(f)))"
+            "((lambda c: setattr(c.seccomp_init, 'restype', ctypes.c_void_p) or c)(ctypes.CDLL('libseccomp.so.2')))")
 COUNTER, COUNTER_6 = "host:localhost", "host:::1"
 # Evaluates lines, and answers each with its result.
 CLIENT = """\
-import array, json, os, socket, sys
+import array, ctypes, json, os, socket, sys
 def connect(port, host):
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     made = socket.socket(family)
@@ -120,6 +126,44 @@ class PreloadTest(Case):
         self.ask(client, f"kept['a'].connect(('127.0.0.1', {self.port}))")
         self.assertEqual(self.in_use(COUNTER), 1)
 
+    def need_own_network(self) -> None:
+        if "SLOTSHARE_OWN_NETWORK" not in os.environ:
+            self.skipTest("needs low ports in a network of its own")
+
+    def test_a_program_with_its_own_resolver(self) -> None:
+        """However it reads the answer. Data from other ports than 53 is no answer."""
+        self.need_own_network()
+        self.make_segment(LIMITS + '[host "relay.example"]\ncluster_max_outbound_connections = 0\n')
+        calls = "os.read(kept['dns'].fileno(), 999)", "kept['dns'].recv(999)", "kept['dns'].recvmsg(999)", \
+            "ctypes.CDLL(None).recvfrom(kept['dns'].fileno(), ctypes.create_string_buffer(999), 999, 0, None, None)", \
+            "kept['dns'].recvfrom(999)"
+        for port, call in ((54, calls[0]), *((53, call) for call in calls)):
+            client = self.client()
+            with socket.socket(type=socket.SOCK_DGRAM) as server:
+                server.bind(("127.0.0.1", port))
+                self.ask(client, "kept.update(dns=socket.socket(type=socket.SOCK_DGRAM), a=socket.socket())")
+                self.ask(client, f"kept['dns'].connect(('127.0.0.1', {port})) or kept['dns'].send(b'?')")
+                server.sendto(ANSWER, server.recvfrom(1)[1])
+            self.ask(client, call)
+            self.ask(client, f"kept['a'].connect(('127.0.0.9', {self.port})) or kept['a'].settimeout(0)")
+            self.assertEqual("no slot for relay.example" in self.ask(client, "greeting(kept['a'])"), port == 53, call)
+
+    def test_a_further_port(self) -> None:
+        """The ports of SMTP still count."""
+        self.need_own_network()
+        self.make_segment(LIMITS)
+        client = self.client()
+        for port in (self.port, 25, 587):
+            self.assert_refused(self.ask(client, f"greeting(connect({port}, '127.0.0.2'))"))
+
+    def test_an_address_without_a_name_is_logged(self) -> None:
+        self.make_segment(LIMITS + '[host "127.0.0.4"]\ncluster_max_outbound_connections = 1\n')
+        client = self.client(settings=f"binding=address-{os.getpid()}")
+        for host in ("localhost", "127.0.0.4", "127.0.0.3", "127.0.0.5"):
+            self.assertEqual(self.connect(client, host=host), "")
+        with open(self.path("complaints"), encoding="utf-8") as file:
+            self.assertRegex(file.read(), r'\Aslotshare: python3 connects to 127.0.0.3 without .*host "127.0.0.3"]\n\Z')
+
     def test_a_slot_lasts_as_long_as_its_connection(self):
         self.make_segment(LIMITS)
         client = self.client()
@@ -201,23 +245,30 @@ class PreloadTest(Case):
 
     # ---- Postfix's daemons ----
 
-    def test_postfix_hands_a_connection_over(self):
+    def test_postfix_hands_a_connection_over_in_a_sandbox(self) -> None:
+        self.test_postfix_hands_a_connection_over(sandbox=True)
+
+    def test_postfix_hands_a_connection_over(self, sandbox=False):
         self.make_segment(LIMITS)
         path = self.path("scache")
         sender, keeper = self.client("smtp", service="relay"), self.client("scache",
                                                                           service="scache")
         self.ask(keeper, f"kept.update(server=socket.create_server('{path}', "
                          "family=socket.AF_UNIX))")
+        if sandbox:
+            self.ask(sender, NO_MEMFD)
+            self.assertEqual(self.ask(sender, "os.memfd_create('x')"), "PermissionError")
         self.connect(sender)
         self.tell(keeper, "kept.update(fd=receive(kept['server']))")
         self.ask(sender, f"send('{path}', kept['a'])")
         keeper.stdout.readline()
         sender.kill()
         sender.wait()
-        self.assertEqual(self.in_use(COUNTER), 1)
+        self.hold("--host", "localhost")
+        self.assertEqual(self.call(SLOTSHARE, "run", "--host", "localhost", "--wait", "0.3", "true")[0], FULL)
         self.ask(keeper, "os.close(kept['fd'])")
         self.server.accept()[0].close()
-        eventually("the slot is free", lambda: self.in_use(COUNTER) == 0)
+        eventually("the slot is free", lambda: self.in_use(COUNTER) == 1)
 
     def test_the_turn_begins_with_the_connection(self):
         """Not with the wait for its slot. Otherwise, it would end after one message."""
@@ -338,6 +389,19 @@ class PreloadTest(Case):
             greeting = self.connect(self.client("smtp", service="bulk"), "a", "::ffff:127.0.0.1")
             self.assertEqual("451 " in greeting, refused)
 
+    def test_postfix_with_another_port(self) -> None:
+        """smtp_tcp_port is a number, or the name of a service."""
+        self.make_segment(LIMITS)
+        self.counted = ""
+        self.environment["smtp_tcp_port"] = str(self.port + 1)
+        self.assertEqual(self.connect(self.client("smtp", service="smtp"), "a", "127.0.0.2"), "")
+        self.environment["smtp_tcp_port"] = str(self.port)
+        self.assert_refused(self.connect(self.client("smtp", service="smtp"), "a", "127.0.0.2"))
+        if os.path.exists("/etc/services"):
+            self.need_own_network()
+            self.environment["smtp_tcp_port"] = "uucp"
+            self.assert_refused(self.ask(self.client("smtp", service="smtp"), "greeting(connect(540, '127.0.0.2'))"))
+
     def test_other_daemons_are_left_alone(self):
         self.make_segment(LIMITS)
         for daemon in ("smtpd", "qmgr", "lmtp"):
@@ -442,6 +506,36 @@ class PreloadTest(Case):
             self.assertEqual(self.connect(client, name), "")
         self.assertRegex(self.connect(client, "c"), r"\A421 4.3.2 slotshare: no slot for localhost[^\n]*\n\Z")
 
+    def test_options_of_tcp_on_a_refusal(self) -> None:
+        """asyncio sets one before it reads."""
+        self.make_segment(LIMITS)
+        client = self.client()
+        self.assert_refused(self.connect(client, "a", "127.0.0.2"))
+        self.assertIsNone(self.ask(client, "kept['a'].setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)"))
+
+    def test_a_wait_that_stops_the_own_connections(self) -> None:
+        """They need the thread that waits. It waits only as long as they have nothing to read."""
+        self.make_segment(LIMITS)
+        client = self.client(settings="wait=100")
+        self.connect(client, "a", "::1")
+        self.tell(client, f"greeting(connect({self.port}, '::1'))")
+        eventually("it waits", lambda: self.counter(COUNTER_6)["waiting"] == 1)
+        with self.server.accept()[0] as accepted:
+            accepted.sendall(b"220 welcome\r\n")
+            self.assertRegex(json.loads(client.stdout.readline()), r"\A421 4.3.2 slotshare: no slot for ::1")
+
+    def test_tls_at_once_needs_the_thread_that_waits(self) -> None:
+        """On port 465, the receiver waits for the program's first data."""
+        self.need_own_network()
+        self.make_segment(LIMITS)
+        client = self.client(settings="wait=1000")
+        with socket.create_server(("::1", 465), family=socket.AF_INET6):
+            self.assertEqual(self.ask(client, "[connect(465, '::1') for _ in range(2)]"), "BlockingIOError")
+
+    def test_no_wait_for_a_late_rate(self) -> None:
+        self.make_segment(LIMITS + '[host "127.0.0.3"]\ncluster_outbound_throttle_messages = 5/3600\n')
+        self.assertRegex(self.connect(self.client(settings="wait=1000"), "a", "127.0.0.3"), r"try again in 3\d\d\d s")
+
     def test_a_full_segment(self):
         self.make_segment("[node]\ncounters = 16\ncounters_max = 16\n"
                           "[global]\ncluster_max_outbound_connections = 5\n")
@@ -459,4 +553,6 @@ class PreloadTest(Case):
 
 
 if __name__ == "__main__":
+    if os.geteuid() == 0:
+        own_network()
     unittest.main()

@@ -12,16 +12,16 @@ enum { TEXT_MAX = 400 }; /* because a line of SMTP has at most 512 */
 /* Write all answers at the start. A client reads one after each of its lines, and sends several
  * lines at once only if the server offers that. An event loop takes it for an error if more than
  * one answer arrives at once. So refuse in the greeting. */
-static bool write_refusal(int fd, const char *why) {
+static bool write_refusal(int fd, const char *why, bool in_greeting) {
     char text[2 * TEXT_MAX];
     const int length = snprintf(text, sizeof text,
-                                in_event_loop ? "421 " REFUSAL_MARK "%.*s\r\n"
-                                              : "220 slotshare ESMTP\r\n250 slotshare\r\n"
-                                                "451 " REFUSAL_MARK "%.*s\r\n"
-                                                "250 2.0.0 Ok\r\n221 2.0.0 Bye\r\n",
+                                in_greeting ? "421 " REFUSAL_MARK "%.*s\r\n"
+                                            : "220 slotshare ESMTP\r\n250 slotshare\r\n"
+                                              "451 " REFUSAL_MARK "%.*s\r\n"
+                                              "250 2.0.0 Ok\r\n221 2.0.0 Bye\r\n",
                                 TEXT_MAX, why);
     return write(fd, text, (size_t)length) == length &&
-           (!in_event_loop || shutdown(fd, SHUT_WR) == 0);
+           (!in_greeting || shutdown(fd, SHUT_WR) == 0);
 }
 
 static bool replace(int fd, int by) {
@@ -57,7 +57,8 @@ bool refuse(int fd, in_port_t port, struct connection *connection, const char *w
         return false;
     }
     connection->refusal = pair[0];
-    const bool done = write_refusal(pair[0], why) && replace(fd, pair[1]);
+    const bool done =
+        write_refusal(pair[0], why, in_event_loop || connection->stalls) && replace(fd, pair[1]);
     const int saved = errno;
     (void)close(pair[1]);
     errno = saved;

@@ -2,10 +2,12 @@
 /* Follow sockets over close(), dup() and fork(). */
 #include <errno.h>
 #include <fcntl.h>
+#include <linux/tcp.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/ioctl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -83,6 +85,33 @@ void connection_has_read(int fd, const char *data, size_t size) {
             segment_report(connection, connection->reply);
         }
     }
+}
+
+/* Has the receiver waited for the program for STALL_MS? On port 465, the program sends first. */
+static bool is_stalled(int fd) {
+    struct tcp_info info = {0};
+    struct sockaddr_in6 peer = {0}; /* IPv4 has its port at the same offset */
+    socklen_t size = sizeof info;
+    socklen_t length = sizeof peer;
+    int unread = 0;
+    return getpeername(fd, (struct sockaddr *)&peer, &length) == 0 &&
+           getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
+           info.tcpi_last_data_recv >= STALL_MS && ioctl(fd, FIONREAD, &unread) == 0 &&
+           (unread > 0 || (ntohs(peer.sin6_port) == 465 && info.tcpi_data_segs_out == 0));
+}
+
+int connections_with_slots(bool *stalled) {
+    int count = 0;
+    *stalled = false;
+    (void)pthread_mutex_lock(&mutex);
+    for (int fd = connection_next(-1); fd >= 0 && !*stalled; fd = connection_next(fd)) {
+        if (connection_has_slot(table[fd])) {
+            count++;
+            *stalled = is_stalled(fd);
+        }
+    }
+    (void)pthread_mutex_unlock(&mutex);
+    return count;
 }
 
 int connection_next(int fd) {

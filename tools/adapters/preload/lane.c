@@ -9,6 +9,7 @@
  *
  * A passed message is a connection to the service, with the queue manager's request as it was, and
  * the connection to the queue manager as a descriptor. */
+#include <netdb.h>
 #include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -35,12 +36,23 @@ void lane_record(const char *data, size_t size) {
     length += size;
 }
 
-/* A next hop is a list such as: [relay.example]:587, backup.example:2525 */
+/* Does the text begin with this port, as a number or as the name of a service? */
+static bool is_port(const char *text, uint16_t port) {
+    char word[TEXT_BYTES];
+    char *end = NULL;
+    (void)snprintf(word, sizeof word, "%.*s", (int)strcspn(text, ", \t"), text);
+    const unsigned long number = strtoul(word, &end, 10);
+    if (*end == '\0') {
+        return number == port;
+    }
+    const struct servent *service = getservbyname(word, "tcp"); /* smtp has one thread */
+    return service != NULL && service->s_port == htons(port);
+}
+
+/* A next hop is a list such as: [relay.example]:587, backup.example:submission */
 static bool has_port(const char *next, uint16_t port) {
     while (next != NULL && (next = strchr(next, ':')) != NULL) {
-        char *end = NULL;
-        const unsigned long number = strtoul(++next, &end, 10);
-        if (end != next && strchr(", \t", *end) != NULL && number == port) {
+        if (is_port(++next, port)) {
             return true;
         }
     }
@@ -50,13 +62,18 @@ static bool has_port(const char *next, uint16_t port) {
 /* Postfix's function, which reads its configuration. The text is valid until the next call. */
 extern const char *mail_conf_lookup_eval(const char *name) __attribute__((weak));
 
-bool lane_has_port(uint16_t port) {
+static const char *parameter(const char *name) {
+    const char *value = mail_conf_lookup_eval != NULL ? mail_conf_lookup_eval(name) : NULL;
+    return value != NULL ? value : "";
+}
+
+bool lane_has_port(uint16_t port, bool is_local) {
     static const char name[] = "\0nexthop"; /* with the end of the value before it */
     const size_t size = length < REQUEST_BYTES ? length : REQUEST_BYTES;
     const char *found = memmem(request, size, name, sizeof name);
-    return has_port(found != NULL ? found + sizeof name : NULL, port) ||
-           (mail_conf_lookup_eval != NULL &&
-            has_port(mail_conf_lookup_eval("smtp_fallback_relay"), port));
+    return is_port(parameter("smtp_tcp_port"), port) ||
+           (!is_local && (has_port(found != NULL ? found + sizeof name : NULL, port) ||
+                          has_port(parameter("smtp_fallback_relay"), port)));
 }
 
 void lane_started(void) {

@@ -6,13 +6,14 @@
 #include <pthread.h>
 #include <resolv.h>
 #include <stddef.h>
+#include <stdio.h>
 #include <string.h>
 #include <strings.h>
 
 #include "tools/adapters/preload/preload.h"
 
-/* What a name or an address stands for: a host of an MX record, the target of a CNAME record, or
- * the address of a host. */
+/* What a name or an address stands for: a host of an MX or SRV record, the target of a CNAME
+ * record, or the address of a host. The key ":PORT" is a port of an SRV record. */
 struct fact {
     char key[NAME_BYTES];
     struct names names;
@@ -90,16 +91,35 @@ static bool read_name(const ns_msg *message, const ns_rr *record, size_t before,
                      out, NS_MAXDNAME) >= 0;
 }
 
+/* Return the domain of the name "_service._tcp.domain". NULL: it is no such name, or that of a
+ * service that Postfix asks for its tables. */
+static const char *domain_of_service(const char *name) {
+    static const char tcp[] = "._tcp.";
+    const char *end = strchrnul(name, '.');
+    const bool is_table = strncasecmp(name, "_ldap", strlen("_ldap")) == 0 ||
+                          strncasecmp(name, "_kerberos", strlen("_kerberos")) == 0;
+    return !is_table && strncasecmp(end, tcp, strlen(tcp)) == 0 ? end + strlen(tcp) : NULL;
+}
+
 /* asked: what the question's name stands for. @return false: the record has no host or address. */
 static bool learn_record(const ns_msg *message, const ns_rr *record, const struct names *asked) {
+    enum { SRV_PORT = 2 * NS_INT16SZ, SRV_HOST = 3 * NS_INT16SZ }; /* after priority and weight */
     char text[NS_MAXDNAME];
     const ns_type type = (ns_type)ns_rr_type(*record);
     const size_t size = ns_rr_rdlen(*record);
-    if (type == ns_t_mx && read_name(message, record, NS_INT16SZ, text)) {
+    const char *domain = type == ns_t_mx    ? asked->host
+                         : type == ns_t_srv ? domain_of_service(asked->host)
+                                            : NULL;
+    if (domain != NULL &&
+        read_name(message, record, type == ns_t_mx ? NS_INT16SZ : SRV_HOST, text)) {
         struct names names = {.preference = (uint16_t)ns_get16(ns_rr_rdata(*record))};
-        copy_name(names.domain, asked->host);
+        copy_name(names.domain, domain);
         copy_name(names.host, text);
         add(text, &names);
+        if (type == ns_t_srv) {
+            (void)snprintf(text, sizeof text, ":%u", ns_get16(ns_rr_rdata(*record) + SRV_PORT));
+            add(text, &names);
+        }
         return true;
     }
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
@@ -144,6 +164,16 @@ void names_learn_address(const char *host, int family, const void *address) {
     add(text, &names);
     (void)pthread_mutex_unlock(&mutex);
     errno = why;
+}
+
+bool names_have_port(uint16_t port) {
+    char key[sizeof ":65535"];
+    struct names names;
+    (void)snprintf(key, sizeof key, ":%u", port);
+    (void)pthread_mutex_lock(&mutex);
+    const bool found = find(key, &names);
+    (void)pthread_mutex_unlock(&mutex);
+    return found;
 }
 
 bool names_find(const struct sockaddr *address, struct names *out) {

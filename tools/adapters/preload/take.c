@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /* Acquire and release slots, and wait for them. */
+#include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
+#include <inttypes.h>
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
@@ -100,15 +102,43 @@ static int take(struct call *call, int wait_ms) {
     return result;
 }
 
+/* Has a rate no room within this time? Then it is the reason of the refusal. */
+static bool is_late(struct call *call, int wait_ms) {
+    struct call look = {.connection = call->connection};
+    const struct slotshare_limit *rate =
+        at_root(&look, call_explain) == SLOTSHARE_OK ? find_late_rate(&look.why, wait_ms) : NULL;
+    if (rate != NULL) {
+        call->why.counter[0] = *rate;
+    }
+    return rate != NULL;
+}
+
+/* The connections that have the slots may need this thread, or a lock that it holds. Then they
+ * stand still while it waits, and it would wait in vain. */
+static int take_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
+    int result = SLOTSHARE_FULL;
+    while (result == SLOTSHARE_FULL && wait_ms > 0) {
+        const bool alone = settings.role != ROLE_PROGRAM || connections_with_slots(stalled) == 0;
+        if (*stalled) {
+            break;
+        }
+        const int part_ms = alone || wait_ms < STALL_MS / 2 ? wait_ms : STALL_MS / 2;
+        result = take(call, part_ms);
+        wait_ms -= part_ms;
+    }
+    return result;
+}
+
 /* Postfix tries deferred mail again only after minutes or hours. So one of the refused processes
  * waits, and requests delivery of the others' mail when there are free slots. */
-static int take_in_time(struct call *call) {
+static int take_in_time(struct call *call, bool *stalled) {
     enum {
         STAY_MS = 4 * 60 * 60 * 1000
     }; /* because Postfix ends a process that is busy for 5 hours */
     const struct slotshare_limit *limit = &call->why.counter[0];
     const int wait_ms = postfix_wait_left();
-    int result = wait_ms > 0 && limit->limit != 0 ? take(call, wait_ms) : SLOTSHARE_FULL;
+    const bool in_vain = limit->limit == 0 || is_late(call, wait_ms);
+    int result = in_vain ? SLOTSHARE_FULL : take_unless_stalled(call, wait_ms, stalled);
     if (result != SLOTSHARE_FULL || settings.role != ROLE_SMTP) {
         return result;
     }
@@ -149,6 +179,31 @@ static struct slotshare_connection described(const struct connection *connection
     return (struct slotshare_connection){label->binding, label->domain, label->host};
 }
 
+/* Limits for names cannot apply to a host that the program knows only by its address. Log that
+ * once, unless the address has its own section. */
+static void note_address(const struct connection *connection) {
+    const char *host = connection->label.host;
+    struct in6_addr address;
+    char text[REASON_BYTES];
+    if ((inet_pton(AF_INET, host, &address) != 1 && inet_pton(AF_INET6, host, &address) != 1) ||
+        strcmp(host, "127.0.0.1") == 0 || strcmp(host, "::1") == 0) {
+        return;
+    }
+    struct call call = {.connection = described(connection)};
+    bool named = at_root(&call, call_explain) != SLOTSHARE_OK;
+    for (uint32_t i = 0; i < call.why.count; i++) {
+        named = named || strstr(call.why.counter[i].section, host) != NULL;
+    }
+    (void)snprintf(text, sizeof text, "address/%u/%s", geteuid(), settings.binding);
+    if (!named && claim_name(text) >= 0) {
+        (void)snprintf(text, sizeof text,
+                       "%s connects to %s without looking up a name, so no limit for a name "
+                       "applies: give the program the name of that host, or add [host \"%s\"]",
+                       settings.program, host, host);
+        log_line(text);
+    }
+}
+
 bool segment_take(struct connection *connection, bool known, char why[REASON_BYTES]) {
     struct call call = {.connection = described(connection)};
     int result;
@@ -169,16 +224,20 @@ bool segment_take(struct connection *connection, bool known, char why[REASON_BYT
         result = await_segment(&call, result);
     }
     if (waits() && result == SLOTSHARE_FULL) {
-        result = take_in_time(&call);
+        result = take_in_time(&call, &connection->stalls);
     }
     if (result == SLOTSHARE_OK) {
         connection->held = call.held;
-        if (atomic_load(&is_confined)) {
-            open_now(); /* the thread that releases the slot may be unable to */
-        }
+        open_now(); /* the thread that releases the slot may be unable to */
+        note_address(connection);
     } else if (result == SLOTSHARE_FULL) {
-        (void)snprintf(why, REASON_BYTES, "no slot for %s is free, try again later",
-                       connection->label.host);
+        const struct slotshare_limit *limit = &call.why.counter[0];
+        char when[TEXT_BYTES] = "later";
+        if (limit->seconds != 0 && limit->retry_ms != UINT64_MAX) {
+            (void)snprintf(when, sizeof when, "in %" PRIu64 " s", (limit->retry_ms + 999) / 1000);
+        }
+        (void)snprintf(why, REASON_BYTES, "no slot for %s is free, try again %s",
+                       connection->label.host, when);
     } else {
         describe(call.reason, result, why);
     }
