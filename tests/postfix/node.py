@@ -154,7 +154,7 @@ class Node(Host):
         done = subprocess.run(["chroot", self.folder, "slotshare", "postfix", "check"],
                               stdin=subprocess.DEVNULL, capture_output=True, encoding="utf-8",
                               check=False)
-        return done.stdout + done.stderr if done.returncode else ""
+        return re.sub("(?m)^advice: .*\n", "", done.stdout + done.stderr) if done.returncode else ""
 
     def start_service(self):
         """Nothing but the bridge."""

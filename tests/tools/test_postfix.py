@@ -54,6 +54,38 @@ class OnTest(Case):
         self.assertIn("Postfix does not run", stopped)
         self.assertIn("can take all 100 smtp processes", crowded)
 
+    def test_advice(self) -> None:
+        """Only for what Postfix lacks."""
+        self.make_segment(LIMIT.replace("= 2", "= 6"))
+        self.hold()
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        answers = {"-M": "smtp unix - - y - - smtp"}
+        command.postconf = lambda *words: answers.get(words[-1], "")
+        self.assertEqual(command.reuse_advice(), "")
+        answers["smtp_tls_security_level"] = "may"
+        self.assertRegex(command.reuse_advice(), "reuse=yes; postconf -M 'tlsproxy/unix=tlsproxy unix - - y - 0 tlsproxy'")
+        answers["smtp_tls_connection_reuse"] = "yes"
+        self.assertIn("again: postconf -M", command.reuse_advice())
+        answers["-M"] += "\ntlsproxy unix - - y - 0 tlsproxy"
+        self.assertEqual(command.reuse_advice(), "")
+        with unittest.mock.patch.dict(os.environ, PATH=f"{os.path.dirname(SLOTSHARE)}:{os.environ['PATH']}"):
+            for each, advice in (("20", "only wait.*limit=6;"), ("0", "any number.*only wait"), ("6", "^$"), ("8", "^$"),
+                                 ("5", "cannot use it.*limit=6;")):
+                answers["smtp_destination_concurrency_limit"] = each
+                self.assertRegex(command.concurrency_advice(f"directory={self.folder}"), advice)
+
+    def test_systemd_runs_it_outside_of_the_sandbox(self) -> None:
+        """With ProtectSystem=full, it could not change main.cf."""
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        command.SYSTEMD, command.call = self.folder, lambda *_: (0, "")
+        command.run_before_start(["renew"])
+        with open(self.path("postfix.service.d/slotshare.conf"), encoding="utf-8") as file:
+            text = file.read()
+        self.assertIn("\nExecStartPre=-+/", text)
+        self.assertEqual(command.unit_advice(), "")
+        self.write("postfix.service.d/slotshare.conf", text.replace("=-+", "=-"))
+        self.assertIn("run 'slotshare postfix on' again", command.unit_advice())
+
     def test_without_the_service_smtp(self):
         """Another one can send all mail, and some instances of Postfix only receive mail."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
