@@ -329,6 +329,28 @@ PLACE_TEST(a_removed_directory_is_remembered, limits) {
     place_close(place_open(place));
 }
 
+/* As systemd's ProcSubset=pid, which hides the kernel's list of locks. */
+static bool create_in_sandbox(struct place *place, int wanted) {
+    slotshare *handle = NULL;
+    if (!enter(place, 0)) {
+        return true;
+    }
+    CHECK(mount("proc", "/proc", "proc", 0, "subset=pid") == 0 && access("/proc/locks", F_OK) != 0);
+    CHECK(place_try(place, &handle, true, false) == wanted);
+    place_close(handle);
+    return true;
+}
+
+PLACE_TEST(a_sandbox_remembers_removed_files, limits) {
+    run_apart(place, create_in_sandbox, SLOTSHARE_OK);
+    slotshare *handle = place_open(place);
+    assert_int_equal(unlink(place->segment), 0);
+    assert_int_equal(unlink(place->lock), 0);
+    run_apart(place, create_in_sandbox, SLOTSHARE_EBUSY);
+    place_close(handle);
+    run_apart(place, create_in_sandbox, SLOTSHARE_OK);
+}
+
 /* fstat() names another device for a subvolume than /proc/locks does. */
 static bool use_subvolume(struct place *place, int argument) {
     (void)argument;
