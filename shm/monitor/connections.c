@@ -62,6 +62,10 @@ static bool is_ignored(const struct ignored *ignored, const struct in6_addr *add
 
 static bool add_row(const struct inet_diag_msg *found, void *arg) {
     struct connections *out = arg;
+    const uint16_t port = ntohs(found->id.idiag_dport);
+    if (port != 25 && port != 465 && port != 587) {
+        return true; /* one list of all ports is faster than a list for each */
+    }
     struct connection_row *row = array_add(&out->row, &out->count, &out->room, sizeof *row);
     if (row == NULL) {
         errno = ENOMEM;
@@ -81,8 +85,7 @@ static bool add_row(const struct inet_diag_msg *found, void *arg) {
 static bool read_family(struct connections *out, uint8_t family) {
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = family,
-        .idiag_states = 1U << TCP_SYN_SENT | 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT,
-        .id = {.idiag_dport = htons(CONNECTIONS_PORT)}};
+        .idiag_states = 1U << TCP_SYN_SENT | 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT};
     return diag_ask(&wanted, true, add_row, out);
 }
 

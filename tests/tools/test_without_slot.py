@@ -2,7 +2,7 @@
 # SPDX-License-Identifier: MIT
 """Connections without a slot: found by slotshare status, shmstat check and the bridge.
 
-Receivers are on port 25 of loopback addresses, in a network of the test's own.
+Receivers are on ports of SMTP at loopback addresses, in a network of the test's own.
 """
 import json
 import os
@@ -110,6 +110,13 @@ class WithoutSlot(Case):
         with open(self.path("other.seg"), "r+b") as segment:
             segment.write(b"\0" * 64)
         self.assertIn("the slots of segment other are not known: ", self.found()["unknown"])
+
+    def test_all_ports_that_are_limited(self) -> None:
+        self.make_segment()
+        for port in ("465", "587", "588"):
+            self.python(RECEIVER.replace(", 25)", f", {port})"), "127.0.0.2")
+            self.python(LOOP.replace(", 25)", f", {port})").replace("time.sleep(0.5)", "sys.stdin.read()"), "127.0.0.2")
+        self.assertEqual(self.found()["count"], 2)
 
     def test_networks_to_ignore(self):
         self.make_segment(CONFIG.replace("[node]\n", "[node]\nignore_connections_to = 127.0.0.8/29, ::2\n", 1))
