@@ -86,6 +86,19 @@ class OnTest(Case):
         self.write("postfix.service.d/slotshare.conf", text.replace("=-+", "=-"))
         self.assertIn("run 'slotshare postfix on' again", command.unit_advice())
 
+    def test_selinux_without_the_module(self) -> None:
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        for enforce, label, count in (("1", "var_run_t", 1), ("1", "slotshare_var_run_t", 0), ("0", "var_run_t", 0)):
+            with unittest.mock.patch.object(command, "SELINUX", self.config(enforce)), \
+                    unittest.mock.patch("os.getxattr", return_value=f"system_u:object_r:{label}:s0".encode()):
+                self.assertEqual("".join(command.selinux_problems("")).count("semodule -X 200 -i"), count)
+
+    def test_the_directory_of_the_shell_is_not_that_of_postfix(self) -> None:
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        with unittest.mock.patch.dict(os.environ, SLOTSHARE_DIR=self.folder), \
+                unittest.mock.patch.object(command, "turn_on", lambda *_: os.environ.get("SLOTSHARE_DIR")):
+            self.assertIsNone(command.main(["on"]))
+
     def test_without_the_service_smtp(self):
         """Another one can send all mail, and some instances of Postfix only receive mail."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
