@@ -35,7 +35,8 @@ def set_up(folder):
     shutil.copy(os.path.join(folder, "usr/share/postfix/dynamicmaps.cf"),
                 os.path.join(folder, "etc/postfix/dynamicmaps.cf"))
     for name in ("main.cf", "master.cf"):  # for further instances
-        os.symlink(f"/usr/share/postfix/{name}.dist", os.path.join(folder, "etc/postfix", f"{name}.proto"))
+        if not os.path.lexists(proto := os.path.join(folder, "etc/postfix", f"{name}.proto")):
+            os.symlink(f"/usr/share/postfix/{name}.dist", proto)
     os.makedirs(os.path.join(folder, "var/spool/postfix"), exist_ok=True)
     os.makedirs(os.path.join(folder, "var/lib/postfix"), exist_ok=True)
     os.chown(os.path.join(folder, "var/lib/postfix"), POSTFIX, POSTFIX)
