@@ -8,14 +8,30 @@
 #include "shm/counter.h"
 #include "shm/segment/words.h"
 
+enum { TIME_BITS = 48, WEEK_S = 7 * 24 * 3600 };
+
 static bool is_count(int32_t number) {
     return number >= 0 && number <= CONF_LIMIT_MAX;
+}
+
+/* Return whether all numbers are possible. Then conf_changes_parse() accepts them, too. */
+static bool is_sound(const struct lowering *row) {
+    const struct conf_lowered *lowered = &row->lowered;
+    const uint64_t large = (row->version | row->ms | row->until | lowered->at) >> TIME_BITS;
+    return large == 0 && is_count(row->limit) && is_count(lowered->good) &&
+           is_count(lowered->bad) &&
+           (lowered->goal == SLOTSHARE_UNLIMITED || is_count(lowered->goal)) &&
+           lowered->by.percent < 100 && lowered->by.seconds <= WEEK_S &&
+           lowered->times <= UINT16_MAX;
 }
 
 /* Copy a row, and raise it to its present step. Any process can write anything there.
  * @return false: it is damaged, or has ended */
 static bool unpack(struct lowering *row, struct conf_override *out) {
     struct conf_lowered *lowered = &out->lowered;
+    if (!is_sound(row)) {
+        *row = (struct lowering){.number = 0};
+    }
     *out = (struct conf_override){.limit = row->limit,
                                   .ms = row->ms,
                                   .until = row->until,
@@ -32,8 +48,7 @@ static bool unpack(struct lowering *row, struct conf_override *out) {
         memcpy(lowered->node, "?", 2);
     }
     const uint64_t now = clock_boot();
-    bool lasts = is_count(out->limit) && is_count(lowered->good) && is_count(lowered->bad) &&
-                 lowered->goal <= CONF_LIMIT_MAX;
+    bool lasts = true;
     while (lasts && out->ms <= now) {
         lasts = !out->over && lowered_climb(out);
     }
@@ -146,7 +161,8 @@ bool lowering_store(const struct segment *segment, uint32_t index,
     row.lowered = lowering->lowered;
     row.note = lowering->note;
     uint64_t before = load(segment, index, &old);
-    const uint64_t number = replaces(&row, &old) ? take_number(segment, index) : 0;
+    const uint64_t number =
+        is_sound(&row) && replaces(&row, &old) ? take_number(segment, index) : 0;
     if (number == 0) {
         return false;
     }

@@ -4,6 +4,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "shm/handle.h"
+#include "shm/limit.h"
 #include "shm/lowering.h"
 #include "tests/shm/support.h"
 
@@ -290,6 +292,35 @@ PLACE_TEST(many_at_once, NULL) {
     assert_int_equal(send_all(handle, from(name), 9, MANY), 4);
     assert_int_equal(send_all(handle, from(name), 9, NULL), 2);
     assert_int_equal(send_all(handle, from("ip1"), 9, NULL), 2);
+}
+
+/* Whatever is written into a row, takes keep to the limit, the list can be read, and an operator
+ * can lower the counter again. */
+PLACE_TEST(damaged_rows, NODE_SMALL GOOGLE) {
+    static char text[8192];
+    const struct slotshare_section bad = {.limit = "g", .binding = "bad"};
+    slotshare *handle = place_open(place);
+    uint32_t state = 1;
+    for (size_t word = 1; word < sizeof(struct lowering) / 8; word++) {
+        for (int i = 0; i < 8; i++) {
+            struct lowering_found found;
+            struct conf_changes changes;
+            uint32_t next = 0;
+            assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
+            ahead += 1;
+            assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
+            assert_true(lowering_next(&handle->segment, &next, &found));
+            handle->segment.lowerings[next - 1].word[word] =
+                ((uint64_t)chance(&state) << 32 | chance(&state)) >> 8 * i;
+            limit_deal_again(&handle->segment);
+            assert_in_range(send_all(handle, from("bad"), 9, NULL), 0, 4);
+            assert_int_equal(slotshare_changes(handle, text, sizeof text), SLOTSHARE_OK);
+            assert_int_equal(conf_changes_parse(text, strlen(text), &changes), 0);
+            conf_changes_free(&changes);
+            assert_int_equal(slotshare_override_set(handle, &bad, 1, 60, NULL, 0), SLOTSHARE_OK);
+            assert_int_equal(send_all(handle, from("bad"), 9, NULL), 1);
+        }
+    }
 }
 
 /* A counter that nobody uses is not retired while it is lowered. */
