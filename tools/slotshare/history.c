@@ -79,6 +79,27 @@ static void print_hours(const json_t *counter) {
     }
 }
 
+/* Ask for a counter by its name. If there is none, take the name for a host, then for a domain. */
+static int ask_history(const struct command *self, const struct ask *ask, int64_t hours,
+                       const char *counter, json_t **answer) {
+    static const char *const scopes[] = {"", "host:", "domain:"};
+    int status = EX_OK;
+    for (size_t i = 0; status == EX_OK && i < sizeof scopes / sizeof scopes[0]; i++) {
+        json_t *question = json_pack("{s:s, s:I, s:s+}", "command", "history", "hours",
+                                     (json_int_t)hours, "counter", scopes[i], counter);
+        if (question == NULL) {
+            return command_usage(self, "COUNTER is not plain text (UTF-8)");
+        }
+        json_decref(*answer);
+        *answer = NULL;
+        status = ask_bridge(ask, question, answer);
+        if (*counter == '\0' || json_array_size(json_object_get(*answer, "counters")) > 0) {
+            break;
+        }
+    }
+    return status;
+}
+
 static int run(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = HOURS};
     struct ask ask;
@@ -89,12 +110,7 @@ static int run(const struct command *self, int argc, char **argv) {
     }
     const char *counter = first < argc ? argv[first] : "";
     ask_init(&ask, self->program, settings.name, settings.directory);
-    json_t *question = json_pack("{s:s, s:I, s:s}", "command", "history", "hours",
-                                 (json_int_t)settings.hours, "counter", counter);
-    if (question == NULL) {
-        return command_usage(self, "COUNTER is not plain text (UTF-8)");
-    }
-    int status = ask_bridge(&ask, question, &answer);
+    int status = ask_history(self, &ask, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;
     }
@@ -123,7 +139,7 @@ const struct command command_history = {
         "For each limit: the connections of this host that got a slot, those that were refused,\n"
         "the longest wait, and how long all slots were in use. With COUNTER, the same for each\n"
         "hour. The most refused come first, so that you see which limits hold mail back, and\n"
-        "which are never reached.\n"
+        "which are never reached. COUNTER can also be the name of a host or domain.\n"
         "\n"
         "The bridge keeps a week of this host, for 1000 limits. It begins again when the bridge\n"
         "starts. Rates count what has begun.\n"
