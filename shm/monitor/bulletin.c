@@ -11,7 +11,8 @@
 #include <unistd.h>
 
 const char *bulletin_word(enum bulletin_kind kind) {
-    static const char *const words[BULLETIN_KINDS] = {"file-refused", "files-differ", "twin"};
+    static const char *const words[BULLETIN_KINDS] = {"file-refused", "files-differ", "twin",
+                                                      "start-waits"};
     return words[kind];
 }
 

@@ -11,6 +11,7 @@ enum bulletin_kind {
     BULLETIN_FILE_REFUSED, /**< the configuration file of this node is not loaded */
     BULLETIN_FILES_DIFFER, /**< members have different configurations */
     BULLETIN_TWIN,         /**< two machines use the name of one member */
+    BULLETIN_START_WAITS,  /**< for an address, a certificate, or an old segment */
     BULLETIN_KINDS
 };
 
@@ -31,5 +32,6 @@ const char *bulletin_word(enum bulletin_kind kind);
  */
 int bulletin_post(const char *segment, const struct bulletin *bulletin, int *fd);
 
-/** Read the warnings of a running bridge. Without one, all texts are "". */
+/** Read the warnings of a running bridge. Without one, all texts are "".
+ * @param segment  path of the segment, or of its admin socket */
 void bulletin_read(const char *segment, struct bulletin *out);

@@ -52,7 +52,7 @@ static const struct metric {
 };
 enum { METRICS = sizeof metrics / sizeof *metrics };
 
-#define WARNING_HELP "1 while the bridge warns: file-refused, files-differ, or twin"
+#define WARNING_HELP "1 while the bridge warns: file-refused, files-differ, twin, start-waits"
 
 /* Write the help of a column as a sentence, without what is said about its special values. */
 static const char *describe(const struct metric *metric, char out[128]) {

@@ -182,6 +182,9 @@ static void add_blocked(const struct snapshot *snapshot, struct troubles *out) {
 
 static void add_members(const struct snapshot *snapshot, struct troubles *out) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+    if (snapshot->bulletin.text[BULLETIN_START_WAITS][0] != '\0') {
+        return; /* it is not dead, but knows nothing yet */
+    }
     if (stat->clustered && !stat->bridge_alive) {
         trouble_add(out, TROUBLE_CRITICAL,
                     "the bridge is dead: this node keeps to its reserves; start it");
@@ -258,7 +261,8 @@ void trouble_find(const struct snapshot *snapshot, int64_t wait_ms, struct troub
     }
     for (size_t i = 0; i < BULLETIN_KINDS; i++) {
         if (snapshot->bulletin.text[i][0] != '\0') {
-            trouble_add(out, TROUBLE_WARNING, "%s", snapshot->bulletin.text[i]);
+            trouble_add(out, i == BULLETIN_START_WAITS ? TROUBLE_CRITICAL : TROUBLE_WARNING, "%s",
+                        snapshot->bulletin.text[i]);
         }
     }
     add_blocked(snapshot, out);

@@ -301,6 +301,13 @@ class Refusals(Case):
                 if file == "old":
                     node.start(says="event=start_waits")
                 wait_for(says, lambda: node.says(says))
+                code, out, errors = node.ask("status", "--check")
+                if file == "good":
+                    self.assertNotIn("waits to start", out + errors)
+                else:
+                    self.assertEqual(code, 2)
+                    self.assertRegex(out, "^CRITICAL +slotshare-bridge waits to start: ")
+                    self.assertRegex(errors, f"waits to start: .*{says}")
 
     def test_certificate_expires(self):
         """There is a warning a month before a certificate expires: in the log, in the status and in the metrics."""

@@ -10,6 +10,9 @@
 #include <sys/un.h>
 #include <unistd.h>
 
+#include "shm/monitor/bulletin.h"
+#include "shm/monitor/text.h"
+
 enum { VERSION = 1, ANSWER_MAX = 4 * 1024 * 1024 };
 
 void bridge_path(char out[BRIDGE_PATH_MAX], const char *name, const char *directory) {
@@ -87,6 +90,12 @@ static void explain_error(char *error, size_t size, const char *path, int why) {
     const char *hint =
         "the bridge that made it is not running: start slotshare-bridge; if it runs, its log says "
         "what it waits for";
+    struct bulletin bulletin;
+    bulletin_read(path, &bulletin);
+    if (bulletin.text[BULLETIN_START_WAITS][0] != '\0') {
+        (void)text_fit(error, size, bulletin.text[BULLETIN_START_WAITS], BULLETIN_TEXT_MAX, NULL);
+        return;
+    }
     if (why == ENOENT) {
         hint = "no slotshare-bridge serves a segment of this name there";
     } else if (why == EACCES || why == EPERM) {
