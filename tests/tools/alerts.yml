@@ -35,10 +35,31 @@ tests:
       - eval_time: 25m
         alertname: SlotshareLimitFull
         exp_alerts:
-          - exp_labels: {severity: info, instance: mta1, counter: "host:a"}
+          - exp_labels: {severity: info, counter: "host:a"}
             exp_annotations:
-              summary: host:a has refused connections on mta1 for 15 minutes, so mail waits
-              description: "Who holds the slots, on that node: shmstat --counter 'host:a'"
+              summary: host:a has refused connections for 15 minutes, so mail waits
+              description: "To see why, run on any node: slotshare explain 'host:a'"
+
+  - interval: 1m
+    name: a limit that is full on two nodes; and one with room, whose slots move
+    input_series:
+      - {series: 'slotshare_counter_refusals_total{instance="mta1", counter="host:a"}', values: 0+9x30}
+      - {series: 'slotshare_counter_limit{instance="mta1", counter="host:a"}', values: 20x30}
+      - {series: 'slotshare_counter_cluster_in_use{instance="mta1", counter="host:a"}', values: 20x30}
+      - {series: 'slotshare_counter_refusals_total{instance="mta2", counter="host:a"}', values: 0+9x30}
+      - {series: 'slotshare_counter_limit{instance="mta2", counter="host:a"}', values: 20x30}
+      - {series: 'slotshare_counter_cluster_in_use{instance="mta2", counter="host:a"}', values: 20x30}
+      - {series: 'slotshare_counter_refusals_total{instance="mta1", counter="host:b"}', values: 0+9x30}
+      - {series: 'slotshare_counter_limit{instance="mta1", counter="host:b"}', values: 20x30}
+      - {series: 'slotshare_counter_cluster_in_use{instance="mta1", counter="host:b"}', values: 6x30}
+    alert_rule_test:
+      - eval_time: 25m
+        alertname: SlotshareLimitFull
+        exp_alerts:
+          - exp_labels: {severity: info, counter: "host:a"}
+            exp_annotations:
+              summary: host:a has refused connections for 15 minutes, so mail waits
+              description: "To see why, run on any node: slotshare explain 'host:a'"
 
   - interval: 1m
     name: overrides, drains, files and blocked senders
