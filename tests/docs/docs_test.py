@@ -127,7 +127,7 @@ class Docs(unittest.TestCase):
                                           capture_output=True, text=True, check=False)
                     self.assertEqual(done.returncode, 0, done.stderr + text)
                     if page == "recipes.md":
-                        self.assertEqual(done.stderr, "", text)
+                        self.assertEqual(re.sub(r".* does not exist on this host.*\n", "", done.stderr), "", text)
 
     def test_limits_for_large_receivers(self):
         done = subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "check",
