@@ -147,6 +147,8 @@ class Alone(unittest.TestCase):
         self.assertRegex("\n".join(table), rf"\nhost:{HOST} +2 +\d+ +\d+ ")
         self.assertLessEqual(max(map(len, table)), 80)  # columns of a terminal
         self.assertRegex(self.node.ask("history", f"host:{HOST}")[1], r"^HOUR FROM .*\n\d+-\d+-\d+ \d+:00 ")
+        self.assertRegex(self.node.ask("history", HOST)[1], r"^HOUR FROM ")
+        self.assertEqual(self.node.ask("history", "unused.example")[0], 68)
         get("/healthz")
         get("/readyz")
         self.configure(limit + "3\n", f"http = http://*:{port}\n")

@@ -46,7 +46,7 @@ class Start(unittest.TestCase):
                     return answer.read().decode()
             wait_for("the warning", lambda: warns(node, NOT_LOADED))
             code, out, _ = node.ask("status", "--check")
-            check = shmstat(node, "check")
+            check = shmstat(node, "check", "--waiting", "300")  # the limit is full
             self.assertEqual((code, check.returncode), (1, 1))
             for text in (out, check.stdout, shmstat(node, "--once").stdout,
                          json.loads(get("/status.json"))["trouble"][0]["text"]):
