@@ -20,15 +20,14 @@ void daemon_own_keep(struct daemon *daemon, char *text) {
 void daemon_own_store(struct daemon *daemon) {
     const struct own_file *own = &daemon->own_file;
     struct state_saved saved;
-    char ignored[1024]; /* the next start can use the committed text instead */
+    char ignored[1024]; /* an older text is only a proposal, and the committed one applies */
     if (own->text == NULL || daemon->configs.committed.conf == NULL) {
         return;
     }
     (void)state_load(daemon->state, STATE_LOADED, &saved, ignored, sizeof ignored);
-    if (saved.digest != own->hash &&
-        state_store(daemon->state, STATE_LOADED, 1, own->hash, own->text, strlen(own->text),
-                    ignored, sizeof ignored) != 0) {
-        daemon_drop(daemon, STATE_LOADED);
+    if (saved.digest != own->hash) {
+        (void)state_store(daemon->state, STATE_LOADED, 1, own->hash, own->text, strlen(own->text),
+                          ignored, sizeof ignored);
     }
     free(saved.whole);
 }

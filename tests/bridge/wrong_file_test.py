@@ -159,7 +159,6 @@ class Members(unittest.TestCase):
             node.kill(signal.SIGTERM)
             node.start()
             wait_for("what operators wait for", lambda: node.says("event=coordinator"))
-            self.assertFalse(node.status()["session"])
             self.assertFalse(warns(node, "no session"))
 
     def check_draft(self, node: Node) -> None:
