@@ -351,6 +351,18 @@ PLACE_TEST(a_sandbox_remembers_removed_files, limits) {
     run_apart(place, create_in_sandbox, SLOTSHARE_OK);
 }
 
+/* Earlier versions search /proc/locks for the bytes of owners, in all file systems. */
+PLACE_TEST(a_mark_is_no_owner, limits) {
+    slotshare *handle = place_open(place);
+    const int fd = open("/proc/self/ns/time", O_RDONLY | O_CLOEXEC);
+    if (fd >= 0) {
+        assert_true(lock_is_marked(life_place(&handle->segment), false));
+        assert_int_equal(lock_probe(fd, life_byte(&handle->segment, 0), OWNERS_MAX), 0);
+        (void)close(fd);
+    }
+    place_close(handle);
+}
+
 /* fstat() names another device for a subvolume than /proc/locks does. */
 static bool use_subvolume(struct place *place, int argument) {
     (void)argument;
