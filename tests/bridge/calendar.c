@@ -15,6 +15,9 @@ FILE *__wrap_fopen(const char *path, const char *mode);
 FILE *__wrap_fopen(const char *path, const char *mode) {
     const char *calendar = getenv("CALENDAR");
     char boot[4096];
+    if (calendar == NULL) {
+        abort();
+    }
     (void)snprintf(boot, sizeof boot, "%.*s/boot", (int)(strrchr(calendar, '/') - calendar),
                    calendar);
     return __real_fopen(strstr(path, "boot_id") != NULL && access(boot, F_OK) == 0 ? boot : path,
