@@ -139,6 +139,17 @@ class Check(Case):
         self.assertEqual(out, f"{self.path('test.ini')}: good: 1 limit (1 host), no cluster, "
                               "this node is mta1, segment slotshare\n")
 
+    def test_empty_and_missing_files(self):
+        status, _, errors = self.call(SLOTSHARE, "check", self.config(""))
+        self.assertEqual(status, 0)
+        self.assertIn("the file is empty", errors)
+        there, missing = self.path("test.ini"), self.path("node.key")
+        status, _, errors = self.call(SLOTSHARE, "check", self.config(
+            "[node]\nname = a\n[cluster]\nmember a = tls+tcp://127.0.0.1:7001\n"
+            f"certificate = {there}\nkey = {missing}\nca = {there}\n"))
+        self.assertEqual((status, errors.count("does not exist")), (0, 1), errors)
+        self.assertIn(f"{missing} does not exist on this host", errors)
+
     def test_whether_it_needs_a_bridge(self):
         """The service of the bridge asks this way."""
         cluster = "[cluster]\ntls = off\nmember a = tcp://127.0.0.1:7001\n[node]\nname = a\n"

@@ -1,9 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare check: print all errors of a configuration file. */
+#include <errno.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <string.h>
 #include <sysexits.h>
+#include <unistd.h>
 
 #include "conf/address.h"
 #include "conf/conf.h"
@@ -85,6 +87,22 @@ static void warn_of_host(const struct conf *conf) {
     }
 }
 
+/* Warn of files that are empty or missing. Only root may be able to see those of TLS. */
+static void warn_of_files(const struct conf *conf, const char *path) {
+    const char *const tls[] = {conf->certificate, conf->key, conf->ca};
+    if (conf_is_empty(conf, path)) {
+        fprintf(stderr, "warning: %s: the file is empty, so it limits nothing\n", conf->file);
+    }
+    for (size_t i = 0; i < sizeof tls / sizeof tls[0]; i++) {
+        if (*tls[i] != '\0' && access(tls[i], F_OK) != 0 && errno == ENOENT) {
+            fprintf(stderr,
+                    "warning: %s: %s does not exist on this host, and the bridge needs it. Copy it "
+                    "here, or create it with slotshare pki\n",
+                    conf->file, tls[i]);
+        }
+    }
+}
+
 static int run(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct conf_errors errors = {0};
@@ -97,6 +115,9 @@ static int run(const struct command *self, int argc, char **argv) {
     if (conf_load(argv[first], &conf, &errors) == 0) {
         print_conf_warnings(conf);
         warn_of_host(conf);
+        if (!settings.bridge) { /* the bridge reports these itself */
+            warn_of_files(conf, argv[first]);
+        }
         print_found(conf);
         status = command_flush(self->program, EX_OK);
         if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&
