@@ -333,6 +333,7 @@ class LimitTest(KumoCase):
         for site, response, replies in (
                 ("smtp_client", "451 4.7.1 later", 1), ("lua:hook", "451 4.7.1 later", 0),
                 ("smtp_client", "400 KumoMTA internal: connection refused", 0), ("smtp_client", "", 0),
+                ("smtp_client", "451 4.4.1 bulk delay of ready queue: too many connection failures", 0),
                 ("smtp_client", f"400 KumoMTA internal: {quoted}, {quoted}", 2),
                 ("smtp_client", f"400 KumoMTA internal: {quoted[:30]}", 0)):
             self.assertEqual(self.pool.ask("REPORT", f"s->{HOST}@{site}", "c:t@d.example!r.example:25", HOST, response), replies)
@@ -378,6 +379,18 @@ class ClusterTest(KumoCase):
         self.receiver.flows.set()
         self.assert_all_send((1, 2))
         self.assertEqual(self.receiver.most, 6)
+
+    def test_a_rate_of_an_hour_is_used_up(self) -> None:
+        """The first node needs more than its share, and the others have room."""
+        self.receiver.flows.set()
+        pools = self.nodes(limit("90/3600", option="outbound_throttle_messages"))
+        queues = []
+        for i, count in enumerate((80, 20)):
+            self.pool = pools[i]
+            queues.append(self.send(count, tag=f"n{i}"))
+        eventually("nearly all that is allowed arrives", lambda: len(self.receiver.mail) >= 85)
+        self.assertLessEqual(len(self.receiver.mail), 90)
+        self.assertLessEqual(max(queues[0].delays + queues[1].delays, default=0), 60)
 
     def test_explain_names_no_source_of_another_node(self) -> None:
         self.pool = self.nodes(limit(2, 'limit "warm"') + "bindings = warm-*\ncount_per = binding\n")[1]

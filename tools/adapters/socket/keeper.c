@@ -105,6 +105,7 @@ static void await_connections(struct suspects *suspects, struct outgoings *all) 
     while (survivors_left(suspects, all, service_clock())) {
         (void)poll(NULL, 0, POLL_MS);
     }
+    free(suspects->row);
 }
 
 /* Return when the slots can be reclaimed. line: closed by the end of the service */

@@ -118,7 +118,9 @@ static int count_digits(const char *text) {
 bool kumomta_next_reply(const char **rest, char *out, size_t size) {
     const char *text = *rest;
     *rest = "";
-    if (count_digits(text) == 3 && strstr(text, "KumoMTA internal") == NULL) {
+    /* KumoMTA's own texts have codes, too. One of them speaks of too many connection failures. */
+    if (count_digits(text) == 3 && strstr(text, "KumoMTA internal") == NULL &&
+        strstr(text, "bulk delay of ready queue") == NULL) {
         (void)snprintf(out, size, "%s", text);
         return true;
     }
