@@ -205,8 +205,11 @@ static void answer_take(struct service *service, struct client *client) {
     const int result = take(service, &to, &slot);
     if (result == SLOTSHARE_FULL && slotshare_refused(service->handle, &why) == SLOTSHARE_OK) {
         const struct slotshare_limit *limit = &why.counter[0];
-        if (request->wait_ms > 0 && slotshare_queue_add(service->queue, &to, client,
-                                                        (int)request->wait_ms) == SLOTSHARE_OK) {
+        /* Only for a process of one delivery, because other clients may ask again at once. */
+        const bool late = request->until_exit && find_late_rate(&why, request->wait_ms) != NULL;
+        if (request->wait_ms > 0 && !late &&
+            slotshare_queue_add(service->queue, &to, client, (int)request->wait_ms) ==
+                SLOTSHARE_OK) {
             client->waits = true;
             memcpy(client->counter, limit->counter, sizeof client->counter);
             return;
