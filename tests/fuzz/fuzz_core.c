@@ -114,10 +114,10 @@ static void host_says(struct lonely *lonely, uint8_t kind) {
         core_share_applied(core, now, key, input_number(input, 2), anything(input));
         break;
     case 5: {
-        const struct core_limit now = {.slots = anything(input)};
+        const struct core_limit limit = {.slots = anything(input)};
         const struct core_limit pending = {.slots = anything(input)};
         (void)core_counter_forget(core, key);
-        (void)core_counter_define(core, key, 70 + (uint64_t)key, &now, &pending);
+        (void)core_counter_define(core, key, 70 + (uint64_t)key, &limit, &pending);
         break;
     }
     default:
