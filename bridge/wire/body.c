@@ -17,7 +17,7 @@ struct field {
 struct shape {
     const ProtobufCMessageDescriptor *type;
     size_t size; /* of our structure */
-    struct field field[18];
+    struct field field[21];
 };
 
 #define PAIR(ours, member, theirs, name)                                                           \
@@ -65,27 +65,36 @@ static const struct shape total = {
 
 /* The messages of an envelope. */
 static const struct shape kinds[WIRE_KINDS] = {
-    [WIRE_HEARTBEAT] =
-        {&wire__heartbeat__descriptor,
-         sizeof(struct core_heartbeat),
-         {FIELD(core_heartbeat, Heartbeat, boot), FIELD(core_heartbeat, Heartbeat, generation),
-          FIELD(core_heartbeat, Heartbeat, sequence), FIELD(core_heartbeat, Heartbeat, term),
-          FIELD(core_heartbeat, Heartbeat, session), FIELD(core_heartbeat, Heartbeat, epoch),
-          FIELD(core_heartbeat, Heartbeat, epoch_digest),
-          FIELD(core_heartbeat, Heartbeat, proposed), FIELD(core_heartbeat, Heartbeat, ready),
-          FIELD(core_heartbeat, Heartbeat, ready_digest),
-          PAIR(core_heartbeat, vouched, Heartbeat, n_vouched_dead),
-          FIELD(core_heartbeat, Heartbeat, vouched_dead),
-          FIELD(core_heartbeat, Heartbeat, echo_term), FIELD(core_heartbeat, Heartbeat, echo_time),
-          FIELD(core_heartbeat, Heartbeat, age), FIELD(core_heartbeat, Heartbeat, join),
-          FIELD(core_heartbeat, Heartbeat, leaving)}},
+    [WIRE_HEARTBEAT] = {&wire__heartbeat__descriptor,
+                        sizeof(struct core_heartbeat),
+                        {FIELD(core_heartbeat, Heartbeat, boot),
+                         FIELD(core_heartbeat, Heartbeat, generation),
+                         FIELD(core_heartbeat, Heartbeat, sequence),
+                         FIELD(core_heartbeat, Heartbeat, term),
+                         FIELD(core_heartbeat, Heartbeat, session),
+                         FIELD(core_heartbeat, Heartbeat, epoch),
+                         FIELD(core_heartbeat, Heartbeat, epoch_digest),
+                         FIELD(core_heartbeat, Heartbeat, proposed),
+                         FIELD(core_heartbeat, Heartbeat, ready),
+                         FIELD(core_heartbeat, Heartbeat, ready_digest),
+                         PAIR(core_heartbeat, vouched, Heartbeat, n_vouched_dead),
+                         FIELD(core_heartbeat, Heartbeat, vouched_dead),
+                         FIELD(core_heartbeat, Heartbeat, echo_term),
+                         FIELD(core_heartbeat, Heartbeat, echo_time),
+                         FIELD(core_heartbeat, Heartbeat, age),
+                         FIELD(core_heartbeat, Heartbeat, join),
+                         FIELD(core_heartbeat, Heartbeat, leaving),
+                         FIELD(core_heartbeat, Heartbeat, gone),
+                         FIELD(core_heartbeat, Heartbeat, unheard),
+                         FIELD(core_heartbeat, Heartbeat, reach)}},
     [WIRE_DEAL] = {&wire__deal__descriptor,
                    sizeof(struct core_deal),
                    {FIELD(core_deal, Deal, term), FIELD(core_deal, Deal, time),
                     FIELD(core_deal, Deal, since), FIELD(core_deal, Deal, starts_known),
                     FIELD(core_deal, Deal, epoch), FIELD(core_deal, Deal, epoch_digest),
                     FIELD(core_deal, Deal, agreed), FIELD(core_deal, Deal, agreed_digest),
-                    FIELD(core_deal, Deal, minority), FIELD(core_deal, Deal, whole)}},
+                    FIELD(core_deal, Deal, minority), FIELD(core_deal, Deal, whole),
+                    FIELD(core_deal, Deal, gone)}},
     [WIRE_VOTE_REQUEST] = {&wire__vote_request__descriptor,
                            sizeof(struct core_vote_request),
                            {FIELD(core_vote_request, VoteRequest, boot),

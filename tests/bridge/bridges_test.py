@@ -44,6 +44,31 @@ class Bridges(unittest.TestCase):
             wait_for("what the cluster holds, for people",
                      lambda: a.explain().cluster_in_use == LIMIT)
 
+    def test_burst(self):
+        """One refusal doubles a share. What the node has not wanted of the idle reserves returns."""
+        with Cluster(Cluster.LIMITS.replace("12", "60"), session="15") as cluster:
+            a, b, c = (cluster.worker(i) for i in range(3))
+            cluster.wait_sessions([a, b, c])
+            wait_for("the home", lambda: a.take_all(20) == 20)
+            a.take()
+            wait_for("twice the share", lambda: a.explain().share >= 40)
+            wait_for("a part of the reserves", lambda: a.take_all(52) == 52)
+            wait_for("the rest of them", lambda: min(w.explain().share for w in (b, c)) >= 1)
+
+    def test_cut_link(self):
+        """The first node, which would lead, and the last one cannot reach each other. Both get slots."""
+        with Cluster(start=False) as cluster:
+            first, between, last = cluster.nodes
+            nowhere = f"tcp://127.0.0.1:{free_ports(1)[0]}"
+            for node, other in (first, last), (last, first):
+                node.write_config(cluster.config_of(node).replace(other.url, nowhere))
+            for node in cluster.nodes:
+                node.start()
+            for worker in cluster.worker(2), cluster.worker(0):
+                self.take_until(cluster, [worker], LIMIT)
+                worker.give_back()
+            wait_for("the node between as coordinator", lambda: cluster.coordinator() is between)
+
     def test_fair_shares(self):
         """If three nodes want all slots, each gets a third."""
         with Cluster() as cluster:
@@ -199,7 +224,7 @@ class Bridges(unittest.TestCase):
         with Cluster(session="6", drain="600") as cluster:
             a, a2, b = cluster.worker(0), cluster.worker(0), cluster.worker(1)
             cluster.wait_sessions([a, a2, b])
-            self.take_until(cluster, [a], 5)
+            wait_for("five slots", lambda: a.take_all(5) == 5)
             self.take_until(cluster, [a2], LIMIT - 5)
             self.assertEqual([w.shed() for w in (a, a2)], [(0, 0), (0, 0)])
             shed, lowest = [], []

@@ -101,6 +101,9 @@ static void sample_heartbeat(struct name_table *table, struct core_heartbeat *to
         .age = UINT64_C(1) << 40,
         .join = CORE_JOIN_FRESH,
         .leaving = true,
+        .gone = 15,
+        .unheard = 16,
+        .reach = 17,
         .records = 2,
         .record = record,
     };
@@ -129,6 +132,7 @@ static void sample_deal(struct name_table *table, struct core_deal *to) {
                              .time = 28,
                              .since = 27,
                              .starts_known = true,
+                             .gone = 32,
                              .epoch = 29,
                              .epoch_digest = 30,
                              .agreed = 31,

@@ -5,6 +5,8 @@
 
 #include <pthread.h>
 
+#include "shm/control/sample.h"
+
 #define MEMBERS                                                                                    \
     CLUSTER_OF_TWO                                                                                 \
     "member mta3 = tcp://127.0.0.1:7003\n"
@@ -234,6 +236,34 @@ PLACE_TEST(a_refused_take_rings_and_is_wanted_once, clustered) {
     assert_int_equal(seen.index, 2);
     control_doorbell_ring(control);
     assert_true(control_doorbell_wait(control, 0));
+}
+
+/* Return how many more slots are wanted, as if this time had passed since the last reading. */
+static int32_t wanted_after(struct control *control, uint64_t ms) {
+    control->sample[edge_of(control)].grown -= ms;
+    const struct control_counter counter = read_edge(control);
+    return counter.wants - counter.in_use;
+}
+
+PLACE_TEST(a_caller_that_polls_wants_a_slot_in_between, clustered) {
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    slotshare_slot slot[64];
+    session_until(control, control_now() + 600000);
+    assert_int_equal(take_all(handle, slot), 8);
+    assert_int_equal(wanted_after(control, 60000), 1);
+    assert_int_equal(wanted_after(control, 2000), 0); /* one refusal is soon forgotten */
+    assert_int_equal(take_all(handle, slot + 8), 0);
+    assert_int_equal(wanted_after(control, 3000), 1); /* the next one, after 5 s */
+    assert_int_equal(wanted_after(control, 2000), 1);
+    assert_int_equal(wanted_after(control, 60000), 0); /* it has not come back */
+    assert_int_equal(take_all(handle, slot + 8), 0);
+    assert_int_equal(wanted_after(control, 0), 1);
+    assert_int_equal(take_all(handle, slot + 8), 0);
+    assert_int_equal(wanted_after(control, 5000), 1);
+    assert_int_equal(control_share_set(control, edge_of(control), 12, 1), 8);
+    assert_int_equal(take_host(handle, "edge", &slot[8]), SLOTSHARE_OK);
+    assert_int_equal(wanted_after(control, 2000), 0); /* it has its slot */
 }
 
 /* A slot above the share can be one that another node waits for. */

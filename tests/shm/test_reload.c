@@ -249,6 +249,34 @@ PLACE_TEST(pending_without_absent_members, NULL) {
     assert_int_equal(stat_of(watch, "host:one").share, 2);
 }
 
+/* While a member is absent, a share that is a part of the pending limit can exceed the home there.
+ */
+PLACE_TEST(a_part_of_the_pending_limit_exceeds_its_home, NULL) {
+#define THREE(limit)                                                                               \
+    NODE_SMALL CLUSTER_OF_TWO "member mta3 = tcp://127.0.0.1:7003\n[host "                         \
+                              "\"one\"]\ncluster_max_outbound_connections = " #limit "\n"
+    const uint64_t grant = DEAL_GRANT_FIRST + DEAL_GRANT_STEP;
+    struct control *control = bridge_open_with(place, place_conf(place, THREE(30)));
+    const uint32_t index = find_counter(control, "host:one");
+    slotshare *watch = place_watch(place);
+    struct conf *lower = place_conf(place, THREE(4));
+    struct control_counter counter;
+    lower->member[2].absent = true;
+    bridge_propose(place, control, lower);
+    session_until(control, control_now() + 600000);
+    const int32_t cases[][2] = {{0, 2}, {5, 2}, {4, 4}}; /* basis, share */
+    for (size_t i = 0; i < sizeof cases / sizeof *cases; i++) {
+        assert_int_equal(control_share_set(control, index, 9, grant - (uint64_t)cases[i][0]), 0);
+        assert_int_equal(stat_of(watch, "host:one").share, cases[i][1]);
+    }
+    for (int absent = 1; absent >= 0; absent--) { /* it lasts as long as a member is absent */
+        lower->member[2].absent = absent == 1;
+        bridge_propose(place, control, lower);
+        assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
+        assert_in_range(counter.share, absent == 1 ? 4 : 1, absent == 1 ? 4 : 2);
+    }
+}
+
 /* A higher limit leaves a share as it is. The reserve, and a counter without a record, grow with
  * the commit. */
 PLACE_TEST(a_raise_keeps_shares, NULL) {

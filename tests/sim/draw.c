@@ -101,6 +101,21 @@ void draw_reload(struct draw *draw, double from, double to) {
     }
 }
 
+void draw_lowering(struct draw *draw, double from, double to) {
+    /* Its own random numbers, so that it changes no other step. */
+    struct draw own = {.sim = draw->sim, .random = sim_mix(draw->random)};
+    uint64_t key = sim_draw(&own.random, (uint64_t)own.sim->keys);
+    double at = draw_uniform(&own, from, to);
+
+    for (int steps = draw_chance(&own, .2) ? 3 : 0; steps > 0; steps--) {
+        struct sim_step *step = draw_fault(&own, at, STEP_LOWER, 0, 0);
+        uint64_t limit = (uint64_t)draw_limit(own.sim, (int)key);
+        step->a = steps > 1 ? 1 + sim_draw(&own.random, limit + 1) : 0;
+        step->b = key;
+        at = draw_uniform(&own, at, to);
+    }
+}
+
 void draw_sets(struct draw *draw) {
     static const uint32_t sets[] = {3, 5, 6, 7}; /* masks; only the first with two counters */
     struct sim *sim = draw->sim;

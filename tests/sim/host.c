@@ -101,6 +101,11 @@ int32_t node_share(struct sim *sim, int node, int key) {
     bool refuses = !files_observe(sim, n, n->loaded, key);
     if (n->loaded != n->config && files_differ(sim, n, key) && refuses && !sim->no_pending) {
         int32_t next = valid ? n->home[n->loaded + 1][key] : n->reserve[n->loaded + 1][key];
+        const struct sim_config *file = &sim->config[n->loaded];
+        if (valid && counter->record && file->leaves_out &&
+            deal_grant_basis(counter->grant) == file->limit[key]) {
+            next = file->limit[key];
+        }
         cap = next < cap ? next : cap;
     }
     return cap;
@@ -168,6 +173,8 @@ static int partial_file(const struct sim *sim, int key) {
         }
         bool same = file == 0 || n->loaded == file;
         file = n->loaded;
+        /* A bridge that replaces its file can act before the segment has the next one. */
+        same = same && n->file == file;
         if (!same || sim->config[file].absent == 0 || n->config != sim->committed ||
             sim->config[file].observed[key] || !files_differ(sim, n, key)) {
             return 0;

@@ -145,6 +145,12 @@ static void happen(struct sim *sim, const struct sim_step *step, int node) {
         sim->lone_s = step->s;
         sim->lone_deaf = step->in;
         break;
+    case STEP_LOWER:
+        sim_log_key(sim, (int)step->b, "counter %d is lowered to %d", (int)step->b,
+                    (int)step->a - 1);
+        sim->lowers = true;
+        sim->lowered[step->b] = (int32_t)step->a;
+        break;
     case STEP_WEATHER:
         weather(sim, step);
         break;

@@ -48,7 +48,7 @@ enum sim_verdict run_one(struct sim *sim, const struct sim_request *request) {
     bool cut_short = request->until_s > 0 && request->until_s < seconds;
     plan_begin(sim);
     sim_run(sim, cut_short ? request->until_s : seconds);
-    if (sim->over == 0 && request->scenario->settles && !cut_short) {
+    if (sim->over == 0 && request->scenario->settles && !sim->skips_settling && !cut_short) {
         sim_settle(sim);
     }
     count_cores(sim);

@@ -81,6 +81,7 @@ static void chaos_begin(struct sim *sim, uint64_t seed) {
                  .05);
     chaos_demands(&draw, .5);
     faults(&draw, draw_uniform(&draw, 3, 9), PICK(&draw, 2, 4), chaos_fault);
+    draw_lowering(&draw, 0, draw.seconds);
     draw_sets(&draw);
 }
 
@@ -176,6 +177,7 @@ static void nasty_begin(struct sim *sim, uint64_t seed) {
                  slow_action);
     nasty_demands(&draw);
     faults(&draw, draw_uniform(&draw, 3, 8), PICK(&draw, 2, 4), nasty_fault);
+    draw_lowering(&draw, 0, draw.seconds);
     draw_sets(&draw);
 }
 
@@ -263,6 +265,7 @@ static void churn_begin(struct sim *sim, uint64_t seed) {
         churn_isolate(&draw, at, 2 * (5 + 4 + 1) + 6);
     }
     churn_kills(&draw);
+    draw_lowering(&draw, 0, draw.seconds);
     draw_sets(&draw);
 }
 
@@ -331,17 +334,12 @@ void scenario_reclaim(struct sim *sim, uint64_t seed, int victim) {
 }
 
 const struct sim_scenario sim_scenarios[] = {
-    {"chaos", 0, true, chaos_begin},
-    {"nasty", 0, true, nasty_begin},
-    {"churn", 0, true, churn_begin},
-    {"reloads", 0, true, reloads_begin},
-    {"crowd", 0, true, crowd_begin},
-    {"drains", 0, true, drains_begin},
-    {"observe", 0, true, observe_begin},
-    {"rates", 0, true, rates_begin},
-    {"stored", 0, true, stored_begin},
-    {"scaling", 0, true, scaling_begin},
-    {NULL, 0, false, NULL},
+    {"chaos", 0, true, chaos_begin},     {"nasty", 0, true, nasty_begin},
+    {"churn", 0, true, churn_begin},     {"reloads", 0, true, reloads_begin},
+    {"crowd", 0, true, crowd_begin},     {"drains", 0, true, drains_begin},
+    {"observe", 0, true, observe_begin}, {"rates", 0, true, rates_begin},
+    {"stored", 0, true, stored_begin},   {"scaling", 0, true, scaling_begin},
+    {"brief", 0, true, brief_begin},     {NULL, 0, false, NULL},
 };
 
 /* One seed in 64 runs `crowd`. The others take the remaining scenarios in turn. */

@@ -8,6 +8,7 @@
 static void heal_all(struct sim *sim) {
     sim->settling = true;
     memset(sim->cut, 0, sizeof sim->cut);
+    memset(sim->lowered, 0, sizeof sim->lowered);
     sim->network = (struct sim_network){0};
     sim->slow_action = sim->full = 0;
     sim_log(sim, "EVERYTHING HEALED");

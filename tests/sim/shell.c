@@ -151,6 +151,13 @@ static void feed_counters(struct sim *sim, int node) {
     uint64_t now = sim_local(sim, node);
 
     for (int key = 0; key < sim->keys; key++) {
+        if (sim->lowers) {
+            core_counter_lower(n->core, now, (uint32_t)key, sim->lowered[key] - 1);
+            shell_perform_all(sim, node);
+            if (n->busy) {
+                return;
+            }
+        }
         int32_t wants = node_wants(sim, node, key);
         const uint32_t *watched = NULL;
         uint32_t count = core_watched(n->core, &watched);

@@ -244,6 +244,8 @@ void sim_add_absent(struct sim *sim, uint64_t absent) {
             member->absent = member->absent ||
                              ((absent >> node & 1) != 0 && member->hash == sim_name_hash(node));
         }
+        config[-1].leaves_out =
+            config[-1].leaves_out || (member->absent && !member->witness && config->deal.count > 1);
     }
     for (int i = 0; i < sim->top; i++) {
         host_deal(sim, i);

@@ -1,0 +1,117 @@
+/* SPDX-License-Identifier: MIT */
+/* Short stories of slots that a member gets before it wants them, and of a link that is cut. */
+#include <stdio.h>
+
+#include "tests/sim/stories/stories.h"
+
+static void expect(struct sim *sim, bool good, const char *what) {
+    if (!good && sim->stuck[0] == '\0') {
+        (void)snprintf(sim->stuck, sizeof sim->stuck, "%s at %.1f s", what, seconds(sim));
+    }
+}
+
+/* ---- bursts ---- */
+
+enum {
+    A_HAS_22,
+    A_HAS_26,
+    A_HAS_30,
+    RESERVES,
+    B_USES_4,
+    B_KEEPS_4,
+    A_WANTS /* and more: how many */
+};
+
+static void burst_story(struct sim *sim, uint64_t what, uint64_t b) {
+    (void)b;
+    if (what >= A_WANTS) {
+        demand(sim, A, (int32_t)what - A_WANTS);
+    } else if (what == RESERVES) {
+        expect(sim, node_cap(sim, B, 0) == 2 && node_cap(sim, C, 0) == 2,
+               "idle members lack what nobody wants of their reserves");
+    } else if (what == B_USES_4) {
+        demand(sim, B, 4);
+    } else if (what == B_KEEPS_4) {
+        expect(sim, node_cap(sim, B, 0) >= 4, "B has lost slots that it uses");
+    } else {
+        int32_t share = what == A_HAS_22 ? 22 : what == A_HAS_26 ? 26 : 30;
+        expect(sim, node_cap(sim, A, 0) == share, "A has another share");
+    }
+}
+
+/* A gets twice what it wants. After the burst, the others have back what A has not wanted of their
+ * reserves. A keeps the rest, also when it uses less. */
+void burst_begin(struct sim *sim, uint64_t seed) {
+    double s = 0;
+
+    start(sim, seed, burst_story);
+    s = moment(sim, 4, 5);
+    at(sim, s, A_WANTS + 11);
+    at(sim, s + .2, A_HAS_22);
+    at(sim, s + .3, A_WANTS + 23);
+    at(sim, s + .5, A_HAS_30);
+    at(sim, s + .6, A_WANTS + 26);
+    at(sim, s + 3, RESERVES);
+    at(sim, s + 3.1, A_WANTS);
+    at(sim, s + 4, A_HAS_26);
+}
+
+/* B begins to use its reserve just before A gets it ahead. B has not reported that yet. */
+void burst_unreported_begin(struct sim *sim, uint64_t seed) {
+    double s = 0;
+
+    start(sim, seed, burst_story);
+    s = moment(sim, 5.5, 6);
+    at(sim, 3, A_WANTS + 11);
+    at(sim, s, B_USES_4);
+    at(sim, s, A_WANTS + 21);
+    for (int i = 1; i < 100; i++) {
+        at(sim, s + i * .002, B_KEEPS_4);
+    }
+}
+
+/* ---- a link to the coordinator is cut ---- */
+
+enum { CUT_BOTH, CUT_TO_A, CUT_FROM_A, HAS_ALL, ONE_LEADS };
+
+static void link_story(struct sim *sim, uint64_t what, uint64_t b) {
+    int last = sim->nodes - 1;
+
+    (void)b;
+    if (what == ONE_LEADS) {
+        expect(sim, node_leader(sim) >= 0, "nobody leads");
+        return;
+    }
+    if (what == HAS_ALL) {
+        expect(sim, sim->node[last].in_use[0] == 30, "the last node does not have the limit");
+        return;
+    }
+    for (int i = A; i < last - 1; i++) {
+        set_cut(sim, last, i, what != CUT_FROM_A);
+        set_cut(sim, i, last, what != CUT_TO_A);
+    }
+    demand(sim, last, 60);
+}
+
+/* The last of three or four nodes has a link only to the one before it. So that one must lead. */
+void cut_link_begin(struct sim *sim, uint64_t seed) {
+    start_nodes(sim, seed, 3 + (int)(seed % 2), link_story);
+    at(sim, moment(sim, 4, 5), seed % 3);
+    at(sim, 25, HAS_ALL);
+    at(sim, 60, HAS_ALL);
+}
+
+static double unable_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)sim;
+    (void)to;
+    return from == B && message->type == CORE_SEND_VOTE_REQUEST ? -1 : 0;
+}
+
+/* B reaches most, but its requests for votes are lost. So the others must not wait for it forever.
+ */
+void link_unable_begin(struct sim *sim, uint64_t seed) {
+    start(sim, seed, link_story);
+    sim->intercept = unable_intercept;
+    at(sim, moment(sim, 4, 5), CUT_BOTH);
+    at(sim, 27, ONE_LEADS);
+}
