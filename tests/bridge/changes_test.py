@@ -414,9 +414,6 @@ class HostDown(Case):
             for limit, wanted, node in (3, 3, a), (4, 4, b), (3, 3, b):
                 change(node, "override", "set", *HOST, str(limit), "--for", "1h", left=live,
                        wanted=wanted)
-            for busy, idle in live, reversed(live):  # one that needs nothing lends its part
-                idle.give_back()
-                cluster.take_until([busy], 3, 3)
             self.assertRegex(a.ask("override", "list")[1],
                              r"^3 .* left, by \S+\n +not yet confirmed by .*" + victim.name)
             for node in (a, b):  # with the overrides of trouble, here and on the status page
@@ -431,6 +428,9 @@ class HostDown(Case):
             self.assertEqual([(o["limit"], o["scope"], victim.name in o["waits_for"])
                               for o in found], [(3, "host", True)])
             self.assertNotIn("higher limits", b.ask("status")[1])
+            for busy, idle in live, reversed(live):  # one that needs nothing lends its part
+                idle.give_back()
+                cluster.take_until([busy], 3, 3)
             change(a, "override", "clear", *HOST, left=live, wanted=12 - reserve)
             self.assertEqual(a.ask("override", "list")[1], "none\n")
             for i, node in enumerate((a, b)):
