@@ -80,8 +80,8 @@ PLACE_TEST(explained, HOST(1, no)) {
     assert_int_equal(take(handle, &slot), SLOTSHARE_OK);
     assert_int_equal(slotshare_explain(handle, &one, &why), SLOTSHARE_OK);
     assert_true(why.counter[0].observed && why.would_admit);
-    assert_string_equal(why.reason, "only observed (enforce = no), so nothing is refused: all 1 "
-                                    "slots of the limit are in use on this host");
+    assert_string_equal(why.reason, "only observed (enforce = no), so nothing is refused: the "
+                                    "only slot of the limit is in use on this host");
     assert_int_equal(slotshare_explain_steps(handle, &one, step), SLOTSHARE_OK);
     assert_true(step[1].set && step[1].observed);
     assert_int_equal(place_reload(place, handle, HOST(1, yes)), SLOTSHARE_OK);
