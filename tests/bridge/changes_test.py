@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: MIT
 """Overrides and drained nodes: limits that operators change without the file."""
 import json
+import re
 import threading
 import time
 import unittest
@@ -267,8 +268,8 @@ class AtTheSameTime(Case):
 
             def script(i, node):
                 for n in range(60):
-                    code, out, errors = node.ask("override", "set", str(n), "--host", f"{i}-{n}",
-                                                 "--for", "1h", "--wait", "0")
+                    code, out, errors = self.override(node, "set", str(n), "--host", f"{i}-{n}",
+                                                      "--for", "1h", "--wait", "0")
                     if code not in (0, WAITS):
                         failed.append((code, out, errors))
             failed = []
@@ -416,9 +417,10 @@ class HostDown(Case):
                        wanted=wanted)
             self.assertRegex(a.ask("override", "list")[1],
                              r"^3 .* left, by \S+\n +not yet confirmed by .*" + victim.name)
-            for node in (a, b):  # with the overrides of trouble, here and on the status page
-                self.assertRegex(node.ask("status")[1], r"(?m)^.*host:mx.example.com: .*, override for another .*, "
-                                 f"not yet confirmed by {victim.name};")
+            for worker in live:  # with the overrides of trouble, on a node that was refused lately
+                wait_for("the override in the status", lambda w=worker: not w.take() and re.search(
+                    rf"(?m)^.*host:mx.example.com: .*, override for another .*, not yet confirmed by {victim.name};",
+                    w.node.ask("status")[1]))
             self.assertRegex(a.ask("explain", *HOST)[1],
                              r"\noverride +3 .* until .* left, by \S+\n +not yet confirmed by .*" + victim.name)
             self.assertRegex(a.ask("explain", *HOST)[1].partition("\n")[0],
