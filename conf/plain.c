@@ -78,9 +78,10 @@ void plain_encoding(char *text, size_t *size, size_t room) {
     const bool big = *size >= 2 && (first[0] == 0 || (first[0] == 0xfe && first[1] == 0xff));
     const bool little = *size >= 2 && (first[1] == 0 || (first[0] == 0xff && first[1] == 0xfe));
     char *copy = big != little ? malloc(*size) : NULL;
+    /* NOLINTBEGIN(performance-no-int-to-ptr): that is how iconv_open() fails */
     const iconv_t converter =
         copy != NULL ? iconv_open("UTF-8", big ? "UTF-16BE" : "UTF-16LE") : (iconv_t)-1;
-    if (converter != (iconv_t)-1) {
+    if (converter != (iconv_t)-1) { /* NOLINTEND(performance-no-int-to-ptr) */
         char *from = memcpy(copy, text, *size);
         char *to = text;
         size_t left = *size;
