@@ -173,7 +173,8 @@ class Node:
 
     def status(self):
         """Return the output of `slotshare status --json`."""
-        code, out, errors = self.ask("status", "--json")
+        code, out, errors = wait_for(f"an answer of {self.name}", lambda: (
+            "is very busy" not in (done := self.ask("status", "--json"))[2] and done))
         assert code == 0, errors
         return json.loads(out)
 
