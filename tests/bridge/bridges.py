@@ -259,11 +259,11 @@ class Cluster:
 
     def take_until(self, workers, wanted, most):
         """Let these workers take slots until they hold `wanted` together. The whole cluster must never hold
-        more than `most`."""
+        more than `most`. They take one each in turn, so that all have their homes before one gets a burst."""
         def step():
-            for worker in workers:
-                worker.take_all()
-                assert self.held() <= most, f"{self.held()} held, at most {most} allowed"
+            while sum(worker.take() for worker in workers) and self.held() <= most:
+                pass
+            assert self.held() <= most, f"{self.held()} held, at most {most} allowed"
             return sum(w.held for w in workers) == wanted
         wait_for(f"{wanted} slots on {[w.node.name for w in workers]}", step)
 

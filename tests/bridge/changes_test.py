@@ -346,6 +346,8 @@ class Drained(Case):
             ended = workers[2].shed()[0] + free.shed()[0]
             self.assertGreaterEqual(ended, 3)
             workers[2].give_back(keep=0)
+            for worker in workers[:2]:
+                worker.give_back(keep=6)  # the commit waits until each fits its new home
             self.settled(cluster.nodes)
             cluster.take_until(workers[:2], 12, 12)
             self.assertFalse(workers[2].take())
