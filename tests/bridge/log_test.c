@@ -96,6 +96,14 @@ static int said_priority;
 static char said[300];
 static pthread_mutex_t syslog_lock = PTHREAD_MUTEX_INITIALIZER;
 
+__attribute__((format(printf, 2, 0))) static void record_line(int priority, const char *format,
+                                                              va_list args) {
+    (void)pthread_mutex_lock(&syslog_lock);
+    (void)vsnprintf(said, sizeof said, format, args);
+    said_priority = priority;
+    (void)pthread_mutex_unlock(&syslog_lock);
+}
+
 /* The linker calls these names, by --wrap. With _FORTIFY_SOURCE, syslog() is the second one.
  * NOLINTBEGIN(bugprone-reserved-identifier) */
 void __wrap_syslog(int priority, const char *format, ...);
@@ -104,22 +112,16 @@ void __wrap___syslog_chk(int priority, int flag, const char *format, ...);
 void __wrap___syslog_chk(int priority, int flag, const char *format, ...) {
     va_list args;
     (void)flag;
-    (void)pthread_mutex_lock(&syslog_lock);
     va_start(args, format);
-    (void)vsnprintf(said, sizeof said, format, args);
+    record_line(priority, format, args);
     va_end(args);
-    said_priority = priority;
-    (void)pthread_mutex_unlock(&syslog_lock);
 }
 
 void __wrap_syslog(int priority, const char *format, ...) {
     va_list args;
-    (void)pthread_mutex_lock(&syslog_lock);
     va_start(args, format);
-    (void)vsnprintf(said, sizeof said, format, args);
+    record_line(priority, format, args);
     va_end(args);
-    said_priority = priority;
-    (void)pthread_mutex_unlock(&syslog_lock);
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
 
