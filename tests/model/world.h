@@ -17,7 +17,7 @@ enum {
     OWNERS = 1 + OWNERS_BRIDGE + 2, /* the last two are free, for processes that attach */
     COUNTERS = 2,
     GENERATION = 2, /* of a counter in a new entry */
-    NOW = 1000000,  /* the clocks stand still */
+    NOW = 1000000,  /* the clocks do not advance */
 };
 
 extern struct header header;

@@ -114,7 +114,7 @@ static bool is_late(struct call *call, int wait_ms) {
 }
 
 /* The connections that have the slots may need this thread, or a lock that it holds. Then they
- * stand still while it waits, and it would wait in vain. */
+ * cannot end while the thread waits, so no slot becomes free. */
 static int take_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
     int result = SLOTSHARE_FULL;
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
