@@ -224,6 +224,35 @@ void lower_drains_begin(struct sim *sim, uint64_t seed) {
     step(sim, 17.5, AT_MOST, OF_A, 2);
 }
 
+/* B receives no grants from 28 s on. */
+static double returns_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    return seconds(sim) > 28 ? drains_intercept(sim, from, to, message) : 0;
+}
+
+/* B has borrowed most of a limit of 12 when D returns without that file. If B keeps the loan, D
+ * gets none of it. Otherwise the loan ends, and D has its part of 30. */
+void lower_returns_begin(struct sim *sim, uint64_t seed) {
+    const int32_t less = 12;
+
+    start_nodes(sim, seed, 5, basis_story);
+    sim_add_config(sim, 31, &less);
+    sim_add_absent(sim, 16);
+    node_host_crash(sim, 4, 1e6);
+    step(sim, 4, WANT, OF_B, 60);
+    step(sim, 13, AWAY, OF_D, 0);
+    step(sim, moment(sim, 22, 23), LOAD, OF_ABC, 1);
+    step(sim, 27, HAS, OF_B, 11);
+    step(sim, moment(sim, 28, 29), BACK, OF_D, 0);
+    step(sim, 31, WANT, OF_D, 60);
+    if (seed % 2 == 0) {
+        sim->intercept = returns_intercept;
+        step(sim, 32, LOAD, OF_D, 1);
+        step(sim, 36, AT_MOST, OF_ALL, 12);
+    } else {
+        step(sim, 39, HAS, OF_D, 23);
+    }
+}
+
 /* B uses more of its share just before it loads a lower limit. It must not report the old reading.
  */
 void lower_unread_begin(struct sim *sim, uint64_t seed) {

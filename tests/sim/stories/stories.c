@@ -373,6 +373,7 @@ const struct sim_scenario sim_directed[] = {
     {"lower-reply", 22, false, lower_reply_begin},
     {"lower-paused", 27, false, lower_paused_begin},
     {"lower-drains", 18, false, lower_drains_begin},
+    {"lower-returns", 40, false, lower_returns_begin},
     {"burst", 10, false, burst_begin},
     {"burst-unreported", 7, false, burst_unreported_begin},
     {"first-next", 15, false, first_next_begin},
