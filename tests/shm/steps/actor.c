@@ -279,7 +279,8 @@ static void step_over(struct actor *actor) {
         return;
     }
     if (registers.rip == (uintptr_t)clock_boot) { /* without a trap that other threads may hit */
-        registers.rax = clock_boot();
+        actor->clock = actor->timeless && actor->clock != 0 ? actor->clock : clock_boot();
+        registers.rax = actor->clock;
         registers.rip = (uint64_t)back;
         registers.rsp += sizeof back;
         (void)ptrace(PTRACE_SETREGS, actor->tid, NULL, &registers);
@@ -357,8 +358,11 @@ bool actor_start(struct world *world, unsigned role, const struct op *op) {
     bool thread = op->threaded || op->queue;
     *actor->report = (struct actor_report){0};
     struct start start = {.world = world, .report = actor->report, .op = op};
-    *actor = (struct actor){
-        .report = actor->report, .queue = op->queue, .shared = op->shared, .pid = fork()};
+    *actor = (struct actor){.report = actor->report,
+                            .queue = op->queue,
+                            .shared = op->shared,
+                            .timeless = op->timeless,
+                            .pid = fork()};
     if (actor->pid == 0) {
         live(&start);
     }

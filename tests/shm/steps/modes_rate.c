@@ -53,8 +53,8 @@ static void prepare_full(struct world *world, struct actor_report *report) {
 }
 
 const struct op rate_ops[] = {
-    {.name = "start", prepare_warm, run_start},
-    {.name = "start-refused", prepare_full, run_start, .result = SLOTSHARE_FULL},
+    {.name = "start", prepare_warm, run_start, .timeless = true},
+    {.name = "start-refused", prepare_full, run_start, .timeless = true, .result = SLOTSHARE_FULL},
 };
 const unsigned rate_op_count = sizeof rate_ops / sizeof rate_ops[0];
 
