@@ -175,7 +175,9 @@ int ruleset_counter(const struct ruleset *rules, const char *name, struct rulese
     out->scope = SLOTSHARE_SCOPE_GLOBAL;
     out->option = CONF_OPEN;
     out->seconds = out->line = out->back_off.seconds = 0;
-    out->observed = out->overridden = false;
+    out->observed = out->overridden = out->has_hours = false;
+    out->opens = 0;
+    out->east = 0;
     out->length = sizeof(uint32_t);
     world_copy(out->counter, name, out->length);
     return SLOTSHARE_OK;

@@ -121,9 +121,10 @@ CHECK(releaser_dies) {
 enum { SECONDS = 10 };
 
 static struct rate_start starts[1 + PROCESSES];
+static uint32_t weight = 1;
 
 static void start(uint32_t me) {
-    has[me][0] = rate_take(SEGMENT, me, 0, GENERATION, 1, NOW, &starts[me]) == SLOTSHARE_OK;
+    has[me][0] = rate_take(SEGMENT, me, 0, GENERATION, weight, NOW, &starts[me]) == SLOTSHARE_OK;
 }
 
 static void start_and_mark(uint32_t me) {
@@ -133,22 +134,30 @@ static void start_and_mark(uint32_t me) {
     }
 }
 
-static void create_rate(void) {
-    world_create(1, 1);
+static void create_rate(uint32_t limit) {
+    world_create(limit, 1);
     WRITE(*SEGMENT->rated, 1);
     WRITE(rates[0].span, SECONDS);
 }
 
 /* Of two workers, exactly one begins under a rate of 1. */
 CHECK(rate_of_1) {
-    create_rate();
+    create_rate(1);
+    world_run(start_and_mark, start_and_mark, NULL);
+    assert(has[1][0] != has[2][0]);
+}
+
+/* The same for messages with two recipients each, where there is room for three. */
+CHECK(rate_of_recipients) {
+    create_rate(3);
+    weight = 2;
     world_run(start_and_mark, start_and_mark, NULL);
     assert(has[1][0] != has[2][0]);
 }
 
 /* The same if both want to forget an old start first. */
 CHECK(rate_forgets) {
-    create_rate();
+    create_rate(1);
     start(3);
     rate_begin(SEGMENT, 0, &starts[3], NOW - 2000 * SECONDS);
     world_run(start, start, NULL);
