@@ -140,7 +140,12 @@ void hours_parse(struct parse *parse) {
     while (name > text && strchr(" \t,", name[-1]) == NULL) {
         name--;
     }
-    bool good = text < name && !isdigit((unsigned char)*name);
+    if (isdigit((unsigned char)*name) && strchr(text, '-') != NULL) {
+        option_bad_value(parse, "the time zone is missing: end the line with UTC or a name such as "
+                                "Europe/Berlin, so that all hosts use the same hours");
+        return;
+    }
+    bool good = text < name;
     for (; good && text < name; text += strspn(text, " \t,")) {
         good = take_word(&text, &line) && text < name && strchr(" \t,", *text) != NULL;
     }

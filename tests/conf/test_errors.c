@@ -251,14 +251,15 @@ TEST(limits) {
 TEST(rates) {
 #define THROTTLE "cluster_outbound_throttle_connections = "
 #define WRITE                                                                                      \
-    ": write N/S for N in any S seconds (N up to 1000000, S up to 2678400, which is 31 days), or " \
-    "-1 for none\n"
-    static const char *const bad[] = {"x",   "1.5",    "1/0",   "1/2678401", "1000001",
-                                      "-2",  "-1/5",   "1/2/3", "/5",        "5/",
-                                      "0/5", "5 / 60", "+5",    "1/-1",      "1/2.5"};
+    ": write N/S for N in any S seconds, such as 100/60, 500/1h or 3000/31d (N up to 1000000, S "  \
+    "up "                                                                                          \
+    "to 31 days), or -1 for none\n"
+    static const char *const bad[] = {"x",     "1.5",   "1/0",  "1/2678401", "1000001", "-2",
+                                      "-1/5",  "1/2/3", "/5",   "5/",        "0/5",     "5/1m",
+                                      "5/32d", "5/h",   "5 60", "+5",        "1/-1",    "1/2.5"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
         char text[100];
-        char errors[200];
+        char errors[300];
         (void)snprintf(text, sizeof text, "[host \"h\"]\n" THROTTLE "%s\n", bad[i]);
         (void)snprintf(errors, sizeof errors, "2: " THROTTLE "%s" WRITE, bad[i]);
         support_errors(text, errors);
@@ -278,6 +279,9 @@ TEST(rates) {
     };
     SUPPORT_WRONG(rows);
     (void)support_conf("[global]\n" THROTTLE "1000000/86400\ncount_per = binding\n");
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5 / 60\n")->limit[0].seconds, 60);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5/2h\n")->limit[0].seconds, 7200);
+    assert_int_equal(support_conf("[global]\n" THROTTLE "5/31d\n")->limit[0].seconds, 2678400);
 }
 
 TEST(count_per) {

@@ -175,7 +175,10 @@ TEST(members_agree_on_hours_but_not_on_first) {
 
 TEST(errors_say_what_to_write) {
     static const struct support_wrong rows[] = {
-        WRONG("Mon-Fri 09:00-17:00"),
+        {SECTION "Mon-Fri 09:00-17:00\n",
+         "3: hours = Mon-Fri 09:00-17:00: the time zone is missing: end the line with UTC or a "
+         "name "
+         "such as Europe/Berlin, so that all hosts use the same hours\n"},
         WRONG("UTC"),
         WRONG("Mon 9 UTC"),
         WRONG("Mon 9-25 UTC"),
