@@ -148,6 +148,10 @@ void supply_close(void);
 
 /* ---- connections (link.c) ---- */
 
+/** Set the options of a link's socket. Accepted sockets inherit those of the listener.
+ * @return false, and errno */
+bool links_prepare(int fd);
+
 /** Accept the connections that have arrived. most: how many the gate can have */
 void links_accept(int listener, size_t most);
 

@@ -85,7 +85,7 @@ struct link {
 static CDS_LIST_HEAD(links); /* the oldest first */
 static size_t link_count;
 static pid_t last_asker; /* that had no slot to spare in this sweep */
-static char chunk[65536];
+static char chunk[128 * 1024];
 static struct slotshare_explanation why;
 
 static void enter(struct link *link, enum stage stage) {
@@ -181,11 +181,14 @@ static void interrupt(struct link *link, const char *reason) {
 static void handle_side(struct watcher *self, uint32_t events);
 
 static bool watch_side(struct link *link, struct side *side, int fd) {
-    const int yes = 1;
     *side = (struct side){.watcher = {handle_side}, .link = link, .fd = fd};
+    return gate_watch(fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, &side->watcher);
+}
+
+bool links_prepare(int fd) {
+    const int yes = 1;
     return setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes) == 0 &&
-           setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &yes, sizeof yes) == 0 &&
-           gate_watch(fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, &side->watcher);
+           setsockopt(fd, SOL_SOCKET, SO_KEEPALIVE, &yes, sizeof yes) == 0;
 }
 
 static void connect_far(struct link *link) {
@@ -199,7 +202,7 @@ static void connect_far(struct link *link) {
         setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &yes, sizeof yes) != 0 ||
         (link->is_local && bind(fd, &from.any, address_size(&from)) != 0) ||
         (connect(fd, &link->to.any, address_size(&link->to)) != 0 && errno != EINPROGRESS) ||
-        !watch_side(link, &link->far, fd)) {
+        !links_prepare(fd) || !watch_side(link, &link->far, fd)) {
         refuse(link, "4.4.1", strerror(errno));
     }
 }

@@ -54,6 +54,17 @@ bool talk_begins_message(const struct talk *talk, const char *data, size_t size)
            is_verb(data, "MAIL");
 }
 
+/* Return the length of the whole lines of a message's text that cannot end it. */
+static size_t skip_text(const char *data, size_t size) {
+    const char *dot = data;
+    while ((dot = memchr(dot, '.', size - (size_t)(dot - data))) != NULL && dot > data &&
+           dot[-1] != '\n') {
+        dot++;
+    }
+    const char *end = memrchr(data, '\n', dot != NULL ? (size_t)(dot - data) : size);
+    return end != NULL ? (size_t)(end - data) + 1 : 0;
+}
+
 size_t talk_send(struct talk *talk, const char *data, size_t size) {
     if (talk->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE) {
         talk->in_tls = talk->is_lost = true;
@@ -64,6 +75,7 @@ size_t talk_send(struct talk *talk, const char *data, size_t size) {
         if (at > 0 && talk_begins_message(talk, data + at, size - at)) {
             return at;
         }
+        at += talk->in_data && talk->command.length == 0 ? skip_text(data + at, size - at) : 0;
         at += add_to_line(&talk->command, data + at, size - at, &is_whole);
         if (is_whole && !talk->in_data) {
             follow_command(talk);
