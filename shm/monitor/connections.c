@@ -13,7 +13,6 @@
 #include "conf/array.h"
 #include "shm/monitor/diag.h"
 #include "shm/monitor/gate_state.h"
-#include "shm/monitor/ports.h"
 
 static struct in6_addr address_of(int family, const void *address) {
     struct in6_addr out = {.s6_addr = {[10] = 0xff, [11] = 0xff}};
@@ -71,8 +70,8 @@ static bool ends_at_gate(const struct inet_diag_msg *found) {
 
 static bool add_row(const struct inet_diag_msg *found, void *arg) {
     struct connections *out = arg;
-    if (!port_is_for_mail(ntohs(found->id.idiag_dport)) || ends_at_gate(found)) {
-        return true; /* one list of all ports is faster than a list for each */
+    if (ends_at_gate(found)) {
+        return true;
     }
     struct connection_row *row = array_add(&out->row, &out->count, &out->room, sizeof *row);
     if (row == NULL) {
@@ -95,7 +94,7 @@ static bool read_family(struct connections *out, uint8_t family) {
         .sdiag_family = family,
         .idiag_ext = 1 << (INET_DIAG_INFO - 1),
         .idiag_states = 1U << TCP_SYN_SENT | 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT};
-    return diag_ask(&wanted, true, add_row, out);
+    return diag_ask_mail(&wanted, out->further, add_row, out);
 }
 
 static int by_cookie(const void *one, const void *other) {
@@ -117,7 +116,9 @@ static void arrange(struct connections *out, const struct ifaddrs *own) {
         }
         if (is_own(own, &row->to)) {
             out->local++;
-        } else if (!is_ignored(out->ignored, &row->to)) {
+        } else if (is_ignored(out->ignored, &row->to)) {
+            out->omitted++;
+        } else {
             out->row[kept++] = *row;
         }
     }
@@ -134,7 +135,7 @@ static const char *what_to_do(int error) {
 
 bool connections_read(struct connections *connections, char *error, size_t size) {
     struct ifaddrs *own = NULL;
-    connections->count = connections->local = 0;
+    connections->count = connections->local = connections->omitted = 0;
     const bool good = getifaddrs(&own) == 0 && read_family(connections, AF_INET) &&
                       read_family(connections, AF_INET6);
     if (good) {

@@ -32,7 +32,8 @@ enum {
 struct lookout {
     struct source own; /* the segment that the caller named; its path tells the directory */
     struct connections connections, later;
-    struct ignored now; /* for both */
+    struct ignored now;   /* for both */
+    struct ports further; /* the same */
     uint64_t old_now;
     uint32_t found[LOOKS];
     uint32_t looks;
@@ -55,6 +56,7 @@ static struct lookout *create(const char *name, const char *directory, const str
         lookout->own = (struct source){.name = name, .directory = directory};
         lookout->holders = json_array();
         lookout->connections.ignored = lookout->later.ignored = &lookout->now;
+        lookout->connections.further = lookout->later.further = &lookout->further;
         lookout->old_ms = OLD_MS;
         lookout_ignore(lookout, conf);
     }
@@ -104,7 +106,7 @@ static bool read_segment(struct lookout *lookout, const char *name, const char *
     return code == SLOTSHARE_OK || code == SLOTSHARE_ENOSEGMENT;
 }
 
-/* Add up the slots in use.
+/* Add up the slots in use, and find the further ports for the next list of connections.
  * @param owners  add the processes that hold them; NULL: not wanted
  * @return false: lookout->reason */
 static bool read_segments(struct lookout *lookout, struct holders *owners) {
@@ -123,12 +125,14 @@ static bool read_segments(struct lookout *lookout, struct holders *owners) {
         return false;
     }
     bool good = true;
-    lookout->slots = 0;
+    lookout->slots = lookout->further.count = 0;
     for (struct dirent *file; good && (file = readdir(files)) != NULL;) {
         char *dot = strrchr(file->d_name, '.');
         if (dot != NULL && dot - file->d_name <= SLOTSHARE_NAME_MAX && strcmp(dot, end) == 0) {
             *dot = '\0';
             good = read_segment(lookout, file->d_name, directory, owners);
+        } else if (dot != NULL && strcmp(dot, PORT_FILE_ENDING) == 0) {
+            (void)ports_add(&lookout->further, strtoul(file->d_name, NULL, 10));
         }
     }
     (void)closedir(files);
@@ -170,23 +174,13 @@ static bool is_named(const json_t *holders) {
     return ask_number(json_array_get(holders, 0), "pid") != 0;
 }
 
-/* Count the connections that have slots, maybe, but are not in the list. */
-static int64_t count_unlisted(struct lookout *lookout) {
-    static const struct ignored none;
-    struct connections all = {.ignored = &none};
-    char error[256];
-    const bool read = lookout->now.count > 0 && connections_read(&all, error, sizeof error);
-    const size_t listed = lookout->connections.count;
-    const size_t more = read && all.count > listed ? all.count - listed : 0;
-    connections_free(&all);
-    return (int64_t)(lookout->connections.local + more);
-}
-
 /* Compare each process. A short connection may end before its process is found, so keep an earlier
  * result that is better. @return the number of connections without a slot */
 static uint32_t compare_each(struct lookout *lookout, struct holders *owners) {
     const struct holders_found found = holders_compare(owners, &lookout->connections);
-    const int64_t idle = found.idle > 0 ? found.idle - count_unlisted(lookout) : 0;
+    /* Connections that are not in the list can have slots, too. */
+    const int64_t idle =
+        found.idle - (int64_t)(lookout->connections.local + lookout->connections.omitted);
     if (is_named(found.holders) || (found.without_slot > 0 && !is_named(lookout->holders))) {
         json_decref(lookout->holders);
         lookout->holders = json_incref(found.holders);

@@ -355,6 +355,7 @@ class Gate(unittest.TestCase):
         self.greeted(25, "198.18.4.1")
         self.assertIn(b"421 ", self.open().recv(100))
         for option, value in (("--except-to", "1.2.3.4/8;flush"), ("--except-from", "no-such-user"), ("--ports", "0"),
+                              ("--ports", "26x"), ("--ports", ",".join(map(str, range(1000, 1065)))),
                               ("--bindings", "bulk"), ("--bindings", "1.2.3.4=a b"), ("--if-ended", "maybe")):
             status, out = self.host.call("slotshare-gate", option, value)
             self.assertEqual((status, option in out), (64, True), out)
@@ -365,6 +366,18 @@ class Gate(unittest.TestCase):
         eventually("they wait", lambda: self.counter()["waiting"])
         found = json.loads(self.host.call("slotshare", "status", "--json")[1])["without_slot"]
         self.assertEqual((found["count"], found["connections"], found["slots"]), (0, 2, 2))
+
+    def test_a_bypass_on_a_further_port(self) -> None:
+        def count() -> Any:
+            return json.loads(self.host.call("slotshare", "status", "--json")[1])["without_slot"]["count"]
+        self.listen(self.address, 26)
+        self.greeted(26)
+        gate = self.host.gate("--ports", "26")
+        self.greeted(26).close()  # through the gate
+        self.assertEqual(count(), 1)
+        gate.terminate()
+        gate.wait(PATIENCE)
+        self.assertEqual(count(), 0)
 
     # ---- faults ----
 

@@ -46,9 +46,10 @@ ssize_t __wrap_recv(int fd, void *out, size_t size, int flags) {
 /* NOLINTEND(bugprone-reserved-identifier) */
 
 static const struct ignored none;
+static const struct ports no_ports;
 
 static void is_unknown(const char *what_to_do) {
-    struct connections connections = {.ignored = &none};
+    struct connections connections = {.ignored = &none, .further = &no_ports};
     char error[512] = "";
     assert_false(connections_read(&connections, error, sizeof error));
     assert_non_null(strstr(error, what_to_do));
@@ -56,7 +57,7 @@ static void is_unknown(const char *what_to_do) {
 }
 
 static void says_why_it_is_unknown(void **state) {
-    struct connections connections = {.ignored = &none};
+    struct connections connections = {.ignored = &none, .further = &no_ports};
     char error[512] = "";
     (void)state;
     reply_error = ENOENT; /* as without the kernel's module tcp_diag */

@@ -118,6 +118,24 @@ class WithoutSlot(Case):
             self.python(LOOP.replace(", 25)", f", {port})").replace("time.sleep(0.5)", "sys.stdin.read()"), "127.0.0.2")
         self.assertEqual(self.found()["count"], 3)
 
+    def test_a_port_that_another_program_limits(self) -> None:
+        self.make_segment()
+        code = LOOP.replace(", 25)", ", 588)").replace("time.sleep(0.5)", "sys.stdin.read()")
+        self.python(RECEIVER.replace(", 25)", ", 588)"), "127.0.0.2")
+        bypass = self.python(code, "127.0.0.2")
+        for name in ("0.port", "65536.port", "x.port", "25.port"):
+            with open(self.path(name), "w", encoding="ascii"):
+                pass
+        self.assertEqual(self.found()["connections"], 0)
+        if SANITIZED:
+            self.skipTest("other programs cannot load a sanitized library")
+        limited = self.start("env", "LD_PRELOAD=" + os.path.join(BUILD, "lib", "libslotshare-preload.so"),
+                             f"SLOTSHARE_PRELOAD=directory={self.folder},port=588", sys.executable, "-c", code, "127.0.0.2",
+                             stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        self.assertEqual(limited.stdout.readline(), b"ready\n")
+        found = self.found()
+        self.assertEqual((found["count"], found["connections"], found["holders"][0]["pid"]), (1, 2, bypass.pid))
+
     def test_networks_to_ignore(self):
         self.make_segment(CONFIG.replace("[node]\n", "[node]\nignore_connections_to = 127.0.0.8/29, ::2\n", 1))
         for address in ("127.0.0.15", "127.0.0.16"):

@@ -2,15 +2,19 @@
 #include "tools/lib/guard.h"
 
 #include <errno.h>
+#include <limits.h>
 #include <signal.h>
 #include <stdatomic.h>
 #include <stdint.h>
 #include <stdio.h>
 #include <string.h>
 #include <sys/mman.h>
+#include <sys/stat.h>
 #include <unistd.h>
 
-#include <slotshare/slotshare.h>
+#include <slotshare/stat.h>
+
+#include "shm/monitor/ports.h"
 
 /* Global, because a signal handler has no argument. */
 static volatile sig_atomic_t found_damage;
@@ -172,6 +176,23 @@ int call_report(struct call *call) {
 
 int call_report_closed(struct call *call) {
     return slotshare_report_closed(call->handle, &call->connection, call->reply);
+}
+
+void note_port(const char *segment, uint16_t port, bool is_limited) {
+    char path[PATH_MAX];
+    const char *name = strrchr(segment, '/');
+    (void)snprintf(path, sizeof path, "%.*s%u" PORT_FILE_ENDING,
+                   name != NULL ? (int)(name + 1 - segment) : 0, segment, port);
+    (void)(is_limited ? mknod(path, S_IFREG | S_IRUSR | S_IWUSR, 0) : unlink(path));
+}
+
+int call_note_port(struct call *call) {
+    struct slotshare_segment_stat stat;
+    const int result = slotshare_stat_segment(call->handle, &stat);
+    if (result == SLOTSHARE_OK) {
+        note_port(stat.path, call->port, true);
+    }
+    return result;
 }
 
 int call_give(struct call *call) {

@@ -24,7 +24,6 @@
 #include <unistd.h>
 
 #include "shm/monitor/clock.h"
-#include "shm/monitor/ports.h"
 #include "tools/adapters/gate/gate.h"
 
 #define GATE "inet slotshare_gate"
@@ -99,31 +98,8 @@ static bool run_nft(const char *commands) {
 
 /* ---- the settings, as rules ---- */
 
-/* Write something for each word of a list. write: false if the word is invalid
- * @param what  that the option takes */
-static bool write_each(FILE *out, const char *option, const char *list, const char *what,
-                       bool (*write)(FILE *out, const char *word)) {
-    char word[128];
-    for (const char *at = list; at != NULL && *(at += strspn(at, ", ")) != '\0';) {
-        const size_t length = strcspn(at, ", ");
-        (void)snprintf(word, sizeof word, "%.*s", (int)length, at);
-        if (length >= sizeof word || !write(out, word)) {
-            gate_log("--%s: \"%s\" is not %s", option, word, what);
-            return false;
-        }
-        at += length;
-    }
-    return true;
-}
-
 static bool is_number(const char *word, unsigned long most) {
     return *word != '\0' && word[strspn(word, DIGITS)] == '\0' && strtoul(word, NULL, 10) <= most;
-}
-
-static bool write_port(FILE *out, const char *word) {
-    const unsigned long port = strtoul(word, NULL, 10);
-    return is_number(word, UINT16_MAX) && port != 0 && port != (unsigned long)settings.listen &&
-           fprintf(out, "tcp dport %lu goto mail; ", port) > 0;
 }
 
 /* field: saddr or daddr */
@@ -138,11 +114,11 @@ static bool write_network(FILE *out, const char *field, const char *word) {
            fprintf(out, "%s %s %s accept; ", v6 ? "ip6" : "ip", field, word) > 0;
 }
 
-static bool write_to(FILE *out, const char *word) {
+static bool write_to(void *out, const char *word) {
     return write_network(out, "daddr", word);
 }
 
-static bool write_from(FILE *out, const char *word) {
+static bool write_from(void *out, const char *word) {
     if (write_network(out, "saddr", word)) {
         return true;
     }
@@ -215,18 +191,17 @@ static void write_uplinks(FILE *out, const char *path, const char *format) {
  * @param verdict         for the chosen connections */
 static bool write_chains(FILE *out, const char *type, int priority, const char *verdict) {
     (void)fprintf(out, "chain lead { %s; }; chain mail { ", verdict);
-    const bool good = write_each(out, "except-to", settings.except_to,
-                                 "an address or a network, such as 192.0.2.0/24", write_to) &&
-                      write_each(out, "except-from", settings.except_from,
-                                 "a user, an address or a network", write_from);
+    if (!gate_read_list("except-to", settings.except_to,
+                        "an address or a network, such as 192.0.2.0/24", write_to, out) ||
+        !gate_read_list("except-from", settings.except_from, "a user, an address or a network",
+                        write_from, out)) {
+        return false;
+    }
     write_members(out);
     write_own_addresses(out);
     (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
-    for (int i = 0; i < MAIL_PORTS; i++) {
-        (void)fprintf(out, "tcp dport %u goto mail; ", mail_ports[i]);
-    }
-    if (!good || !write_each(out, "ports", settings.ports, "a port for mail", write_port)) {
-        return false;
+    for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
+        (void)fprintf(out, "tcp dport %u goto mail; ", ports_get(&settings.further, i));
     }
     (void)fprintf(out,
                   "}; chain host { type %s hook output priority %d; "

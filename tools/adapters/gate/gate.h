@@ -12,6 +12,7 @@
 #include <sys/socket.h>
 #include <sys/types.h>
 
+#include "shm/monitor/ports.h"
 #include "tools/lib/names.h"
 
 enum {
@@ -32,17 +33,30 @@ static inline socklen_t address_size(const union address *address) {
 
 /* ---- the process (main.c) ---- */
 
+/** A pair of --bindings. */
+struct binding {
+    int family;
+    struct in6_addr address; /**< or an in_addr */
+    char name[SLOTSHARE_BINDING_MAX + 1];
+};
+
 struct settings {
     const char *name, *directory, *config;
     const char *ports, *bindings, *except_from, *except_to, *if_ended;
     int64_t wait_ms, idle_ms, listen;
     bool holds; /**< if_ended is "wait" */
     bool off, version;
+    struct ports further;    /**< of `ports` */
+    struct binding *binding; /**< of `bindings` */
+    size_t binding_count, binding_room;
 };
 extern struct settings settings;
 
-/** For sscanf(): an address and a name in settings.bindings, and their length. */
-#define BINDING_FORMAT " %45[^=, ]=%128[!-+.-~-]%n"
+/** Call take() for each word of an option's list. It returns false if the word is invalid.
+ * @param what  that the option takes
+ * @return false, after a message */
+bool gate_read_list(const char *option, const char *list, const char *what,
+                    bool (*take)(void *arg, const char *word), void *arg);
 
 /** Write a line to the log. */
 void gate_log(const char *format, ...) __attribute__((format(printf, 1, 2)));

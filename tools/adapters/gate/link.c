@@ -468,17 +468,12 @@ void links_fetch(struct watcher *self, uint32_t events) {
 static void choose_binding(struct link *link) {
     const int family = link->from.any.sa_family;
     const void *own = address_bytes(&link->from.any);
-    char address[INET6_ADDRSTRLEN];
-    char name[sizeof link->binding];
-    struct in6_addr bytes;
+    const size_t size = family == AF_INET ? sizeof(struct in_addr) : sizeof(struct in6_addr);
     (void)inet_ntop(family, own, link->binding, sizeof link->binding);
-    int length = 0;
-    for (const char *at = settings.bindings;
-         at != NULL && sscanf(at, BINDING_FORMAT, address, name, &length) == 2;
-         at += length + (at[length] == ',')) {
-        if (inet_pton(family, address, &bytes) == 1 &&
-            memcmp(&bytes, own, family == AF_INET ? sizeof(struct in_addr) : sizeof bytes) == 0) {
-            memcpy(link->binding, name, sizeof name);
+    for (size_t i = 0; i < settings.binding_count; i++) {
+        const struct binding *binding = &settings.binding[i];
+        if (binding->family == family && memcmp(&binding->address, own, size) == 0) {
+            memcpy(link->binding, binding->name, sizeof link->binding);
         }
     }
 }

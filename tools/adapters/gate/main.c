@@ -18,6 +18,7 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "conf/array.h"
 #include "shm/monitor/clock.h"
 #include "shm/monitor/command.h"
 #include "shm/monitor/gate_state.h"
@@ -25,6 +26,7 @@
 #include "shm/monitor/text.h"
 #include "tools/adapters/gate/gate.h"
 #include "tools/lib/bridge.h"
+#include "tools/lib/guard.h"
 #include "tools/lib/notify.h"
 
 static const char program[] = "slotshare-gate";
@@ -94,6 +96,21 @@ void gate_log(const char *format, ...) {
     va_end(arguments);
     (void)text_fit(safe, sizeof safe, line, sizeof line, NULL);
     fprintf(stderr, "%s: %s\n", program, safe);
+}
+
+bool gate_read_list(const char *option, const char *list, const char *what,
+                    bool (*take)(void *arg, const char *word), void *arg) {
+    char word[256];
+    for (const char *at = list; at != NULL && *(at += strspn(at, ", ")) != '\0';) {
+        const size_t length = strcspn(at, ", ");
+        (void)snprintf(word, sizeof word, "%.*s", (int)length, at);
+        if (length >= sizeof word || !take(arg, word)) {
+            gate_log("--%s: \"%s\" is not %s", option, word, what);
+            return false;
+        }
+        at += length;
+    }
+    return true;
 }
 
 bool gate_watch(int fd, uint32_t events, struct watcher *watcher) {
@@ -241,6 +258,12 @@ static void allow_links(void) {
     links_most = links_most < MOST ? links_most : MOST;
 }
 
+static void note_ports(bool are_limited) {
+    for (uint32_t i = 0; i < settings.further.count; i++) {
+        note_port(segment, settings.further.port[i], are_limited);
+    }
+}
+
 /* The file stays open until the process ends, because that holds the lock. */
 static bool post_state(void) {
     const struct flock lock = {.l_type = F_WRLCK};
@@ -288,6 +311,7 @@ static int remove_all(void) {
     }
     text_path_beside(segment, "gate", path);
     (void)unlink(path);
+    note_ports(false);
     return EX_OK;
 }
 
@@ -304,19 +328,22 @@ static int switch_off(void) {
     return remove_all();
 }
 
-static bool has_valid_bindings(void) {
+static bool add_port(void *arg, const char *word) {
+    char *end;
+    const unsigned long port = strtoul(word, &end, 10);
+    return *end == '\0' && port != (unsigned long)settings.listen && ports_add(arg, port);
+}
+
+static bool add_binding(void *arg, const char *word) {
     char address[INET6_ADDRSTRLEN];
-    char name[SLOTSHARE_BINDING_MAX + 1];
-    struct in6_addr bytes;
     int length = 0;
-    for (const char *at = settings.bindings; at != NULL && *at != '\0';
-         at += length + (at[length] == ',')) {
-        if (sscanf(at, BINDING_FORMAT, address, name, &length) != 2 ||
-            inet_pton(strchr(address, ':') != NULL ? AF_INET6 : AF_INET, address, &bytes) != 1) {
-            return false;
-        }
+    struct binding *new =
+        array_add(arg, &settings.binding_count, &settings.binding_room, sizeof *new);
+    if (new == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", address, new->name, &length) != 2) {
+        return false;
     }
-    return true;
+    new->family = strchr(address, ':') != NULL ? AF_INET6 : AF_INET;
+    return word[length] == '\0' && inet_pton(new->family, address, &new->address) == 1;
 }
 
 int main(int argc, char **argv) {
@@ -335,8 +362,11 @@ int main(int argc, char **argv) {
     if (!settings.holds && strcmp(settings.if_ended, "pass") != 0) {
         return command_usage(&command, "--if-ended takes wait or pass");
     }
-    if (!has_valid_bindings()) {
-        return command_usage(&command, "--bindings takes pairs such as 192.0.2.1=bulk");
+    if (!gate_read_list("ports", settings.ports, "one of at most 64 ports for mail", add_port,
+                        &settings.further) ||
+        !gate_read_list("bindings", settings.bindings, "a pair such as 192.0.2.1=bulk", add_binding,
+                        &settings.binding)) {
+        return EX_USAGE;
     }
     if (segment[0] == '\0') {
         return command_usage(&command, "the path of the segment is too long");
@@ -350,6 +380,7 @@ int main(int argc, char **argv) {
     if (!switch_on()) {
         return EX_OSERR;
     }
+    note_ports(true);
     notify_manager("READY=1", -1);
     gate_log("on; if this process is killed, mail %s", settings.holds ? "waits" : "passes");
     int status = serve();

@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/clock.h"
+#include "shm/monitor/ports.h"
 #include "tools/adapters/preload/preload.h"
 
 enum { DESCRIPTORS = 65536 };
@@ -97,7 +98,8 @@ static bool is_stalled(int fd) {
     return getpeername(fd, (struct sockaddr *)&peer, &length) == 0 &&
            getsockopt(fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
            info.tcpi_last_data_recv >= STALL_MS && ioctl(fd, FIONREAD, &unread) == 0 &&
-           (unread > 0 || (ntohs(peer.sin6_port) == 465 && info.tcpi_data_segs_out == 0));
+           (unread > 0 ||
+            (ntohs(peer.sin6_port) == PORT_SUBMISSIONS && info.tcpi_data_segs_out == 0));
 }
 
 int connections_with_slots(bool *stalled) {

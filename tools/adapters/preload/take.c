@@ -244,6 +244,11 @@ bool segment_take(struct connection *connection, bool known, char why[REASON_BYT
     return allows(result);
 }
 
+void segment_note_port(uint16_t port) {
+    struct call call = {.port = port};
+    (void)at_root(&call, call_note_port);
+}
+
 void segment_give(const struct connection *connection) {
     struct call call = {.held = connection->held};
     (void)at_root(&call, call_give);
