@@ -111,6 +111,10 @@ function slotshare.setup(options)
       table.sort(mx.hosts)
       slot = slot .. ' mx=' .. table.concat(mx.hosts, ',')
     end
+    -- Otherwise kumod would also ask the service about its own limit, before each message.
+    if type(params.connection_limit) == 'number' then
+      params.connection_limit = string.format('local:%d', params.connection_limit)
+    end
     params.additional_connection_limits = params.additional_connection_limits or {}
     params.additional_connection_limits[slot] = 100000
     params.additional_message_rate_throttles = params.additional_message_rate_throttles or {}
