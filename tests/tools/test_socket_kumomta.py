@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """slotshare-socket with the stand-in for KumoMTA (tests/mta/sender.py), and a receiver that counts connections."""
+import configparser
 import contextlib
 import itertools
 import os
@@ -13,6 +14,7 @@ import sys
 import threading
 import time
 import unittest
+from collections.abc import Iterator
 from typing import Any
 
 from support import BUILD, SLOTSHARE, Case, eventually, gone, own_network, serve_dns
@@ -342,14 +344,41 @@ class LimitTest(KumoCase):
 class ClusterTest(KumoCase):
     """Three nodes with bridges."""
 
-    def nodes(self, limits: str) -> list[sender.Pool]:
-        self.cluster = bridges.Cluster(limits, session="30", drain="30")
+    def nodes(self, limits: str, start: bool = True) -> list[sender.Pool]:
+        self.cluster = bridges.Cluster(limits, session="30", drain="3", start=start)
         self.addCleanup(self.cluster.__exit__, None, None, None)
-        pools, self.services = [], []
+        if start:  # A keeper would wait for younger connections of the bridges, which have the same user here.
+            eventually("a coordinator", self.cluster.coordinator)
+        self.pools, self.services = [], []
         for node in self.cluster.nodes:
-            self.services.append(self.serve("", "--name", node.segment, "--directory", node.directory, name=node.name))
-            pools.append(self.pool)
-        return pools
+            self.services.append(self.serve_on(node))
+            self.pools.append(self.pool)
+        return self.pools
+
+    def serve_on(self, node: bridges.Node) -> Any:
+        return self.serve("", "--name", node.segment, "--directory", node.directory, name=node.name)
+
+    @contextlib.contextmanager
+    def all_have_mail(self, names: str, count: int = 5000, accepts: int = 1000, **path: Any) -> Iterator[None]:
+        """Give each node mail for a new receiver. No node may get an error instead of a lease."""
+        self.receiver = self.receive()
+        self.receiver.accepts = accepts
+        self.receiver.flows.set()
+        queues = []
+        for i, pool in enumerate(self.pools):
+            self.pool = pool
+            queues.append(self.send(count, names, f"n{i}", **path))
+        try:
+            yield
+            self.assertEqual([queue.errors for queue in queues], [[]] * 3)
+        finally:
+            for queue in queues:
+                queue.stop()
+
+    def assert_shared(self, number: int) -> None:
+        eventually("the whole limit is used", lambda: self.receiver.most >= number)
+        self.assert_all_send()
+        self.assertEqual(self.receiver.most, number)
 
     def share(self, number: int) -> None:
         """Each node starts when the one before it has the limit."""
@@ -358,8 +387,7 @@ class ClusterTest(KumoCase):
             self.pool = pool
             self.send(100000, tag=f"n{i}", connections=1000, messages=1024 if number > 1 else 5)
             eventually(f"node {i} sends", lambda: self.receiver.count(f"n{i}-") >= 5 and self.receiver.most >= number)  # noqa: B023
-        self.assert_all_send()
-        self.assertEqual(self.receiver.most, number)
+        self.assert_shared(number)
 
     def assert_all_send(self, nodes: tuple[int, ...] = (0, 1, 2)) -> None:
         self.receiver.mail.clear()
@@ -371,14 +399,78 @@ class ClusterTest(KumoCase):
     def test_a_limit_of_60(self) -> None:
         self.share(60)
 
-    def test_a_service_is_killed(self) -> None:
+    def test_services_are_killed_and_restarted(self) -> None:
         self.share(6)
         self.receiver.flows.clear()
         self.services[0].kill()
         time.sleep(1.5)  # in which the others would get its slots
         self.receiver.flows.set()
         self.assert_all_send((1, 2))
-        self.assertEqual(self.receiver.most, 6)
+        self.serve_on(self.cluster.nodes[0])
+        self.services[1].terminate()
+        self.assertEqual(self.services[1].wait(), 0)
+        self.serve_on(self.cluster.nodes[1])
+        self.assert_shared(6)
+
+    def test_a_node_that_is_refused_gets_its_part(self) -> None:
+        """Its only request that can wait is for a closed host. So it asks every 3 s, while the others wait for each slot."""
+        pools = self.nodes(limit(3) + limit(0, 'host "closed.example"'))
+        waiting = pools[2].connect()
+        self.addCleanup(waiting.close)
+        sender.send_request(waiting, "EVALSHA", "0", 1, "slotshare host=closed.example", 0, 9, 9, "0" * 36)
+        self.receiver.flows.set()
+        for i, pool in enumerate(pools):
+            self.pool = pool
+            queue = self.send(100000, tag=f"n{i}", messages=100000)
+            eventually(f"node {i} sends", lambda: self.receiver.count(f"n{i}-") and self.receiver.most >= 3)  # noqa: B023
+        self.assertGreater(queue.refusals, 0)
+        self.assert_shared(3)
+
+    def test_names_and_limits(self) -> None:
+        """One cluster for several cases, because its start takes long."""
+        self.nodes(limit(3) + limit(3, 'domain "port.example"') + limit(3, 'domain "b.example"') +
+                   limit(3, 'binding "pool_one"') + limit(0, 'binding "closed"') +
+                   limit(3, 'limit "each"') + "hosts = *.google.com *.googlemail.com\ncount_per = host\n" +
+                   limit(1, 'host "idle.example"') + limit("auto", 'host "auto.example"'), start=False)
+        with self.all_have_mail(f"host={HOST}", messages=5):  # The bridges start last.
+            eventually("each service says why", lambda: self.log().count(f'waits for "slotshare host={HOST}": ') == 3)
+            for node in self.cluster.nodes:
+                node.start()
+            self.assert_shared(3)
+        self.check_names()
+        self.check_limits()
+
+    def check_names(self) -> None:
+        """The nodes share a limit however KumoMTA names a connection."""
+        for names in (f"host=mx_list:other.example,{HOST}:2525", "domain=port.example:2525 host=mx.port.example:2525",
+                      "binding=pool one host=mx.free.example", f"host={GOOGLE}"):
+            with self.subTest(names), self.all_have_mail(names, messages=5):
+                self.assert_shared(3)
+        for pool in self.pools:
+            pool.ask("DOMAIN", "mx.both.example", "b.example")
+        with self.subTest("the same hosts"), self.all_have_mail("domain=a.example host=mx.both.example", messages=5):
+            self.assert_shared(3)
+            self.assertEqual(self.log().count("a.example and b.example have the same MX hosts"), 3)
+        with self.subTest("internal"), self.all_have_mail("binding=closed domain=a.log_hook host=a.log_hook", 1):
+            eventually("they are not limited", lambda: len(self.receiver.mail) == 3)
+
+    def check_limits(self) -> None:
+        """Overrides, idle connections and replies of receivers act on all nodes."""
+        with self.subTest("a lower limit"), self.all_have_mail(f"host={HOST}", 100000, messages=100000):
+            self.assert_shared(3)
+            status, _, errors = self.cluster.nodes[0].ask("override", "set", "--host", HOST, "0", "--for", "1h",
+                                                          "--wait", "60")
+            self.assertEqual(status, 0, errors)
+            eventually("all connections have ended", lambda: self.receiver.open == 0)
+        with self.subTest("idle"), self.all_have_mail("host=idle.example", 1, idle_s=0.2):
+            eventually("all have sent", lambda: len(self.receiver.mail) == 3)
+            self.assertEqual(self.receiver.most, 1)
+        with self.subTest("replies"), self.all_have_mail("binding=b host=auto.example", accepts=3, connections=4,
+                                                         site="b->auto.example@smtp_client"):
+            eventually("a lower limit on each node", lambda: all(
+                any(counter["name"] == "host:auto.example" and counter["lowered"] for counter in
+                    self.json("--idle", "--name", node.segment, "--directory", node.directory)["counters"])
+                for node in self.cluster.nodes))
 
     def test_a_rate_of_an_hour_is_used_up(self) -> None:
         """The first node needs more than its share, and the others have room."""
@@ -391,6 +483,7 @@ class ClusterTest(KumoCase):
         eventually("nearly all that is allowed arrives", lambda: len(self.receiver.mail) >= 85)
         self.assertLessEqual(len(self.receiver.mail), 90)
         self.assertLessEqual(max(queues[0].delays + queues[1].delays, default=0), 60)
+        eventually("the reason", lambda: re.search(f'waits for "slotshare host={HOST}": .*3600', self.log()))
 
     def test_explain_names_no_source_of_another_node(self) -> None:
         self.pool = self.nodes(limit(2, 'limit "warm"') + "bindings = warm-*\ncount_per = binding\n")[1]
@@ -440,13 +533,21 @@ class StartTest(Case):
     def test_the_policy(self) -> None:
         with open(os.path.join(ADAPTER, "README.md"), encoding="utf-8") as page:
             policy = re.findall(r"^```lua\n(.*?)^```", page.read(), re.MULTILINE | re.DOTALL)[0].replace("/usr/share/slotshare", ADAPTER)
-        for shaper, own in (("shape", "7"), ("{ get_egress_path_config = shape }", "7"), ("nil", "nil")):
+        for shaper, own in (("shape", "local:7"), ("{ get_egress_path_config = shape }", "local:7"), ("nil", "nil")):
             status, out, errors = self.call("lua5.4", "-e", MOCK.replace("SHAPER", shaper).replace("POLICY", policy))
             self.assertEqual((status, errors), (0, ""))
             self.assertRegex(out, r"\Awaiting for slotshare-socket at unix:///run/slotshare/redis.*group slotshare")
             self.assertEqual(out.splitlines()[1:], [
                 f"{own}\t2s\tslotshare binding=s domain=d.example host=(a|b).(c|d) mx=a.c.,b.d.",
                 "DOMAIN\t(a|b).(c|d)\te.example", "REPORT\tS\tQ\tP\t421 4.7.0 later"])
+
+    def test_the_drop_in(self) -> None:
+        """It starts kumod after the service, and with the group that can use the socket."""
+        drop_in, unit = (configparser.ConfigParser(strict=False, interpolation=None) for _ in range(2))
+        drop_in.read(os.path.join(ADAPTER, "kumomta", "slotshare.conf"))
+        self.assertEqual(drop_in["Unit"]["Wants"], drop_in["Unit"]["After"])
+        unit.read(os.path.join(ADAPTER, drop_in["Unit"]["After"] + ".in"))
+        self.assertEqual(drop_in["Service"]["SupplementaryGroups"], unit["Service"]["Group"])
 
     def test_version(self) -> None:
         self.assertRegex(subprocess.check_output([SERVICE, "--version"], text=True), r"\Aslotshare-socket \d+\.\d+\.\d+\S*\n\Z")
