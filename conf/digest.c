@@ -252,7 +252,8 @@ void conf_difference(const struct conf *from, const struct conf *now, char *out,
         add(&to, "first of [defaults] changed");
     }
     for (uint32_t i = 0; i < now->members; i++) {
-        if (now->member[i].absent) {
+        const struct conf_member *before = conf_member_find(from, now->member[i].name);
+        if (now->member[i].absent && (before == NULL || !before->absent)) {
             add(&to, "%s is gone, so the others divide this", now->member[i].name);
         }
     }
