@@ -21,6 +21,8 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
+#include "tests/kernel.h"
+
 typedef int exim_function(unsigned char **yield, int argc, unsigned char *argv[]);
 
 static exim_function *hold, *event, *begin, *retry_ip, *refused;
@@ -408,6 +410,7 @@ static void test_passed_on(void **state) {
     struct sockaddr_in any = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(INADDR_LOOPBACK)};
     char byte;
     (void)state;
+    need_sock_diag();
     server = socket(AF_INET, SOCK_STREAM, 0);
     assert_int_equal(bind(server, (struct sockaddr *)&any, sizeof any), 0);
     assert_int_equal(listen(server, 5), 0);

@@ -16,6 +16,7 @@
 #include "conf/hash.h"
 #include "shm/segment/layout.h"
 #include "shm/segment/lock.h"
+#include "tests/kernel.h"
 #include "tests/shm/support.h"
 
 static const char limits[] = NODE_SMALL "[host \"two\"]\ncluster_max_outbound_connections = 2\n";
@@ -571,6 +572,7 @@ TEST(only_without_any_limit_may_mail_go) {
 }
 
 PLACE_TEST(a_disk_that_is_full_later_ends_growth, limits) {
+    need_madvise();
     for (int old = 0; old < 2; old++) {
         assert_int_equal(child_end(place, child_start(place, fill_disk_later, old)), 0);
     }

@@ -9,6 +9,7 @@
 #include "shm/capacity.h"
 #include "shm/handle.h"
 #include "shm/segment/lock.h"
+#include "tests/kernel.h"
 #include "tests/shm/support.h"
 
 static const char limits[] = NODE_SMALL "[host \"two\"]\ncluster_max_outbound_connections = 2\n";
@@ -280,6 +281,7 @@ static bool hold_and_fork(struct place *place, int argument) {
 }
 
 PLACE_TEST(a_child_that_lives_on_does_not_hide_its_parents_death, limits) {
+    need_madvise();
     slotshare *handle = place_open(place);
     const pid_t pid = child_start(place, hold_and_fork, 0);
     board_await(place, 0, 1);

@@ -12,6 +12,7 @@
 #include <cmocka.h> /* needs the headers above */
 
 #include "shm/monitor/connections.h"
+#include "tests/kernel.h"
 
 static int socket_error; /* of socket(AF_NETLINK, ..., NETLINK_SOCK_DIAG); 0: none */
 static int reply_error;  /* in the kernel's reply; 0: none */
@@ -60,6 +61,7 @@ static void says_why_it_is_unknown(void **state) {
     struct connections connections = {.ignored = &none, .further = &no_ports};
     char error[512] = "";
     (void)state;
+    need_sock_diag();
     reply_error = ENOENT; /* as without the kernel's module tcp_diag */
     is_unknown("modprobe tcp_diag");
     reply_error = 0;
