@@ -141,14 +141,18 @@ static bool read_segments(struct lookout *lookout, struct holders *owners) {
 
 /* ---- the comparison ---- */
 
-/* Count the connections that were open while the slots were counted, unless the sums are enough.
- * owners: as for read_segments() */
-static bool compare(struct lookout *lookout, struct holders *owners) {
+/* Keep the connections that were open while the slots were counted, unless the sums are enough.
+ * @param owners     as for read_segments()
+ * @param with_slot  set to how many of all connections the slots are enough for. These include the
+ *                   ones that have ended meanwhile, which on a slow machine can be all */
+static bool compare(struct lookout *lookout, struct holders *owners, size_t *with_slot) {
     if (!connections_read(&lookout->connections, lookout->reason, sizeof lookout->reason) ||
         !read_segments(lookout, owners)) {
         return false;
     }
-    if (lookout->connections.count > (owners != NULL ? 0 : lookout->slots)) {
+    const size_t all = lookout->connections.count;
+    *with_slot = all < lookout->slots ? all : lookout->slots;
+    if (all > (owners != NULL ? 0 : lookout->slots)) {
         if (!connections_read(&lookout->later, lookout->reason, sizeof lookout->reason)) {
             return false;
         }
@@ -203,7 +207,8 @@ static json_t *look_once(struct lookout *lookout) {
     struct holders owners = {.old_ms = lookout->old_now};
     const bool each = lookout->looks % EACH == 0 ||
                       (lookout->found[(lookout->looks - 1) % LOOKS] > 0 && lasting(lookout) == 0);
-    if (!compare(lookout, each ? &owners : NULL)) {
+    size_t with_slot = 0;
+    if (!compare(lookout, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
         memset(lookout->found, 0, sizeof lookout->found);
         return json_pack("{s:o}", "unknown", text_json(lookout->reason));
@@ -220,7 +225,7 @@ static json_t *look_once(struct lookout *lookout) {
         lookout->holders = json_array();
     }
     return json_pack("{s:I, s:I, s:I, s:I, s:o, s:O*}", "count", (json_int_t)count, "connections",
-                     (json_int_t)connections, "slots", (json_int_t)slots, "local",
+                     (json_int_t)(with_slot + by_sums), "slots", (json_int_t)slots, "local",
                      (json_int_t)lookout->connections.local, "holders",
                      count > 0 ? json_incref(lookout->holders) : json_array(), "idle",
                      lookout->idle);

@@ -143,8 +143,8 @@ def left(cluster, what):
 
 def check_connections(report, cluster):
     """The bridges see the workers' connections, and each of these has had a slot."""
-    wait_for("connections that the bridges see", lambda: all(
-        node.status()["without_slot"].get("connections") for node in cluster.nodes))
+    for node in cluster.nodes:  # one by one, because a bridge shows its last look for up to 10 s
+        wait_for(f"connections that {node.name} sees", lambda node=node: node.status()["without_slot"].get("connections"))
     for path in glob.glob(os.path.join(cluster.directory, "*.log*")):
         with open(path, encoding="utf-8", errors="replace") as log:
             for line in re.findall("event=without_slot .*", log.read()):
