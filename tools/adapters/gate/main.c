@@ -22,12 +22,12 @@
 #include "shm/monitor/clock.h"
 #include "shm/monitor/command.h"
 #include "shm/monitor/gate_state.h"
+#include "shm/monitor/notify.h"
 #include "shm/monitor/standard.h"
 #include "shm/monitor/text.h"
 #include "tools/adapters/gate/gate.h"
 #include "tools/lib/bridge.h"
 #include "tools/lib/guard.h"
-#include "tools/lib/notify.h"
 
 static const char program[] = "slotshare-gate";
 enum { SWEEP_MS = 100, RULES_MS = 2000, FINISH_MS = 10000, HOUR_MS = 3600000 };

@@ -13,7 +13,7 @@
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "tools/lib/notify.h"
+#include "shm/monitor/notify.h"
 
 enum {
     SAMPLE_MS = 5000, /* between two looks at the connections, to know their age */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/lib/notify.h"
+#include "shm/monitor/notify.h"
 
 #include <stddef.h>
 #include <stdlib.h>
