@@ -8,30 +8,37 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-void notify_manager(const char *text, int fd) {
+#include "shm/monitor/rights.h"
+
+static void send_state(const char *state, int fd, int flags) {
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
-    if (path == NULL || strlen(path) >= sizeof address.sun_path) {
+    if (path == NULL || (*path != '/' && *path != '@') || strlen(path) >= sizeof address.sun_path) {
         return;
     }
     memcpy(address.sun_path, path, strlen(path));
     if (path[0] == '@') {
-        address.sun_path[0] = '\0';
+        address.sun_path[0] = '\0'; /* an abstract name */
     }
-    _Alignas(struct cmsghdr) char control[CMSG_SPACE(sizeof fd)] = {0};
-    const struct cmsghdr head = {
-        .cmsg_len = CMSG_LEN(sizeof fd), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
-    memcpy(control, &head, sizeof head);
-    memcpy(control + CMSG_LEN(0), &fd, sizeof fd);
-    struct iovec part = {(void *)text, strlen(text)};
-    const struct msghdr message = {
-        .msg_name = &address,
-        .msg_namelen = (socklen_t)(offsetof(struct sockaddr_un, sun_path) + strlen(path)),
-        .msg_iov = &part,
-        .msg_iovlen = 1,
-        .msg_control = control,
-        .msg_controllen = fd >= 0 ? sizeof control : 0};
+    union rights rights;
+    struct iovec part = {(void *)state, strlen(state)};
+    struct msghdr message = {.msg_name = &address,
+                             .msg_namelen =
+                                 (socklen_t)(offsetof(struct sockaddr_un, sun_path) + strlen(path)),
+                             .msg_iov = &part,
+                             .msg_iovlen = 1};
+    if (fd >= 0) {
+        rights_attach(&message, &rights, &fd, 1);
+    }
     const int manager = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    (void)sendmsg(manager, &message, 0);
+    (void)sendmsg(manager, &message, MSG_NOSIGNAL | flags);
     (void)close(manager);
+}
+
+void notify_send(const char *state) {
+    send_state(state, -1, MSG_DONTWAIT);
+}
+
+void notify_manager(const char *state, int fd) {
+    send_state(state, fd, 0);
 }

@@ -1,6 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/**
+ * Messages to the service manager, as described in sd_notify(3). Without one (no NOTIFY_SOCKET in
+ * the environment) nothing is sent. Not thread-safe, because the environment is read.
+ */
 
-/** Send a message to the service manager, as described in sd_notify(3). Does nothing without one.
+/** Send one state, such as "WATCHDOG=1". Never blocks; the manager's time-out notices a lost one.
+ */
+void notify_send(const char *state);
+
+/** The same, but wait until the manager has room for it.
  * @param fd  a descriptor to send with it; -1: none */
-void notify_manager(const char *text, int fd);
+void notify_manager(const char *state, int fd);

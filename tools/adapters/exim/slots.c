@@ -12,6 +12,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/clock.h"
+#include "shm/monitor/rights.h"
 #include "tools/adapters/exim/exim.h"
 #include "tools/lib/refusals.h"
 #include "tools/lib/tcp.h"
@@ -161,18 +162,9 @@ void slots_prepare_child(void) {
 static void box_put(int keep) {
     char byte = 0;
     struct iovec part = {&byte, 1};
-    union {
-        char bytes[CMSG_SPACE(sizeof keep)];
-        struct cmsghdr header;
-    } control = {{0}};
-    const struct msghdr sent = {.msg_iov = &part,
-                                .msg_iovlen = 1,
-                                .msg_control = control.bytes,
-                                .msg_controllen = sizeof control.bytes};
-    control.header.cmsg_level = SOL_SOCKET;
-    control.header.cmsg_type = SCM_RIGHTS;
-    control.header.cmsg_len = CMSG_LEN(sizeof keep);
-    memcpy(CMSG_DATA(&control.header), &keep, sizeof keep);
+    struct msghdr sent = {.msg_iov = &part, .msg_iovlen = 1};
+    union rights rights;
+    rights_attach(&sent, &rights, &keep, 1);
     if (box_maker != getpid()) {
         (void)sendmsg(box[1], &sent, MSG_DONTWAIT | MSG_NOSIGNAL);
     }

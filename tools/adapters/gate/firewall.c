@@ -54,7 +54,7 @@ static bool start_nft(void) {
         line = pair[0];
     }
     if (why != 0) {
-        gate_log("cannot start nft: %s; install the package nftables", strerror(why));
+        service_log("cannot start nft: %s; install the package nftables", strerror(why));
     }
     return why == 0;
 }
@@ -90,9 +90,10 @@ static bool run_nft(const char *commands) {
             break;
         }
     }
-    gate_log("cannot change the firewall: nft: %s; the gate needs root or CAP_NET_ADMIN, nftables "
-             "1.0 and Linux 5.12",
-             error[0] != '\0' ? error : "no answer");
+    service_log(
+        "cannot change the firewall: nft: %s; the gate needs root or CAP_NET_ADMIN, nftables "
+        "1.0 and Linux 5.12",
+        error[0] != '\0' ? error : "no answer");
     return false;
 }
 
@@ -226,7 +227,7 @@ static char *write_tables(void) {
     char answers[128];
     FILE *out = open_memstream(&text, &size);
     if (out == NULL) {
-        gate_log("out of memory");
+        service_log("out of memory");
         return NULL;
     }
     (void)snprintf(lead, sizeof lead, "meta l4proto tcp redirect to :%d", (int)settings.listen);
@@ -266,7 +267,7 @@ bool firewall_update(void) {
     static int64_t loaded_at;
     char *text = write_tables();
     if (line >= 0 && poll(&(struct pollfd){.fd = line}, 1, 0) > 0) {
-        gate_log("nft has ended, so the rules are loaded again");
+        service_log("nft has ended, so the rules are loaded again");
         (void)close(line);
         (void)waitpid(child, NULL, 0);
         line = -1;

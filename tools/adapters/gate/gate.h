@@ -13,6 +13,7 @@
 #include <sys/types.h>
 
 #include "shm/monitor/ports.h"
+#include "tools/lib/daemon.h"
 #include "tools/lib/names.h"
 
 enum {
@@ -57,9 +58,6 @@ extern struct settings settings;
  * @return false, after a message */
 bool gate_read_list(const char *option, const char *list, const char *what,
                     bool (*take)(void *arg, const char *word), void *arg);
-
-/** Write a line to the log. */
-void gate_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /** What the event loop calls for a descriptor. */
 struct watcher {

@@ -148,7 +148,7 @@ static void send_refusal(struct link *link, const char *code, const char *reason
     }
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + QUIET_MS;
-        gate_log("%s to %s: %s", link->binding, link->names.host, reason);
+        service_log("%s to %s: %s", link->binding, link->names.host, reason);
     }
 }
 

@@ -6,13 +6,11 @@
 #include <netinet/tcp.h>
 #include <poll.h>
 #include <signal.h>
-#include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/prctl.h>
-#include <sys/resource.h>
 #include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <sysexits.h>
@@ -29,7 +27,7 @@
 #include "tools/lib/bridge.h"
 #include "tools/lib/guard.h"
 
-static const char program[] = "slotshare-gate";
+const char service_program[] = "slotshare-gate";
 enum { SWEEP_MS = 100, RULES_MS = 2000, FINISH_MS = 10000, HOUR_MS = 3600000 };
 
 struct settings settings = {.wait_ms = 25000, .idle_ms = 1000, .listen = 7925, .if_ended = "wait"};
@@ -66,7 +64,7 @@ static const struct option_row option_rows[] = {
 #undef AT
 
 static const struct command command = {
-    .program = program,
+    .program = service_program,
     .synopsis = "[OPTION]...",
     .summary = "let each outgoing SMTP connection of this host wait for a slot",
     .details =
@@ -86,18 +84,6 @@ static const struct command command = {
 static int epoll = -1;
 static char segment[BRIDGE_PATH_MAX]; /* a path next to the gate's files */
 
-void gate_log(const char *format, ...) {
-    char line[1024];
-    char safe[sizeof line];
-    va_list arguments;
-    va_start(arguments, format);
-    /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
-    (void)vsnprintf(line, sizeof line, format, arguments);
-    va_end(arguments);
-    (void)text_fit(safe, sizeof safe, line, sizeof line, NULL);
-    fprintf(stderr, "%s: %s\n", program, safe);
-}
-
 bool gate_read_list(const char *option, const char *list, const char *what,
                     bool (*take)(void *arg, const char *word), void *arg) {
     char word[256];
@@ -105,7 +91,7 @@ bool gate_read_list(const char *option, const char *list, const char *what,
         const size_t length = strcspn(at, ", ");
         (void)snprintf(word, sizeof word, "%.*s", (int)length, at);
         if (length >= sizeof word || !take(arg, word)) {
-            gate_log("--%s: \"%s\" is not %s", option, word, what);
+            service_log("--%s: \"%s\" is not %s", option, word, what);
             return false;
         }
         at += length;
@@ -150,8 +136,8 @@ int gate_open_file(const char *ending, mode_t mode) {
         fd = open(path, FLAGS | O_CREAT | O_EXCL, mode);
     }
     if (fd < 0 || fchmod(fd, mode) != 0) {
-        gate_log("%s: %s; the gate needs to write to the folder of the segment", path,
-                 strerror(errno));
+        service_log("%s: %s; the gate needs to write to the folder of the segment", path,
+                    strerror(errno));
         (void)close(fd);
         return -1;
     }
@@ -240,21 +226,19 @@ static bool listen_to(struct listener *listener, int family) {
         setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment_bytes, sizeof segment_bytes) != 0 ||
         bind(fd, &all.any, address_size(&all)) != 0 || listen(fd, SOMAXCONN) != 0 ||
         !gate_watch(fd, EPOLLIN, &listener->watcher)) {
-        gate_log("cannot listen on port %d: %s; if no other gate runs, choose a port with --listen",
-                 (int)settings.listen, strerror(errno));
+        service_log(
+            "cannot listen on port %d: %s; if no other gate runs, choose a port with --listen",
+            (int)settings.listen, strerror(errno));
         return false;
     }
     return true;
 }
 
-/* Each link needs two descriptors, and the usual limit is 1024. */
+/* Each link needs two descriptors. */
 static void allow_links(void) {
     enum { OTHERS = 64, MOST = 65536 };
-    struct rlimit files = {0};
-    (void)getrlimit(RLIMIT_NOFILE, &files);
-    files.rlim_cur = files.rlim_max;
-    (void)setrlimit(RLIMIT_NOFILE, &files);
-    links_most = files.rlim_max > OTHERS ? (files.rlim_max - OTHERS) / 2 : 0;
+    const uint64_t files = service_allow_files();
+    links_most = files > OTHERS ? (files - OTHERS) / 2 : 0;
     links_most = links_most < MOST ? links_most : MOST;
 }
 
@@ -269,7 +253,7 @@ static bool post_state(void) {
     const struct flock lock = {.l_type = F_WRLCK};
     const int fd = gate_open_file("gate", S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
     if (fd >= 0 && (fcntl(fd, F_SETLK, &lock) != 0 || dprintf(fd, "%s\n", settings.if_ended) < 0)) {
-        gate_log("cannot note that the gate runs: %s", strerror(errno));
+        service_log("cannot note that the gate runs: %s", strerror(errno));
         return false;
     }
     return fd >= 0;
@@ -291,13 +275,14 @@ static bool switch_on(void) {
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
     allow_links();
     if (gate_state_read(segment, &other) == GATE_RUNS) {
-        gate_log("another gate runs, as process %d; end it with: slotshare-gate --off", (int)other);
+        service_log("another gate runs, as process %d; end it with: slotshare-gate --off",
+                    (int)other);
         return false;
     }
     epoll = epoll_create1(EPOLL_CLOEXEC);
     signals = signalfd(-1, &ends, SFD_CLOEXEC);
     if (!askers_start() || !gate_watch(signals, EPOLLIN, &watcher)) {
-        gate_log("cannot start: %s", strerror(errno));
+        service_log("cannot start: %s", strerror(errno));
         return false;
     }
     return listen_to(&v4, AF_INET) && listen_to(&v6, AF_INET6) && naming_start() &&
@@ -318,8 +303,9 @@ static int remove_all(void) {
 static int switch_off(void) {
     pid_t pid = 0;
     if (gate_state_read(segment, &pid) == GATE_RUNS && (pid == 0 || kill(pid, SIGTERM) != 0)) {
-        gate_log("cannot end the gate that runs: %s; run this as root, where that one was started",
-                 pid == 0 ? "it is in another container" : strerror(errno));
+        service_log(
+            "cannot end the gate that runs: %s; run this as root, where that one was started",
+            pid == 0 ? "it is in another container" : strerror(errno));
         return EX_OSERR;
     }
     while (gate_state_read(segment, NULL) == GATE_RUNS) {
@@ -353,8 +339,8 @@ int main(int argc, char **argv) {
         return parsed;
     }
     if (settings.version) {
-        printf("%s %s\n", program, slotshare_version());
-        return command_flush(program, EX_OK);
+        printf("%s %s\n", service_program, slotshare_version());
+        return command_flush(service_program, EX_OK);
     }
     settings.config = text_full_path(settings.config);
     settings.holds = strcmp(settings.if_ended, "wait") == 0;
@@ -382,7 +368,7 @@ int main(int argc, char **argv) {
     }
     note_ports(true);
     notify_manager("READY=1", -1);
-    gate_log("on; if this process is killed, mail %s", settings.holds ? "waits" : "passes");
+    service_log("on; if this process is killed, mail %s", settings.holds ? "waits" : "passes");
     int status = serve();
     firewall_hold();
     finish(FINISH_MS);
@@ -391,7 +377,7 @@ int main(int argc, char **argv) {
     supply_close();
     if (stopped) {
         status = remove_all();
-        gate_log("off");
+        service_log("off");
     } else if (status == EX_TEMPFAIL && geteuid() == 0 && getenv("NOTIFY_SOCKET") == NULL) {
         firewall_leave();
         (void)execvp(argv[0], argv); /* only root gets all its rights back this way */

@@ -79,8 +79,8 @@ static void *look_up_all(void *arg) {
     size_t count = 0;
     (void)pthread_detach(pthread_self());
     if (conf_load(path, &conf, &errors) != 0) {
-        gate_log("limits apply only to names that programs look up: %s",
-                 errors.count > 0 ? errors.line[0] : "out of memory");
+        service_log("limits apply only to names that programs look up: %s",
+                    errors.count > 0 ? errors.line[0] : "out of memory");
     }
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct slotshare_connection names = conf_limit_names(&conf->limit[i]);
@@ -139,12 +139,12 @@ bool naming_start(void) {
     why = why == 0 && known == MAP_FAILED ? errno : why;
     (void)close(fd);
     if (why != 0) {
-        gate_log("no room for the names of addresses, next to the segment: %s", strerror(why));
+        service_log("no room for the names of addresses, next to the segment: %s", strerror(why));
         return false;
     }
     answers = netfilter_open_log();
     if (answers < 0 || !gate_watch(answers, EPOLLIN, &watcher)) {
-        gate_log(
+        service_log(
             "cannot read DNS answers from netfilter's log group %d: %s; the gate needs root or "
             "CAP_NET_ADMIN",
             (int)settings.listen, strerror(errno));

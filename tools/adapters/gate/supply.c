@@ -60,10 +60,10 @@ static void set_result(int result, const char *error) {
         complete_reason(reason, sizeof reason, result);
     }
     if (strcmp(reason, supply.reason) != 0) {
-        gate_log("%s%s", result == SLOTSHARE_OK ? "the segment is available again" : reason,
-                 result == SLOTSHARE_OK        ? ""
-                 : slotshare_must_hold(result) ? "; until that is mended, mail waits"
-                                               : "; until that is mended, mail has no limits");
+        service_log("%s%s", result == SLOTSHARE_OK ? "the segment is available again" : reason,
+                    result == SLOTSHARE_OK        ? ""
+                    : slotshare_must_hold(result) ? "; until that is mended, mail waits"
+                                                  : "; until that is mended, mail has no limits");
     }
     memcpy(supply.reason, reason, sizeof reason);
     supply.failed_at = clock_ms();

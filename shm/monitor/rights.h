@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Pass descriptors over a Unix socket (SCM_RIGHTS). */
+#include <string.h>
+#include <sys/socket.h>
+
+enum { RIGHTS_MAX = 3 };
+
+/** Room for the descriptors of a message. */
+union rights {
+    char bytes[CMSG_SPACE(RIGHTS_MAX * sizeof(int))];
+    size_t align; /**< as struct cmsghdr */
+};
+
+/** Add 1 to RIGHTS_MAX descriptors to a message, which needs `room` until it is sent. */
+static inline void rights_attach(struct msghdr *message, union rights *room, const int *fds,
+                                 size_t count) {
+    const size_t size = count * sizeof *fds;
+    const struct cmsghdr head = {
+        .cmsg_len = CMSG_LEN(size), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
+    memset(room, 0, sizeof *room);
+    memcpy(room->bytes, &head, sizeof head);
+    memcpy(room->bytes + CMSG_LEN(0), fds, size);
+    message->msg_control = room->bytes;
+    message->msg_controllen = CMSG_SPACE(size);
+}

@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/daemon.h"
+
+#include <stdarg.h>
+#include <stdio.h>
+#include <sys/resource.h>
+
+#include "shm/monitor/text.h"
+
+void service_log(const char *format, ...) {
+    char line[4096];
+    char safe[sizeof line];
+    va_list arguments;
+    va_start(arguments, format);
+    /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
+    (void)vsnprintf(line, sizeof line, format, arguments);
+    va_end(arguments);
+    (void)text_fit(safe, sizeof safe, line, sizeof line, NULL);
+    fprintf(stderr, "%s: %s\n", service_program, safe);
+}
+
+uint64_t service_allow_files(void) {
+    struct rlimit files;
+    if (getrlimit(RLIMIT_NOFILE, &files) != 0) {
+        return 0;
+    }
+    files.rlim_cur = files.rlim_max;
+    (void)setrlimit(RLIMIT_NOFILE, &files);
+    return files.rlim_max;
+}

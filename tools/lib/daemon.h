@@ -1,0 +1,13 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** What the services slotshare-socket and slotshare-gate do alike. Thread-safe. */
+#include <stdint.h>
+
+/** The program defines its name. */
+extern const char service_program[];
+
+/** Write a line to the log. Control characters are replaced. */
+void service_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */
+uint64_t service_allow_files(void);
