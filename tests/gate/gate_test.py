@@ -299,6 +299,22 @@ class Gate(unittest.TestCase):
             for _ in range(2):
                 send(client)
 
+    def test_each_recipient_counts(self) -> None:
+        def deliver(client: smtplib.SMTP, recipients: int) -> None:
+            client.sendmail("a@sender.example", [f"{n}@slow.example" for n in range(recipients)], "Hello")
+        self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n"
+                            "cluster_outbound_throttle_recipients = 10/1\n")
+        self.host.gate()
+        with connect(self.host) as client:
+            for recipients in (3, 8):  # the second message waits for room
+                deliver(client, recipients)
+            with self.assertRaisesRegex(smtplib.SMTPDataError, "421.*slotshare.*11 recipients"):
+                deliver(client, 11)
+        with connect(self.host) as client:
+            client.docmd("STARTTLS")
+        self.assertEqual(sorted(counter["takes"] for counter in self.host.counters().values()), [2, 3, 3])
+        self.expect(2, 2)
+
     def test_replies_lower_the_limit(self) -> None:
         self.host.configure(limit(8))
         self.host.gate()

@@ -52,6 +52,8 @@ TEST(phases) {
         {HELLO "MAIL FROM:<>\r\n|450 No\r\n|RSET\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 1},
         {HELLO "NO", TALK_IN_MAIL, false, 0, 0},
         {DATA "MAIL is a word\r\n..\r\n", TALK_BUSY, false, 1, 0},
+        {DATA "a.\r\n.b\r\n\r\nc.\r\n|451 Early\r\n", TALK_UNKNOWN, false, 1, 1},
+        {DATA "a.\r\n.b\r\n\r\nc.\r\n.\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 0},
         {DATA "text\r\n.\r\n", TALK_BUSY, false, 1, 0},
         {DATA "text\r\n.\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 0},
         {DATA "text\r\n.\r\nMAIL FROM:<>\r\n|250 Ok\r\n", TALK_BUSY, false, 2, 0},
@@ -77,8 +79,20 @@ TEST(stops_before_the_next_message) {
     static const char both[] = ".\r\nMAIL FROM:<>\r\n";
     play(DATA, SIZE_MAX);
     assert_int_equal(talk_send(&talk, both, strlen(both)), 3);
-    assert_true(talk_begins_message(&talk, both + 3, strlen(both + 3)));
+    assert_int_equal(talk_find_step(&talk, both + 3, strlen(both + 3)), STEP_MAIL);
     assert_string_equal(talk.hello.text, "EHLO me\r\n");
+}
+
+TEST(stops_when_all_recipients_are_known) {
+    static const char all[] = "MAIL FROM:<>\r\nRCPT TO:<a>\r\nrcpt TO:<b>\r\nDATA\r\n";
+    play(DATA "RCPT is a word\r\n.\r\n|250 Ok\r\n", SIZE_MAX);
+    assert_int_equal(talk.recipients, 1);
+    const char *rest = all + talk_send(&talk, all, strlen(all));
+    assert_string_equal(rest, "DATA\r\n");
+    assert_int_equal(talk_find_step(&talk, rest, strlen(rest)), STEP_TEXT);
+    assert_int_equal(talk.recipients, 2);
+    play("", 1);
+    assert_int_equal(talk_find_step(&talk, "\x16\x03\x01\x02", 4), STEP_TEXT);
 }
 
 TEST(a_hello_that_is_too_long_is_not_repeated) {

@@ -63,19 +63,20 @@ struct link {
     int64_t active_at; /* when data was last passed on */
     int64_t look_at;   /* when to ask about its limits again */
     union address from, to;
-    bool is_local;   /* not from a container */
-    bool has_slot;   /* of the gate */
-    bool has_ended;  /* the program sends no more */
-    bool is_parked;  /* from the moment when it is parked until the conversation is resumed */
-    bool is_mute;    /* the program gets no more data of the receiver */
-    bool is_greeted; /* while it resumes, `hello` was sent */
-    bool must_yield; /* others need its slot */
-    bool is_paused;  /* a message waits for room in a rate */
-    bool is_counted; /* the next message */
-    bool borrows;    /* it uses a slot of `asker` */
-    pid_t asker;     /* the process that has the connection and own slots; 0: none */
-    int doubts;      /* looks in a row at which `asker` had too few slots */
-    int result;      /* of its last request */
+    bool is_local;         /* not from a container */
+    bool has_slot;         /* of the gate */
+    bool has_ended;        /* the program sends no more */
+    bool is_parked;        /* from the moment when it is parked until the conversation is resumed */
+    bool is_mute;          /* the program gets no more data of the receiver */
+    bool is_greeted;       /* while it resumes, `hello` was sent */
+    bool must_yield;       /* others need its slot */
+    bool is_paused;        /* a message waits for room in a rate */
+    bool is_counted;       /* the next message */
+    bool needs_recipients; /* a limit counts them, so messages are counted at STEP_TEXT */
+    bool borrows;          /* it uses a slot of `asker` */
+    pid_t asker;           /* the process that has the connection and own slots; 0: none */
+    int doubts;            /* looks in a row at which `asker` had too few slots */
+    int result;            /* of its last request */
     slotshare_slot slot;
     char binding[SLOTSHARE_BINDING_MAX + 1];
     struct names names;
@@ -87,6 +88,7 @@ static size_t link_count;
 static pid_t last_asker; /* that had no slot to spare in this sweep */
 static char chunk[128 * 1024];
 static struct slotshare_explanation why;
+static const char no_slot[] = "no slot is free, try again later";
 
 static void enter(struct link *link, enum stage stage) {
     link->stage = stage;
@@ -239,6 +241,37 @@ static void borrow(struct link *link) {
     }
 }
 
+/* Fill `why`, and return whether one of its limits counts recipients. */
+static bool limits_recipients(const struct slotshare_connection *connection) {
+    const bool is_known = slotshare_explain(supply.handle, connection, &why) == SLOTSHARE_OK;
+    for (uint32_t i = 0; is_known && i < why.count; i++) {
+        const struct slotshare_limit *limit = &why.counter[i];
+        if (limit->limit != SLOTSHARE_UNLIMITED && strstr(limit->option, "recipients") != NULL) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Acquire a slot, or wait in the queue. If possible, count the first message with it, because then
+ * a message that waits for a rate has no connection. */
+static void acquire(struct link *link) {
+    const struct slotshare_connection to = described(link);
+    const bool is_alone = link->needs_recipients = limits_recipients(&to);
+    if (is_alone && find_late_rate(&why, settings.wait_ms) != NULL) {
+        refuse(link, "4.3.2", no_slot);
+        return;
+    }
+    take_result(link, is_alone ? slotshare_acquire(supply.handle, &to, &link->slot)
+                               : slotshare_acquire_for(supply.handle, &to, 1, &link->slot, 0, -1));
+    if (link->result == SLOTSHARE_FULL &&
+        (is_alone ? slotshare_queue_add(supply.queue, &to, link, -1)
+                  : slotshare_queue_add_for(supply.queue, &to, 1, link, -1)) == SLOTSHARE_OK) {
+        supply.uses++;
+        enter(link, QUEUED);
+    }
+}
+
 static void request(struct link *link) {
     link->result = supply.result;
     if (supply.result == SLOTSHARE_ENOSEGMENT) {
@@ -248,17 +281,9 @@ static void request(struct link *link) {
         return;
     }
     borrow(link);
-    if (link->stage != PENDING || (!link->is_parked && !naming_choose(supply.handle, link->binding,
-                                                                      &link->to, &link->names))) {
-        return;
-    }
-    const struct slotshare_connection connection = described(link);
-    const int result = slotshare_acquire(supply.handle, &connection, &link->slot);
-    take_result(link, result);
-    if (result == SLOTSHARE_FULL &&
-        slotshare_queue_add(supply.queue, &connection, link, -1) == SLOTSHARE_OK) {
-        supply.uses++;
-        enter(link, QUEUED);
+    if (link->stage == PENDING &&
+        (link->is_parked || naming_choose(supply.handle, link->binding, &link->to, &link->names))) {
+        acquire(link);
     }
 }
 
@@ -320,25 +345,39 @@ static void read_far(struct link *link) {
     }
 }
 
-/* Can a further message begin in the connection? The first one was counted with its slot. */
-static bool admit_message(struct link *link) {
-    if (link->talk.messages == 0 || !link->has_slot || link->is_counted) {
+/* Count a message, unless a limit has no room for it. */
+static bool count_message(struct link *link) {
+    const uint32_t named = link->needs_recipients ? link->talk.recipients : 0;
+    const uint32_t recipients = named == 0 ? 1 : named < RECIPIENTS_MAX ? named : RECIPIENTS_MAX;
+    const int result = slotshare_message_for(supply.handle, link->slot, recipients, NULL);
+    char reason[256];
+    link->needs_at = link->is_paused ? link->needs_at : clock_ms();
+    link->is_counted = result == SLOTSHARE_OK;
+    link->is_paused = !link->is_counted;
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        explain_recipients(supply.handle, reason, sizeof reason);
+        interrupt(link, reason);
+    }
+    return link->is_counted;
+}
+
+/* Can the program make this step now? */
+static bool admit(struct link *link, enum talk_step step) {
+    const bool is_further = step == STEP_MAIL && link->talk.messages > 0;
+    if (!link->has_slot || link->is_counted) {
         return true;
     }
-    if (link->must_yield && talk_can_move(&link->talk)) {
+    if (is_further && link->must_yield && talk_can_move(&link->talk)) {
         interrupt(link, NULL);
         return false;
     }
-    link->needs_at = link->is_paused ? link->needs_at : clock_ms();
-    link->is_counted = slotshare_message(supply.handle, link->slot, NULL) == SLOTSHARE_OK;
-    link->is_paused = !link->is_counted;
-    return link->is_counted;
+    return (link->needs_recipients ? step != STEP_TEXT : !is_further) || count_message(link);
 }
 
 static void read_near(struct link *link) {
     ssize_t size;
     while ((size = peek(&link->near)) > 0) {
-        if (talk_begins_message(&link->talk, chunk, (size_t)size) && !admit_message(link)) {
+        if (!admit(link, talk_find_step(&link->talk, chunk, (size_t)size))) {
             return;
         }
         struct talk after = link->talk;
@@ -571,7 +610,7 @@ static void sweep_waiting(struct link *link, int64_t now) {
     }
     if (link->stage <= QUEUED && left_ms <= 0) {
         refuse(link, "4.3.2",
-               link->result >= SLOTSHARE_OK    ? "no slot is free, try again later"
+               link->result >= SLOTSHARE_OK    ? no_slot
                : link->result == supply.result ? supply.reason
                                                : slotshare_strerror(link->result));
     }
@@ -633,7 +672,7 @@ static void sweep_open(struct link *link, int64_t now, bool must_end) {
     }
     link->must_yield = link->must_yield || must_end;
     if (link->is_paused && now - link->needs_at >= settings.wait_ms) {
-        interrupt(link, "a limit for messages has no room, try again later");
+        interrupt(link, "a limit for messages or recipients has no room, try again later");
     } else if (must_end && idle) {
         interrupt(link, NULL);
     }

@@ -83,8 +83,7 @@ static void open_segment(struct watcher *queue) {
                                         .directory = settings.directory,
                                         .config = settings.config,
                                         .error = error,
-                                        .error_size = sizeof error,
-                                        .message = 1};
+                                        .error_size = sizeof error};
     int result = slotshare_open(&supply.handle, settings.name, &options);
     if (result == SLOTSHARE_EGONE && options.config == NULL) {
         options.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */

@@ -39,19 +39,31 @@ static void follow_command(struct talk *talk) {
     } else if (is_verb(line->text, "MAIL")) {
         talk->in_mail = true;
         talk->messages++;
+        talk->recipients = 0;
+    } else if (is_verb(line->text, "RCPT")) {
+        talk->recipients += talk->recipients < UINT32_MAX;
     } else if (is_verb(line->text, "RSET")) {
         talk->in_mail = false;
-    } else if (!is_verb(line->text, "RCPT") && !is_verb(line->text, "DATA") &&
-               !is_verb(line->text, "NOOP")) {
+    } else if (!is_verb(line->text, "DATA") && !is_verb(line->text, "NOOP")) {
         talk->is_unique = true;
         talk->asks_tls = strncasecmp(line->text, "STARTTLS", strlen("STARTTLS")) == 0;
         talk->is_lost = is_verb(line->text, "BDAT"); /* any bytes follow */
     }
 }
 
-bool talk_begins_message(const struct talk *talk, const char *data, size_t size) {
-    return !talk->is_lost && !talk->in_data && talk->command.length == 0 && size >= VERB &&
-           is_verb(data, "MAIL");
+static bool begins_tls(const struct talk *talk, const char *data, size_t size) {
+    return talk->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE;
+}
+
+enum talk_step talk_find_step(const struct talk *talk, const char *data, size_t size) {
+    if (talk->is_lost || talk->in_data || talk->command.length > 0 || size < VERB) {
+        return STEP_NONE;
+    }
+    if (is_verb(data, "DATA") || is_verb(data, "BDAT") || is_verb(data, "STARTTLS") ||
+        begins_tls(talk, data, size)) {
+        return STEP_TEXT;
+    }
+    return is_verb(data, "MAIL") ? STEP_MAIL : STEP_NONE;
 }
 
 /* Return the length of the whole lines of a message's text that cannot end it. */
@@ -66,13 +78,13 @@ static size_t skip_text(const char *data, size_t size) {
 }
 
 size_t talk_send(struct talk *talk, const char *data, size_t size) {
-    if (talk->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE) {
+    if (begins_tls(talk, data, size)) {
         talk->in_tls = talk->is_lost = true;
     }
     talk->is_answered = false;
     for (size_t at = 0; at < size && !talk->is_lost;) {
         bool is_whole;
-        if (at > 0 && talk_begins_message(talk, data + at, size - at)) {
+        if (at > 0 && talk_find_step(talk, data + at, size - at) != STEP_NONE) {
             return at;
         }
         at += talk->in_data && talk->command.length == 0 ? skip_text(data + at, size - at) : 0;

@@ -15,17 +15,18 @@ struct line {
 };
 
 struct talk {
-    uint32_t awaited;  /**< replies that the receiver owes */
-    uint32_t messages; /**< that have begun */
-    int code;          /**< of the last reply */
-    bool in_mail;      /**< after MAIL, until the message is sent or given up */
-    bool in_data;      /**< the program sends the text of a message */
-    bool asks_tls;     /**< the program has sent STARTTLS */
-    bool in_tls;       /**< neither side can be followed any more */
-    bool is_lost;      /**< the program's side cannot be followed any more */
-    bool is_unique;    /**< `hello` does not restore the state of the receiver, as after AUTH */
-    bool is_answered;  /**< the receiver has sent last */
-    struct line hello; /**< the last EHLO or HELO, with its line end */
+    uint32_t awaited;    /**< replies that the receiver owes */
+    uint32_t messages;   /**< that have begun */
+    uint32_t recipients; /**< that the program has named since MAIL */
+    int code;            /**< of the last reply */
+    bool in_mail;        /**< after MAIL, until the message is sent or given up */
+    bool in_data;        /**< the program sends the text of a message */
+    bool asks_tls;       /**< the program has sent STARTTLS */
+    bool in_tls;         /**< neither side can be followed any more */
+    bool is_lost;        /**< the program's side cannot be followed any more */
+    bool is_unique;      /**< `hello` does not restore the state of the receiver, as after AUTH */
+    bool is_answered;    /**< the receiver has sent last */
+    struct line hello;   /**< the last EHLO or HELO, with its line end */
     struct line command, reply;
 };
 
@@ -40,10 +41,17 @@ enum talk_phase {
 /** Begin a connection, which waits for its greeting. This keeps `hello`. */
 void talk_begin(struct talk *talk);
 
-/** Does a message begin with this data of the program? */
-bool talk_begins_message(const struct talk *talk, const char *data, size_t size);
+/** The places at which a message can be counted. */
+enum talk_step {
+    STEP_NONE,
+    STEP_MAIL, /**< a message begins */
+    STEP_TEXT  /**< its text or TLS begins, so no further recipient of it can be seen */
+};
 
-/** Follow data of the program, but stop before a message that begins later in it.
+/** Return the step that begins with this data of the program. */
+enum talk_step talk_find_step(const struct talk *talk, const char *data, size_t size);
+
+/** Follow data of the program, but stop before a step that begins later in it.
  * @return the bytes that were followed; at least one of any */
 size_t talk_send(struct talk *talk, const char *data, size_t size);
 
