@@ -9,6 +9,7 @@
 #include <time.h>
 
 #include "conf/array.h"
+#include "conf/hash.h"
 #include "shm/monitor/clock.h"
 
 enum {
@@ -74,22 +75,24 @@ static void find_held(struct reading *reading, const struct slotshare_counter_st
 }
 
 /* Compute the rates, and store the totals.
- * @return true: slots were requested since the last reading */
+ * @return true: the last reading had this counter, too, and slots were requested since */
 static bool compare(struct reading *reading, const struct slotshare_counter_stat *stat,
                     struct counter_row *row) {
     row->takes_rate = row->refusals_rate = row->would_refuse_rate = SNAPSHOT_UNKNOWN;
     if (stat->index >= reading->source->before_count) {
         return false;
     }
-    const struct totals before = reading->source->before[stat->index];
-    struct totals now = {stat->takes, stat->refusals, stat->would_refuse, before.held_since,
-                         before.held_last};
+    const uint64_t name = hash_name(stat->name, strnlen(stat->name, sizeof stat->name));
+    const bool known = reading->source->before[stat->index].name == name;
+    const struct totals before = known ? reading->source->before[stat->index] : (struct totals){0};
+    struct totals now = {
+        name, stat->takes, stat->refusals, stat->would_refuse, before.held_since, before.held_last};
     row->takes_rate = rate(now.takes, before.takes, reading->elapsed_ms);
     row->refusals_rate = rate(now.refusals, before.refusals, reading->elapsed_ms);
     row->would_refuse_rate = rate(now.would_refuse, before.would_refuse, reading->elapsed_ms);
     find_held(reading, stat, &now, row);
     reading->source->before[stat->index] = now;
-    return reading->elapsed_ms != 0 &&
+    return known && reading->elapsed_ms != 0 &&
            (now.takes != before.takes || now.refusals != before.refusals);
 }
 

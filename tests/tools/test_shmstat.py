@@ -3,6 +3,7 @@
 import json
 import os
 import re
+import signal
 import subprocess
 import unittest
 
@@ -80,6 +81,23 @@ class Text(Case):
         for words in (["--once"], ["-1"], ["--count", "1"]):
             status, out, errors = self.call(SHMSTAT, *words)
             self.assertEqual((status, errors, out.count("segment  ")), (0, "", 1))
+
+    def test_a_counter_is_busy_between_two_readings_that_have_it(self):
+        """As in the first release, a new counter without slots is idle."""
+        self.make_segment()
+        watch = self.start(SHMSTAT, "--json", "--interval", "0.05", stdout=subprocess.PIPE)
+        idle = json.loads(watch.stdout.readline())["idle"]
+
+        def after_a_connection():
+            watch.send_signal(signal.SIGSTOP)
+            os.waitpid(watch.pid, os.WUNTRACED)
+            self.let_go(self.hold())
+            watch.send_signal(signal.SIGCONT)
+            found = (json.loads(line) for line in watch.stdout)
+            return next([c["name"] for c in one["counters"]] for one in found if one["counters"] or one["idle"] != idle)
+        self.assertEqual(after_a_connection(), [])
+        idle += 1
+        self.assertEqual(after_a_connection(), [COUNTER])
 
     def test_idle_counters(self):
         self.make_segment()
