@@ -23,6 +23,6 @@ void daemon_follow_tick(struct daemon *daemon) {
     } else if ((own->follow && settled && !follow->tried) ||
                (refused && daemon_own_in_force(daemon))) {
         follow->tried = true;
-        daemon_reload_file(daemon, false);
+        daemon_reload_file(daemon, NULL);
     }
 }

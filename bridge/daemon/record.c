@@ -3,10 +3,14 @@
 #include "bridge/daemon/record.h"
 
 #include <inttypes.h>
+#include <pwd.h>
+#include <signal.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
+#include <unistd.h>
 
+#include "conf/hours.h"
 #include "conf/name.h"
 #include "conf/parse.h"
 #include "shm/monitor/answer.h"
@@ -308,10 +312,22 @@ static void record_limits(struct daemon *daemon, struct loaded *loaded, struct c
     old->limits = kept;
 }
 
+/* Give each limit the number that the file has for it, whatever its hours and warm_up allow now. */
+static void use_written(struct conf *conf) {
+    for (size_t i = 0; i < conf->limits; i++) {
+        struct conf_limit *limit = &conf->limit[i];
+        limit->limit = conf_warms_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
+                       : limit->hours != 0            ? hours_written(conf, limit)
+                                                      : limit->limit;
+    }
+}
+
 static void record_difference(struct daemon *daemon, json_t *fields, struct conf *old,
                               struct conf *new) {
     struct loaded loaded = {.fields = fields, .left = FILE_LIMITS};
     char rest[1000];
+    use_written(old);
+    use_written(new);
     record_limits(daemon, &loaded, old, new);
     conf_difference(old, new, rest, sizeof rest);
     if (strcmp(rest, "nothing") != 0) {
@@ -368,6 +384,43 @@ void daemon_record_file(struct daemon *daemon, const struct conf_note *note, con
     edition_free(&file);
     conf_errors_free(&errors);
     json_decref(fields);
+}
+
+/* Return the user that a process has logged in as, whatever su and sudo have changed since.
+ * @return (uid_t)-1: it has no login, or has ended */
+static uid_t login_of(uint32_t pid) {
+    char text[40];
+    (void)snprintf(text, sizeof text, "/proc/%u/loginuid", pid);
+    FILE *file = fopen(text, "re");
+    const bool known = file != NULL && fgets(text, sizeof text, file) != NULL;
+    if (file != NULL) {
+        (void)fclose(file);
+    }
+    return known ? (uid_t)strtoul(text, NULL, 10) : (uid_t)-1;
+}
+
+struct conf_note record_sender(const struct signalfd_siginfo *signal) {
+    const uid_t login = login_of(signal->ssi_pid);
+    const uid_t user = login != (uid_t)-1 ? login : signal->ssi_uid;
+    struct conf_note note = {.user = ""};
+    struct passwd entry;
+    struct passwd *found = NULL;
+    char room[1024];
+    /* The kernel vouches only for kill(). A service manager sends it as the bridge's own user. */
+    if (signal->ssi_code != SI_USER || (login != user && user == geteuid() && user != 0)) {
+        return note;
+    }
+    /* Read only the local users, because a directory server could stop the main loop. */
+    FILE *users = fopen("/etc/passwd", "re");
+    while (users != NULL && fgetpwent_r(users, &entry, room, sizeof room, &found) == 0 &&
+           found->pw_uid != user) {
+        ;
+    }
+    conf_note_set(&note, found != NULL ? found->pw_name : log_uint(user).text, "");
+    if (users != NULL) {
+        (void)fclose(users);
+    }
+    return note;
 }
 
 /* ---- a single host ---- */

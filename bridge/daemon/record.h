@@ -7,6 +7,8 @@
  * Besides the fields that 'slotshare help changes' describes, an entry of a file has "epoch": the
  * first one that can contain it. Without that field, it needs no commit.
  */
+#include <sys/signalfd.h>
+
 #include "bridge/daemon/journal.h"
 #include "bridge/daemon/parts.h"
 
@@ -51,6 +53,9 @@ void daemon_record_lowering(struct daemon *daemon, const struct conf_override *l
  * @param note  NULL: no user is known
  * @param how   why it was loaded, if not by a command; or "" */
 void daemon_record_file(struct daemon *daemon, const struct conf_note *note, const char *how);
+
+/** Return the user that has sent a signal, as far as that is known. */
+struct conf_note record_sender(const struct signalfd_siginfo *signal);
 
 /** Record what an operator has just changed in the segment. */
 void daemon_record_signed(struct daemon *daemon, const struct signature *signature);

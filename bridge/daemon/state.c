@@ -19,7 +19,7 @@
 #include "conf/deal.h"
 #include "shm/monitor/text.h"
 
-enum { FILES = STATE_RECORDED + 1, LINE_MAX_BYTES = 512, SUFFIX_MAX = 16 };
+enum { FILES = STATE_HISTORY + 1, LINE_MAX_BYTES = 512, SUFFIX_MAX = 16 };
 
 /* Every format begins with this and its number, and ends with this comment and a version. */
 #define HEAD "; slotshare state "
@@ -81,9 +81,9 @@ static int open_directory(const char *path, char *error, size_t size) {
 
 int state_open(struct state **out, const char *directory, const char *name, const char *node,
                const char *cluster, char *error, size_t error_size) {
-    static const char *const suffix[FILES] = {"committed", "promised",  "proposed1", "proposed2",
-                                              "proposed3", "proposed4", "starts",    "adopted",
-                                              "command",   "loaded",    "journal",   "recorded"};
+    static const char *const suffix[FILES] = {
+        "committed", "promised", "proposed1", "proposed2", "proposed3", "proposed4", "starts",
+        "adopted",   "command",  "loaded",    "journal",   "recorded",  "history"};
     *out = NULL;
     int fd = open_directory(directory, error, error_size);
     if (fd < 0) {

@@ -120,14 +120,13 @@ function when(at) {
 
 /* ---- limits ---- */
 
-const SUFFIXES = {
-  node: "on each node", starts: "new connections", messages: "messages", recipients: "recipients",
-  "node-starts": "new connections of each node", "node-messages": "messages of each node",
-};
+/* Say what the last part of a counter's name means. It is "node", what a rate counts, or both: "node-messages". */
+const suffixText = suffix =>
+  suffix === "node" ? "on each node" : suffix.replace("starts", "new connections").replace(/^node-(.*)/, "$1 of each node");
 
 /* Split the name of a counter into what people call it, and the rest. */
 function nameOf(counter) {
-  const parts = counter.split(",").map(part => Object.hasOwn(SUFFIXES, part) ? ["", SUFFIXES[part]] : part.split(/:(.*)/s));
+  const parts = counter.split(",").map((part, i) => i > 0 && !part.includes(":") ? ["", suffixText(part)] : part.split(/:(.*)/s));
   const receiver = parts.findLast(([kind]) => kind === "host" || kind === "domain");
   const words = ([kind, name]) => name === undefined ? kind : kind === "" ? name : `${kind} “${name}”`;
   const rest = parts.filter(part => part !== (receiver ?? parts[0])).map(words);

@@ -1,8 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #include "bridge/web/week.h"
 
+#include <inttypes.h>
 #include <pthread.h>
 #include <stdbool.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -17,7 +19,8 @@ enum {
     READ_MS = 5000,
     STEP_MAX_S = 600, /* between two readings; more is a clock that was set */
     HOUR_S = 3600,
-    RECENT = 60, /* readings */
+    RECENT = 60,         /* readings */
+    STORE_READINGS = 60, /* between two writes */
     RECENT_COUNTERS = 100,
 };
 
@@ -41,7 +44,9 @@ struct series {
 struct week {
     struct source source; /* of the thread */
     struct repeat repeat;
-    pthread_mutex_t lock; /* guards what follows */
+    struct week_storage storage;
+    pthread_mutex_t storing; /* held while the text is made and stored, so the latest one stays */
+    pthread_mutex_t lock;    /* guards what follows */
     uint64_t since, now,
         step;     /* of the first and the latest reading, and seconds between the last */
     bool dropped; /* a series was: a new name may have counted before */
@@ -56,6 +61,7 @@ struct week {
 struct week *week_create(void) {
     struct week *week = calloc(1, sizeof *week);
     if (week != NULL) {
+        (void)pthread_mutex_init(&week->storing, NULL);
         (void)pthread_mutex_init(&week->lock, NULL);
     }
     return week;
@@ -73,7 +79,8 @@ void week_begin(struct week *week, uint64_t now_s) {
     week->readings++;
     /* A clock that was set back does not change hours that are past. */
     week->now = now_s > before ? now_s : before;
-    week->step = before != 0 && week->now - before <= STEP_MAX_S ? week->now - before : 0;
+    const bool follows = before != 0 && week->readings > 1 && week->now - before <= STEP_MAX_S;
+    week->step = follows ? week->now - before : 0;
     week->since = before == 0 ? now_s : week->since;
     uint64_t hour = before / HOUR_S;
     for (unsigned i = 0; before != 0 && i < WEEK_HOURS && hour < week->now / HOUR_S; i++) {
@@ -174,6 +181,90 @@ void week_add(struct week *week, const struct slotshare_counter_stat *stat) {
     }
 }
 
+/* ---- as text ----
+ *
+ * "w SINCE NOW"; for each limit "c LIMIT TAKES REFUSALS USED NAME"; after that, for each of its
+ * hours that is not empty, "h PLACE SENT REFUSED LONGEST_WAIT_MS FULL_S". Other lines are ignored.
+ */
+
+static void write_series(FILE *out, const struct series *series) {
+    fprintf(out, "c %d %" PRIu64 " %" PRIu64 " %" PRIu64 " %s\n", series->limit, series->takes,
+            series->refusals, series->used, series->name);
+    for (unsigned i = 0; i < WEEK_HOURS; i++) {
+        const struct hour *hour = &series->hour[i];
+        if (memcmp(hour, &(struct hour){0}, sizeof *hour) != 0) {
+            fprintf(out, "h %u %u %u %u %u\n", i, hour->sent, hour->refused, hour->longest_wait_ms,
+                    hour->full_s);
+        }
+    }
+}
+
+char *week_text(struct week *week) {
+    char *text = NULL;
+    size_t size = 0;
+    FILE *out = open_memstream(&text, &size);
+    if (out == NULL) {
+        return NULL;
+    }
+    (void)pthread_mutex_lock(&week->lock);
+    fprintf(out, "w %" PRIu64 " %" PRIu64 "\n", week->since, week->now);
+    for (size_t i = 0; i < week->count; i++) {
+        if (week->series[i]->limit >= 0) {
+            write_series(out, week->series[i]);
+        }
+    }
+    (void)pthread_mutex_unlock(&week->lock);
+    if (fclose(out) != 0) {
+        free(text);
+        return NULL;
+    }
+    return text;
+}
+
+void week_restore(struct week *week, const char *text) {
+    struct series *series = NULL;
+    for (const char *end; (end = strchr(text, '\n')) != NULL; text = end + 1) {
+        uint64_t number[5] = {0};
+        const char *rest = text + 1;
+        for (size_t i = 0; i < (*text == 'h' ? 5 : 4) && rest < end && *rest == ' '; i++) {
+            char *after = NULL;
+            number[i] = strtoull(rest, &after, 10);
+            rest = after;
+        }
+        if (*text == 'w' && number[0] <= number[1] && number[1] <= UINT32_MAX) {
+            week->since = number[0];
+            week->now = number[1];
+        } else if (*text == 'c') {
+            series = rest < end && number[0] <= INT32_MAX ? make_series(week, false) : NULL;
+            if (series != NULL) {
+                *series = (struct series){.limit = (int)number[0],
+                                          .takes = number[1],
+                                          .refusals = number[2],
+                                          .used = number[3]};
+                (void)snprintf(series->name, sizeof series->name, "%.*s", (int)(end - rest - 1),
+                               rest + 1);
+            }
+        } else if (*text == 'h' && series != NULL && number[0] < WEEK_HOURS) {
+            series->hour[number[0]] = (struct hour){(uint32_t)number[1], (uint32_t)number[2],
+                                                    (uint32_t)number[3], (uint32_t)number[4]};
+        }
+    }
+    qsort(week->series, week->count, sizeof(struct series *), by_name);
+}
+
+void week_store(struct week *week) {
+    if (week == NULL) {
+        return;
+    }
+    (void)pthread_mutex_lock(&week->storing);
+    char *text = week_text(week);
+    if (text != NULL) {
+        week->storage.store(week->storage.arg, text);
+    }
+    (void)pthread_mutex_unlock(&week->storing);
+    free(text);
+}
+
 /* ---- the thread ---- */
 
 struct reading {
@@ -240,15 +331,20 @@ static void read_segment(void *arg) {
         add_others(week, reading.waits);
         (void)pthread_mutex_unlock(&week->lock);
         json_decref(reading.waits);
+        if (week->readings % STORE_READINGS == 0) { /* only this thread changes that */
+            week_store(week);
+        }
     }
 }
 
-struct week *week_start(const char *name, const char *directory) {
+struct week *week_start(const char *name, const char *directory, struct week_storage storage) {
     struct week *week = week_create();
     if (week == NULL) {
         return NULL;
     }
     week->source = (struct source){.name = name, .directory = directory};
+    week->storage = storage;
+    week_restore(week, storage.text != NULL ? storage.text : "");
     if (!repeat_start(&week->repeat, read_segment, week, READ_MS)) {
         free(week);
         return NULL;

@@ -209,6 +209,8 @@ class OnASingleHost(Case):
         self.assertEqual(limit_of("domain:a.example"), 20)
         self.go("limit:here,node", "^No mail under limit “here”")
         self.assertRegex(self.text("#change"), r"^Each node has this limit by itself.*\.ini:\d+, and run slotshare reload.$")
+        self.assertEqual(self.page.run("['starts', 'recipients', 'node-recipients'].map(end => nameOf(`host:a,${end}`).rest)"),
+                         ["host, new connections", "host, recipients", "host, recipients of each node"])
         self.go(f"limit:{MARKUP}", f"^No limit is called limit:{re.escape(MARKUP)}$")
 
     def test_many_counters(self) -> None:

@@ -158,9 +158,35 @@ static void clock_set_back(void **state) {
     free(week);
 }
 
+/* The bridge ends for five minutes, while the limit stays full, and then for eight days. */
+static void kept_over_a_restart(void **state) {
+    (void)state;
+    struct week *week = week_create();
+    for (uint64_t i = 0; i <= 2; i++) {
+        week_begin(week, BEGIN + 5 * i);
+        add(week, "mx", 10 * i, i, 5);
+        add(week, "1.example", i, 0, 1);
+    }
+    char *text = week_text(week);
+    free(week);
+    for (uint64_t days = 0; days <= 8; days += 8) {
+        week = week_create();
+        week_restore(week, text);
+        char *again = week_text(week);
+        assert_string_equal(again, text);
+        free(again);
+        week_begin(week, BEGIN + 300 + days * 24 * HOUR);
+        add(week, "mx", 23, 3, 5);
+        expect(week, WEEK_HOURS, "mx", days == 0 ? 23 : 3, days == 0 ? 3 : 1, days == 0 ? 10 : 0);
+        free(week);
+    }
+    free(text);
+}
+
 int main(void) {
     const struct CMUnitTest tests[] = {
-        cmocka_unit_test(sums), cmocka_unit_test(full_below_the_limit), cmocka_unit_test(bounded),
-        cmocka_unit_test(without_limit), cmocka_unit_test(clock_set_back)};
+        cmocka_unit_test(sums),           cmocka_unit_test(full_below_the_limit),
+        cmocka_unit_test(bounded),        cmocka_unit_test(without_limit),
+        cmocka_unit_test(clock_set_back), cmocka_unit_test(kept_over_a_restart)};
     return cmocka_run_group_tests(tests, NULL, NULL);
 }

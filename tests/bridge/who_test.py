@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """Who changed what: `slotshare changes` on each node of a cluster, and on a single host."""
+import contextlib
 import json
 import os
 import pwd
@@ -29,6 +30,13 @@ def name_of(user: str) -> str:
         return user if os.getuid() == 0 else pwd.getpwuid(os.getuid()).pw_name
 
 
+def sender() -> str:
+    """Return the name that a bridge records for a signal of this process."""
+    with contextlib.suppress(OSError, KeyError), open("/proc/self/loginuid", encoding="ascii") as file:
+        return pwd.getpwuid(int(file.read())).pw_name
+    return "root" if os.getuid() == 0 else ""
+
+
 def act(user: str, node: Node, *words: str) -> str:
     """Run a command as soon as there is a coordinator. Its reason names the user, too."""
     def done() -> Any:
@@ -51,7 +59,8 @@ class Case(unittest.TestCase):
 
     def expect(self, nodes: list[Node], *rows: Row) -> None:
         """Wait until the newest changes are these on all nodes: (user, where, what, state)."""
-        wanted = [(user and name_of(user), user and f"for {user}", *rest) for user, *rest in rows]
+        wanted = [(sender(), "", *rest) if user == "SIGHUP" else (user and name_of(user), user and f"for {user}", *rest)
+                  for user, *rest in rows]
         for node in nodes:
             def found(node: Node = node) -> list[tuple[str, ...]]:
                 return [(c.get("user", ""), c.get("reason", ""), " ".join(sorted(c["nodes"])), c["what"], c["state"])
@@ -166,7 +175,8 @@ class OnASingleHost(Case):
             node.write_config(head + limits(second=7))
             act("erik", node, "reload", node.config)
             node.reload(head + limits(second=7).replace(OF, '[host "new.example"]'))
-            rows = [("", "mta1", f"{OF} removed, was 12", "in force"), ("", "mta1", '[host "new.example"] set to 12', "in force"),
+            rows = [("SIGHUP", "mta1", f"{OF} removed, was 12", "in force"),
+                    ("SIGHUP", "mta1", '[host "new.example"] set to 12', "in force"),
                     ("erik", "mta1", f"{OTHER} 6 -> 7", "in force"), ("dora", "mta1", "mta1 resumed", "in force"),
                     ("carl", "mta1", "mta1 drained", "replaced"), ("bob", "mta1", f"{OF} override cleared", "in force"),
                     ("anna", "mta1", f"{OF} 12 -> 5", "cleared")]
@@ -176,6 +186,27 @@ class OnASingleHost(Case):
             node.reboot()
             node.start(found=False)
             self.expect([node], *rows)
+
+            # Hours and a warm-up leave the number as it is.
+            node.write_config(head + limits(second=7).replace(OF, '[host "new.example"]\nhours = Mon 09:00-10:00 UTC')
+                              + "warm_up = 2 + 50% daily from 2099-01-04\n")
+            act("finn", node, "reload", node.config)
+            self.expect([node], ("finn", "mta1", f'hours of [host "new.example"] changed, or the limit within them, '
+                                                 f"warm_up of {OTHER} changed", "in force"), rows[0])
+
+            # What was full stays known after a boot.
+            def history() -> Any:
+                return json.loads(node.ask("history", "--json")[1])["counters"]
+            act("gina", node, "override", "set", "1", *HOST, "--for", "1h")
+            worker = cluster.worker(0)
+            self.assertEqual(worker.take(), 1)
+            wait_for("a full limit", lambda: any(counter["full_s"] > 0 for counter in history()))
+            worker.close()
+            node.kill(15)
+            node.reboot()
+            node.start(found=False)
+            self.assertEqual([(c["name"], c["sent"], c["full_s"] > 0) for c in wait_for("the history", history)],
+                             [("host:mx.example.com", 1, True)])
 
 
 if __name__ == "__main__":
