@@ -30,6 +30,9 @@ static const struct option_row option_rows[] = {
     {0, OPTION_FLAG, "openmetrics", NULL, AT(openmetrics), 0, 0,
      "print metrics for Prometheus, once; only of the 1000 counters\n"
      "that are most in use"},
+    {0, OPTION_FLAG, "prometheus", NULL, AT(prometheus), 0, 0,
+     "the same in the classic format, which promtool and the textfile\n"
+     "collector of node_exporter read"},
     {'i', OPTION_SECONDS, "interval", "SECONDS", AT(interval_ms), 50, 86400000,
      "time between readings (default: 1); without a terminal, and\n"
      "without --count, read until interrupted"},
@@ -148,14 +151,14 @@ static int print_run(struct source *source, const struct settings *settings) {
     return status;
 }
 
-static int print_metrics(struct source *source) {
+static int print_metrics(struct source *source, enum metrics_format format) {
     const struct snapshot_choice choice = {.idle = true, .most = METRICS_COUNTERS};
     struct snapshot snapshot = {0};
     const int result = snapshot_read(source, &choice, &snapshot);
 
     if (result == SLOTSHARE_OK) {
-        metrics_write(stdout, METRICS_OPEN, &snapshot);
-        puts("# EOF");
+        metrics_write(stdout, format, &snapshot);
+        fputs(format == METRICS_OPEN ? "# EOF\n" : "", stdout);
     }
     snapshot_free(&snapshot);
     return result == SLOTSHARE_OK ? command_flush(program, EX_OK)
@@ -170,8 +173,8 @@ static int run(const struct settings *settings) {
 
     if (result != SLOTSHARE_OK) {
         status = command_fail(program, result, source.error);
-    } else if (settings->openmetrics) {
-        status = print_metrics(&source);
+    } else if (settings->openmetrics || settings->prometheus) {
+        status = print_metrics(&source, settings->openmetrics ? METRICS_OPEN : METRICS_TEXT);
     } else if (!settings->once && !settings->events && !settings->json && isatty(STDIN_FILENO) &&
                isatty(STDOUT_FILENO)) {
         status = screen_run(&source, settings);
@@ -193,9 +196,10 @@ static int run_command(const struct command *self, int argc, char **argv) {
         printf("shmstat %s (libslotshare %s)\n", SLOTSHARE_VERSION, slotshare_version());
         return command_flush(program, EX_OK);
     }
-    if (settings.openmetrics && (settings.json || settings.counter != NULL || settings.count > 1 ||
-                                 settings.from != NULL || settings.events)) {
-        return command_usage(self, "--openmetrics goes with neither --json, --counter, --count, "
+    if ((settings.openmetrics || settings.prometheus) &&
+        (settings.json || settings.counter != NULL || settings.count > 1 || settings.from != NULL ||
+         settings.events)) {
+        return command_usage(self, "metrics go with neither --json, --counter, --count, "
                                    "--from nor --events");
     }
     if (settings.once && settings.count > 1) {
