@@ -65,16 +65,9 @@ static void date_entries(struct troubles *troubles, const json_t *before) {
     for (struct trouble *row = troubles->row; row < troubles->row + troubles->count; row++) {
         const bool dated =
             row->since == 0 && row->level > TROUBLE_NOTE && strcmp(row->kind, "certificate") != 0;
-        size_t i;
-        json_t *entry;
-        json_array_foreach(dated ? before : NULL, i, entry) {
-            if (strcmp(ask_text(entry, "kind"), row->kind) == 0 &&
-                strcmp(ask_text(entry, "node"), row->node) == 0 &&
-                strcmp(ask_text(entry, "about"), row->about) == 0) {
-                row->since = ask_number(entry, "since");
-            }
-        }
-        row->since = dated && row->since == 0 ? time(NULL) : row->since;
+        const int64_t since =
+            ask_number(bulletin_entry(before, row->kind, row->node, row->about), "since");
+        row->since = !dated ? row->since : since != 0 ? since : time(NULL);
     }
 }
 
@@ -174,7 +167,18 @@ static const json_t *find_silence(const struct members *members, const struct me
     return best;
 }
 
-/* Write the reserve of a member in a counter. @return false: it has none */
+static bool is_lowered(const struct daemon *daemon, const char *counter, int32_t limit) {
+    struct lowering_found found;
+    for (uint32_t next = 0; control_next_lowering(daemon->control, &next, &found);) {
+        if (strcmp(found.override.counter, counter) == 0) {
+            return lowering_lowers(&found.override, limit);
+        }
+    }
+    return false;
+}
+
+/* Write the reserve of a member in a counter. @return false: it has none, or that of the file does
+ * not apply */
 static bool write_reserve(FILE *out, const struct daemon *daemon, const struct member *member,
                           const char *counter, const char *before) {
     const struct ruleset rules = control_rules(daemon->control);
@@ -190,7 +194,9 @@ static bool write_reserve(FILE *out, const struct daemon *daemon, const struct m
     const bool lowered = shared && pending.size > 0 &&
                          ruleset_counter(&pending, counter, &next) == SLOTSHARE_OK &&
                          next.limit >= 0 && next.limit < match.limit;
-    const int32_t reserve = shared && !lowered ? deal_reserve(&deal, member->hash, match.limit) : 0;
+    const int32_t reserve = shared && !lowered && !is_lowered(daemon, counter, match.limit)
+                                ? deal_reserve(&deal, member->hash, match.limit)
+                                : 0;
     if (reserve > 0) {
         fprintf(out, "%s%d of %d of %s", before, reserve, match.limit, counter);
     }
@@ -408,12 +414,12 @@ void daemon_post(struct daemon *daemon) {
     struct troubles troubles;
     json_t *nodes = NULL;
     daemon_trouble_find(daemon, &troubles);
-    date_entries(&troubles, daemon->own_entries);
-    json_decref(daemon->own_entries);
-    daemon->own_entries = trouble_list_json(&troubles, false);
+    date_entries(&troubles, daemon->own_list);
+    json_decref(daemon->own_list);
+    daemon->own_list = json_pack("{s:o}", "trouble", trouble_list_json(&troubles, false));
     if (found != NULL && daemon->conf->clustered && daemon->serving) {
         struct member *self = &daemon->member[found - daemon->member];
-        make_report(daemon, self, daemon->own_entries);
+        make_report(daemon, self, json_object_get(daemon->own_list, "trouble"));
         expire_reports(daemon, self);
         nodes = self->report != NULL ? add_cluster(daemon, &troubles) : NULL;
     }

@@ -167,8 +167,10 @@ static struct standing judge_file(struct listing *listing, json_t *entry) {
     }
     if (!committed && (!contact || digest != daemon->configs.committed.digest)) {
         if (!contact || !listing->agreed) {
-            return stands("waiting", contact ? "not all nodes have this file" : "no contact with ",
-                          contact ? "" : node);
+            const bool known =
+                contact || bulletin_entry(daemon->posted, "files-differ", node, NULL) != NULL;
+            return stands("waiting", known ? "not all nodes have this file" : "no contact with ",
+                          known ? "" : node);
         }
         return stands_uncommitted(listing, core_raises(daemon->core) ||
                                                height(entry, "to") < height(entry, "from"));

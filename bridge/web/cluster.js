@@ -71,8 +71,8 @@ function showCounters(status) {
     status.counters.length === 0 ? note(find ? "This node has no such counter." : "This node has no slots in use.")
       : shortened("limits", status.counters, shown => table("Limits",
         ["receiver", "remark", "#in use", "#on this node", "#its share", "#waiting here", "#refused here a minute"],
-        shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use}), number(c.in_use),
-          number(c.share), number(c.waiting), number(refusedLately(status, c.name))])), status.left_out),
+        shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use, partial: isPartial(status)}),
+          number(c.in_use), number(c.share), number(c.waiting), number(refusedLately(status, c.name))])), status.left_out),
     note(status.left_out > 0 && "Type a part of a name to find the others. ",
       status.idle > 0 && `${counted(status.idle, "idle counter")} can be found by name.`));
 }

@@ -147,22 +147,29 @@ function counterLink(counter) {
 const windowText = seconds => !(seconds > 0) ? ""
   : {1: " a second", 60: " a minute", 3600: " an hour", 86400: " a day"}[seconds] ?? ` in ${number(seconds)} s`;
 
-/* Show the use of a limit. `kept` slots are those of nodes that are down. */
-function usage({in_use: used, limit, seconds, kept = 0}) {
+/* Show the use of a limit. `kept` slots are those of nodes that are down. `partial`: the slots of some node are unknown. */
+function usage({in_use: used, limit, seconds, kept = 0, partial = false}) {
   if (!(limit >= 0)) return number(used);
   const part = n => make("i", {style: `width: ${Math.min(100, 100 * n / Math.max(limit, 1))}%`});
-  return [`${number(used)} of ${number(limit)}${windowText(seconds)}`,
+  return [`${partial && used < limit ? "at least " : ""}${number(used)} of ${number(limit)}${windowText(seconds)}`,
     make("span", {class: "bar", "aria-hidden": true}, part(used), part(kept))];
 }
 
 const isShared = need => need.option.startsWith("cluster_");
+
+/* Return whether a node runs that this one does not hear. The sums of this node lack its slots. */
+function isPartial({cluster, segment}) {
+  const unheard = cluster.find(node => node.name === segment.node)?.unheard ?? [];
+  return cluster.some(node => node.state !== "down" && node.role !== "witness" && unheard.includes(node.name));
+}
 
 /* Complete the figures of a limit. The nodes' own are also there if this node has no such counter. */
 function figuresOf(need, {status, holders}) {
   const {nodes, error} = holders.get(need.counter) ?? {error: true};
   const used = error || !status.segment.clustered || !isShared(need) ? need.in_use : sum(nodes.map(node => node.in_use));
   const down = isShared(need) ? status.cluster.filter(node => node.state === "down" && node.role !== "witness").length : 0;
-  return {...need, in_use: used, kept: Math.max(0, Math.min(need.limit - used, down * (need.seconds > 0 ? need.limit : need.reserve)))};
+  return {...need, in_use: used, partial: isShared(need) && isPartial(status),
+    kept: Math.max(0, Math.min(need.limit - used, down * (need.seconds > 0 ? need.limit : need.reserve)))};
 }
 
 /* ---- the list of what is wrong, and changes ---- */

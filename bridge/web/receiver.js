@@ -96,12 +96,12 @@ function isChangeOf(limit, change) {
 const sourceOf = ({source}) => source.replace(/(^|\s)(\.\.\.)?\S*\/(?=\S*$)/, "$1")
   .replace(/\d{4}-\S{14}Z/, time => when(Date.parse(time) / 1000));
 
-function chart(series, limit, interval) {
+function chart(series, limit, interval, partial) {
   const POINTS = 60, begin = POINTS - series.cluster_in_use.length;
   const known = series.cluster_in_use.filter(n => n !== null), top = Math.max(1, limit, ...known);
   const y = n => 90 - 86 * n / top, most = Math.max(1, ...series.refused);
   const path = series.cluster_in_use.map((n, i, all) => n === null ? "" : `${(all[i - 1] ?? null) === null ? "M" : "L"}${begin + i} ${y(n)}h1`);
-  const label = `${Math.min(...known)} to ${Math.max(...known)} slots were in use on all nodes. ` +
+  const label = `${Math.min(...known)} to ${Math.max(...known)} slots were in use on ${partial ? "the nodes that this one hears" : "all nodes"}. ` +
     `This node refused ${counted(sum(series.refused), "connection")}.`;
   return [note(limit >= 0 && `Dashed: the limit, ${number(limit)}. `, "Line: in use. Bars below: refused here."),
     make("svg", {class: "chart", viewBox: `0 0 ${POINTS} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label},
@@ -115,8 +115,8 @@ function chart(series, limit, interval) {
 function showPast({status, today, changes}, limit) {
   const series = status.history.counters[limit.counter], day = today.counters.find(c => c.name === limit.counter);
   const own = changes.changes.filter(change => isChangeOf(limit, change));
-  show("chart", series?.cluster_in_use.some(n => n !== null) ? chart(series, limit.limit, status.history.interval_ms)
-    : note("This node has no readings of it yet."),
+  show("chart", series?.cluster_in_use.some(n => n !== null)
+    ? chart(series, limit.limit, status.history.interval_ms, isPartial(status)) : note("This node has no readings of it yet."),
   day && make("p", {}, day.full_s > 0 ? `Full for ${duration(day.full_s)} today` : "Not full today",
     day.longest_wait_ms > 0 && `; the longest wait was ${duration(day.longest_wait_ms / 1000)}`, "."));
   show("past", own.length === 0 ? note(changes.error ?? "None is recorded.") : shortened("changes", own, shown =>

@@ -72,3 +72,17 @@ const json_t *bulletin_node(const json_t *bulletin, const char *name) {
     }
     return NULL;
 }
+
+const json_t *bulletin_entry(const json_t *bulletin, const char *kind, const char *node,
+                             const char *about) {
+    size_t i;
+    json_t *entry;
+    json_array_foreach(json_object_get(bulletin, "trouble"), i, entry) {
+        if (strcmp(ask_text(entry, "kind"), kind) == 0 &&
+            (node == NULL || strcmp(ask_text(entry, "node"), node) == 0) &&
+            (about == NULL || strcmp(ask_text(entry, "about"), about) == 0)) {
+            return entry;
+        }
+    }
+    return NULL;
+}

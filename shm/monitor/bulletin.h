@@ -26,3 +26,7 @@ json_t *bulletin_read(const char *segment);
 
 /** Return the row of a node in "cluster"; NULL: there is none. */
 const json_t *bulletin_node(const json_t *bulletin, const char *name);
+
+/** Return the first entry of a kind in "trouble"; NULL: there is none. node, about: NULL: any */
+const json_t *bulletin_entry(const json_t *bulletin, const char *kind, const char *node,
+                             const char *about);

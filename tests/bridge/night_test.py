@@ -12,8 +12,10 @@ import shlex
 import socket
 import subprocess
 import sys
+import time
 import unittest
 import urllib.request
+from collections.abc import Callable
 from typing import Any
 
 from bridges import BUILD, Cluster, Node, free_ports, wait_for
@@ -22,7 +24,7 @@ sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "
 from support import own_network
 
 SHMSTAT = os.path.join(BUILD, "bin", "shmstat")
-FULL, DAILY, BLUE = "mx.example.com", "mx.daily.example", "mx.blue.example"
+FULL, DAILY, BLUE, OFFICE = "mx.example.com", "mx.daily.example", "mx.blue.example", "mx.office.example"
 LIMITS = f"""
 [host "{FULL}"]
 cluster_max_outbound_connections = 6
@@ -30,6 +32,9 @@ cluster_max_outbound_connections = 6
 cluster_max_outbound_connections = 12
 [host "{DAILY}"]
 cluster_outbound_throttle_connections = 10/86400
+[host "{OFFICE}"]
+cluster_max_outbound_connections = 5
+hours = {time.strftime("%a", time.gmtime(time.time() + 3 * 86400))} 09:00-17:00 UTC
 [limit "webmail"]
 hosts = {FULL}
 cluster_max_outbound_connections = 50
@@ -82,11 +87,12 @@ class Night(unittest.TestCase):
             print(*(node.ask("status")[1] for node in self.nodes), sep="\n")
             raise
 
-    def answers(self, node: Node, pattern: str, *command: str) -> str:
+    def answers(self, node: Node, pattern: str, *command: str, meanwhile: Callable[[], object] = lambda: None) -> str:
         """Wait until the output of a command matches."""
         said = [""]
 
         def matches() -> bool:
+            meanwhile()
             said[0] = "".join(node.ask(*command)[1:])
             return re.search(pattern, said[0]) is not None
         try:
@@ -142,12 +148,16 @@ class Night(unittest.TestCase):
                                                    mta1.ask("explain", "--host", DAILY)[1]) is not None
         wait_for("the end of the rate", used_up)
         self.everywhere("mail-waits", rf"^host:{DAILY}.* of 10 begun within 1d; .*the next can begin .*about \d\d:\d\d")
+        self.answers(mta4, r"^\S+: mail WAITS.*the next can begin .*about \d\d:\d\d", "explain", "--host", DAILY,
+                     meanwhile=lambda: mta4.ask("run", "--host", DAILY, "true"))
+        self.answers(mta4, r"^\S+: mail WAITS: .* is closed until \w+day, 09:00", "explain", "--host", OFFICE)
 
         # What would this file change?
         draft = os.path.join(cluster.directory, "draft.ini")
         with open(draft, "w", encoding="ascii") as file:
             file.write(self.config(mta4, LIMITS.replace("= 12", "= 9")))
         self.answers(mta4, "12 -> 9\n.*not loaded", "reload", "--dry-run", draft)
+        self.answers(mta2, "is the file of mta4; .*\n.*12 -> 9\n.*not loaded", "reload", "--dry-run", draft)
 
         # A file that lowers a limit applies while a node is down, and all screens have its number.
         lower = LIMITS.replace("= 12", "= 9")
@@ -167,11 +177,19 @@ class Night(unittest.TestCase):
 
         mta2.ask("override", "set", "3", "--host", "unused.example", "--for", "2h", "--wait", "0", "--reason", "ticket 4711")
         self.everywhere("override", "^host:unused.example .*; the limit is 3, override until .*: ticket 4711; ")
+        self.answers(mta2, r'^\S+: mail \w+: .*\[host "unused.example"\].*, lowered from unlimited to 3 by ',
+                     "explain", "--host", "unused.example")
 
         # Is anything wrong? All displays of all nodes have the same list.
         mta3.reload(self.config(mta3, lower.replace("= 6", "= 60")))
         self.everywhere("files-differ", rf'^mta3 has another file since .*{FULL}.* 6 -> 60; no limit can rise')
         self.everywhere("override", "closed by the limit 0")
+        self.answers(mta2, r"^\S+: mail WAITS.*; no limit can rise while mta3 has another file", "explain", "--host", FULL)
+        self.answers(mta4, "6 -> 60\n +waiting: not all nodes have this file", "changes")
+        self.assertRegex(mta4.ask("override", "set", "8", "--host", FULL, "--for", "1h", "--wait", "0")[1],
+                         r"mta3 \(behind a cut link\)(.*\n)+the limit rises from 6 to 8 when ")
+        self.answers(mta2, r"^\S+: mail WAITS.*; 6 still applies, although it was set to 8 by .*mta3 \(has another file\)",
+                     "explain", "--host", FULL)
 
         def lists() -> list[list[Entry]] | None:
             found = [facts(json.loads(text)["trouble"]) for node in self.nodes for text in (

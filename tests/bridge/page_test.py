@@ -211,6 +211,9 @@ class OnASingleHost(Case):
         self.assertRegex(self.text("#change"), r"^Each node has this limit by itself.*\.ini:\d+, and run slotshare reload.$")
         self.assertEqual(self.page.run("['starts', 'recipients', 'node-recipients'].map(end => nameOf(`host:a,${end}`).rest)"),
                          ["host, new connections", "host, recipients", "host, recipients of each node"])
+        for state, text in (("works", "at least 4 of 6"), ("down", "4 of 6")):  # a node behind a cut link has slots, too
+            status = {"segment": {"node": "a"}, "cluster": [{"name": "a", "unheard": ["b"]}, {"name": "b", "state": state}]}
+            self.assertEqual(self.page.run(f"usage({{in_use: 4, limit: 6, partial: isPartial({json.dumps(status)})}})[0]"), text)
         self.go(f"limit:{MARKUP}", f"^No limit is called limit:{re.escape(MARKUP)}$")
 
     def test_many_counters(self) -> None:

@@ -249,6 +249,11 @@ class FromSegment(Case):
         waiter.kill()
         waiter.wait()
 
+    def test_a_long_rate_after_the_start(self) -> None:
+        self.make_segment('[host "r.example"]\ncluster_outbound_throttle_connections = 5/86400\n')
+        self.assertRegex(self.call(SLOTSHARE, "explain", "--host", "r.example")[1],
+                         r"^\S+: mail WAITS: .* has just started.*nothing has begun within 1d, .* slotshare-bridge --found ")
+
     def test_blocked(self):
         self.make_segment()
         self.use_python()

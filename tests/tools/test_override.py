@@ -39,7 +39,7 @@ class Override(Case):
         why = self.explain()
         self.assertEqual((why["limit"], why["share"], why["would_admit"]), (1, 1, False))
         self.assertRegex(why["source"], rf"^override until \S+Z, then \S+test\.ini:{LIMIT_LINE}$")
-        self.assertRegex(self.done("list"), rf'^1 +\[host "{HOST}"\] until \S+Z, .* left, by \S+\n$')
+        self.assertRegex(self.done("list"), rf'^1 +\[host "{HOST}"\] until [\w ]*\d\d:\d\d, .* left, by \S+\n$')
         self.assertEqual(self.counter()["limit"], 1)
         self.done("set", *NAMES, "3", "--for", "2d")
         self.hold()

@@ -14,7 +14,11 @@
 #include "shm/monitor/trouble.h"
 #include "tools/slotshare/explain.h"
 
-enum { HOLDERS_NAMED = 4, BLOCKED_MS = 3600000 };
+enum {
+    HOLDERS_NAMED = 4,
+    BLOCKED_MS = 3600000,
+    STORED_ABOVE_S = 60 /* a bridge stores what has begun of longer rates */
+};
 
 /* ---- the holders of slots: nodes, or on a single host commands ---- */
 
@@ -87,14 +91,24 @@ const json_t *found_override(const struct found *found, const struct slotshare_l
     const json_t *overrides = json_object_get(found->changes, "overrides");
     const size_t count = json_array_size(overrides);
     char section[CONF_SECTION_TEXT];
+    char own[CONF_SECTION_TEXT] = "";
+    struct conf_override named = {.scope = SLOTSHARE_SCOPE_NONE};
     const enum conf_option option = name_find_option(limit->option);
+    /* Until its commit, an override that makes a section applies under the former section. */
+    if (limit->scope != SLOTSHARE_SCOPE_LIMIT &&
+        conf_override_name_counter(&named, limit->counter) && named.scope != SLOTSHARE_SCOPE_NONE &&
+        named.scope <= limit->scope) {
+        named.counter[0] = '\0';
+        (void)conf_override_section(&named, own);
+    }
     (void)snprintf(section, sizeof section, "%s%s", limit->section, name_option[option].text);
     while (*at < 2 * count) {
         const bool of_counter = *at < count;
         const json_t *override = json_array_get(overrides, (*at)++ - (of_counter ? 0 : count));
         const char *counter = ask_text(override, "counter");
+        const char *of = ask_text(override, "of");
         if (of_counter ? strcmp(counter, limit->counter) == 0
-                       : *counter == '\0' && strcmp(ask_text(override, "of"), section) == 0) {
+                       : *counter == '\0' && (strcmp(of, section) == 0 || strcmp(of, own) == 0)) {
             return override;
         }
     }
@@ -131,11 +145,40 @@ static int limit_before(const struct found *found, const struct slotshare_limit 
     return match.limit;
 }
 
+/* Return whether an override makes a section that this limit does not have yet. */
+static bool is_of_own_section(const json_t *override, const struct slotshare_limit *limit) {
+    return override != NULL && json_object_get(override, "counter") == NULL &&
+           (limit->section[0] == '\0' ||
+            strncmp(ask_text(override, "of"), limit->section, strlen(limit->section)) != 0);
+}
+
+/* Return whether an override has the number that applies. A raise can wait for long. */
+static bool is_in_force(const json_t *override, const struct slotshare_limit *limit) {
+    return *ask_text(override, "waits_for") == '\0' ||
+           ask_number(override, "limit") == limit->limit;
+}
+
+/* Return the override that sets this limit, or else the last that is to; NULL: it has none. */
+static const json_t *find_override(const struct found *found, const struct slotshare_limit *limit) {
+    const json_t *chosen = NULL;
+    const json_t *next;
+    for (size_t at = 0; (next = found_override(found, limit, &at)) != NULL;) {
+        if (chosen == NULL || ask_number(chosen, "limit") != limit->limit ||
+            !is_in_force(next, limit)) {
+            chosen = next;
+        }
+    }
+    return chosen;
+}
+
+static bool is_lower(int one, int other) {
+    return one >= 0 && (other < 0 || one < other);
+}
+
 /* Add the override of this limit, if it has one. @return it; NULL: it has none */
 static const json_t *add_override(FILE *line, const struct found *found,
                                   const struct slotshare_limit *limit) {
-    size_t at = 0;
-    const json_t *override = found_override(found, limit, &at);
+    const json_t *override = find_override(found, limit);
     const json_t *lowered = json_object_get(override, "lowered");
     struct name_parts name;
     if (override == NULL) {
@@ -146,12 +189,14 @@ static const json_t *add_override(FILE *line, const struct found *found,
     const int before = limit_before(found, limit, override);
     const int now = (int)ask_number(override, "limit");
     const int64_t end = ask_number(override, "until");
-    if (now == before || (found->conf == NULL && lowered == NULL)) {
+    if (!is_in_force(override, limit)) {
+        fprintf(line, "; %s still applies, although it was set to %s",
+                limit_text(limit->limit).text, limit_text(now).text);
+    } else if (now == before || (found->conf == NULL && lowered == NULL)) {
         fprintf(line, ", set");
     } else {
-        const bool lower = now >= 0 && (before < 0 || now < before);
-        fprintf(line, ", %s from %s to %s", lower ? "lowered" : "raised", limit_text(before).text,
-                limit_text(now).text);
+        fprintf(line, ", %s from %s to %s", is_lower(now, before) ? "lowered" : "raised",
+                limit_text(before).text, limit_text(now).text);
     }
     if (name_split(ask_text(override, "counter"), &name) && name.connection.binding != NULL) {
         fprintf(line, " for %s", name.connection.binding);
@@ -229,24 +274,40 @@ static void add_raise(FILE *line, const struct slotshare_limit *limit) {
 
 static void add_command(FILE *line, const struct found *found, const struct slotshare_limit *limit,
                         const json_t *override) {
+    const json_t *differs = bulletin_entry(found->snapshot.bulletin, "files-differ", NULL, NULL);
     if (found->snapshot.segment.stat.drained) {
         fprintf(line, "; end that: slotshare resume");
     } else if (limit->limit < 0 || (limit->seconds == 0 && limit->in_use < limit->share)) {
         return; /* this limit refuses nothing */
-    } else if (found->why.clustered && !found->why.session) {
+    } else if ((found->why.clustered && !found->why.session) || !is_in_force(override, limit)) {
         fprintf(line, "; why: slotshare status");
-    } else if (override != NULL) {
+    } else if (differs != NULL && json_object_get(override, "counter") == NULL &&
+               !limit_is_of_node(limit)) {
+        fprintf(line, "; no limit can rise while %s: slotshare status", ask_text(differs, "what"));
+    } else if (override != NULL && !is_lower(limit_before(found, limit, override), limit->limit)) {
         fprintf(line, "; end that: slotshare override clear");
-        add_options(line, limit, json_object_get(override, "counter") != NULL);
+        add_options(line, limit,
+                    json_object_get(override, "counter") != NULL ||
+                        is_of_own_section(override, limit));
     } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
         add_raise(line, limit);
+    } else if (!found->why.clustered && limit->seconds > STORED_ABOVE_S && limit->limit > 0 &&
+               limit->retry_ms > 1000 && limit->retry_ms < INT64_MAX / 2) {
+        fprintf(line,
+                "; if you know that nothing has begun within %s, stop the bridge if it runs, and "
+                "start it once with slotshare-bridge --found --config FILE",
+                text_span(limit->seconds).text);
     }
 }
 
 /* ---- the line ---- */
 
-static const char *name_of(const struct slotshare_limit *limit) {
-    return limit->section[0] != '\0' ? limit->section : limit->counter;
+static const char *name_of(const struct found *found, const struct slotshare_limit *limit) {
+    const json_t *override = find_override(found, limit);
+    return is_of_own_section(override, limit) && is_in_force(override, limit)
+               ? ask_text(override, "of")
+           : limit->section[0] != '\0' ? limit->section
+                                       : limit->counter;
 }
 
 /* Return the limit with the fewest free slots; NULL: all are unlimited. */
@@ -289,6 +350,8 @@ static void add_waits(FILE *line, const struct found *found) {
         found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
     const bool drained = found->snapshot.segment.stat.drained != 0;
     const char *first = strstr(found->why.reason, "; this binding goes first");
+    const json_t *posted =
+        bulletin_entry(found->snapshot.bulletin, TROUBLE_WAITS, NULL, limit->counter);
     fprintf(line, "mail WAITS");
     if (stat != NULL && stat->longest_wait_ms >= 0) {
         fprintf(line, " for %s", text_age(stat->longest_wait_ms).text);
@@ -296,16 +359,17 @@ static void add_waits(FILE *line, const struct found *found) {
     if (drained) {
         fprintf(line, ": this node is drained, and gets no new slots");
     } else if (text_closed(limit->source) > 0) {
-        fprintf(line, ": %s is %.*s", name_of(limit), text_closed(limit->source), limit->source);
+        fprintf(line, ": %s is %.*s", name_of(found, limit), text_closed(limit->source),
+                limit->source);
         return;
     } else if (limit->limit == 0) {
-        fprintf(line, ": %s is closed: its limit is 0", name_of(limit));
+        fprintf(line, ": %s is closed: its limit is 0", name_of(found, limit));
     } else if (limit->seconds == 0 && limit->limit > 0 && limit->cluster_in_use >= limit->limit) {
-        fprintf(line, ": %s is full: %d of %d in use", name_of(limit), limit->cluster_in_use,
+        fprintf(line, ": %s is full: %d of %d in use", name_of(found, limit), limit->cluster_in_use,
                 limit->limit);
         add_holders(line, &found->snapshot);
     } else if (limit->seconds != 0 && limit->in_use > 0 && limit->in_use >= limit->share) {
-        fprintf(line, ": %s is used up%s: %d of %d begun within %s", name_of(limit),
+        fprintf(line, ": %s is used up%s: %d of %d begun within %s", name_of(found, limit),
                 limit->cluster_in_use < limit->limit ? " here" : "", limit->cluster_in_use,
                 limit->limit, text_span(limit->seconds).text);
         add_holders(line, &found->snapshot);
@@ -314,10 +378,14 @@ static void add_waits(FILE *line, const struct found *found) {
             trouble_write_next(line, (int64_t)limit->retry_ms,
                                limit->limit - limit->cluster_in_use);
         }
+    } else if (limit->seconds != 0 && limit->retry_ms == UINT64_MAX && limit->share == 0 &&
+               posted != NULL) {
+        /* Only the nodes that have begun it know when it is free again. */
+        fprintf(line, ": %s has no room here: %s", name_of(found, limit), ask_text(posted, "cost"));
     } else {
         char reason[TROUBLE_PART_MAX];
         found_reason(found, reason, sizeof reason);
-        fprintf(line, ": %s: %s", name_of(limit), reason);
+        fprintf(line, ": %s: %s", name_of(found, limit), reason);
         add_holders(line, &found->snapshot);
         add_kept(line, found, limit);
         first = NULL; /* the reason has it */
@@ -338,7 +406,8 @@ static void add_flows(FILE *line, const struct found *found) {
     } else {
         fprintf(line, "in use");
     }
-    fprintf(line, " of %s%s", name_of(limit), limit->observed ? ", which is only observed" : "");
+    fprintf(line, " of %s%s", name_of(found, limit),
+            limit->observed ? ", which is only observed" : "");
     (void)add_override(line, found, limit);
 }
 
@@ -350,15 +419,15 @@ static void add_limit(FILE *line, const struct found *found) {
         return;
     }
     if (text_closed(limit->source) > 0) {
-        fprintf(line, "%s is %s", name_of(limit), limit->source);
+        fprintf(line, "%s is %s", name_of(found, limit), limit->source);
         return;
     }
     fprintf(line, "at most %d %s", limit->limit, name_option[name_find_option(limit->option)].unit);
     if (limit->seconds != 0) {
         fprintf(line, " in any %u s", limit->seconds);
     }
-    fprintf(line, "%s: %s at %s", limit_is_of_node(limit) ? " of each node" : "", name_of(limit),
-            limit->source);
+    fprintf(line, "%s: %s at %s", limit_is_of_node(limit) ? " of each node" : "",
+            name_of(found, limit), limit->source);
 }
 
 /* Copy a name of the connection. If a counter was named instead, find it there. */
@@ -387,20 +456,15 @@ static const struct slotshare_blocked_stat *find_blocked(const struct found *fou
 
 /* Add that mail waits on another node, although a slot is free here. */
 static void add_waits_elsewhere(FILE *line, const struct found *found) {
-    struct troubles troubles;
-    const struct trouble *row = NULL;
-    size_t at;
-    json_t *entry;
-    trouble_begin(&troubles, "");
-    json_array_foreach(json_object_get(found->snapshot.bulletin, "trouble"), at, entry) {
-        trouble_add_json(&troubles, entry, TROUBLE_WAIT_MS);
+    const json_t *entry = NULL;
+    for (uint32_t i = 0; entry == NULL && found->why.clustered && i < found->why.count; i++) {
+        entry = bulletin_entry(found->snapshot.bulletin, TROUBLE_WAITS, NULL,
+                               found->why.counter[i].counter);
     }
-    for (uint32_t i = 0; row == NULL && found->why.clustered && i < found->why.count; i++) {
-        row = trouble_get(&troubles, TROUBLE_WAITS, NULL, found->why.counter[i].counter);
-    }
-    if (row != NULL) {
+    if (entry != NULL) {
         fprintf(line, "; but on another node mail waits since %s: %s: %s",
-                text_when(row->since).text, row->about, row->cost);
+                text_when(ask_number(entry, "since")).text, ask_text(entry, "about"),
+                ask_text(entry, "cost"));
     }
 }
 

@@ -159,15 +159,9 @@ static int change(const struct command *self, const struct settings *settings, b
     override.until = (uint64_t)(time(NULL) + seconds);
     override.ms = (uint64_t)seconds * 1000;
     ask_init(&ask, self->program, settings->name, settings->directory);
-    status = (settings->all || !is_of_counter(settings)) && ask_possible(&ask)
-                 ? ask_change(&ask, &new, settings->all, settings->reason, settings->wait_ms)
-                 : change_here(self, settings, &override, limit, seconds);
-    if (set && limit >= 0 && status == EX_TEMPFAIL) { /* it does not wait for the commit */
-        printf("%s until %s on each node that is in contact with this one\n",
-               limit == 0 ? "mail is stopped" : "if the limit is lower, it applies",
-               text_when((int64_t) override.until).text);
-    }
-    return status;
+    return (settings->all || !is_of_counter(settings)) && ask_possible(&ask)
+               ? ask_change(&ask, &new, settings->all, settings->reason, settings->wait_ms)
+               : change_here(self, settings, &override, limit, seconds);
 }
 
 static int run(const struct command *self, int argc, char **argv) {

@@ -67,11 +67,11 @@ static int try_draft(const struct settings *settings, const struct conf *draft, 
     const char *wrong = NULL;
     if (now == NULL) {
         wrong = "cannot be compared, because the file of the bridge has errors or cannot be read";
-    } else if (strcmp(now->node, draft->node) != 0 || strcmp(now->cluster, draft->cluster) != 0 ||
-               now->session_ms != draft->session_ms || now->drain_ms != draft->drain_ms ||
+    } else if (strcmp(now->cluster, draft->cluster) != 0 || now->session_ms != draft->session_ms ||
+               now->drain_ms != draft->drain_ms ||
                now->take_over_after_ms != draft->take_over_after_ms) {
-        wrong = "the names of node and cluster, session, drain and take_over_after cannot change "
-                "while the cluster runs";
+        wrong = "the name of the cluster, session, drain and take_over_after cannot change while "
+                "the cluster runs";
     } else if (!settings->no_limits && conf_loses_limits(now, draft)) {
         wrong = CONF_LOSES_LIMITS;
     }
@@ -79,6 +79,10 @@ static int try_draft(const struct settings *settings, const struct conf *draft, 
         fprintf(stderr, "%s: %s\n", settings->config, wrong);
     } else {
         print_conf_warnings(draft);
+        if (strcmp(now->node, draft->node) != 0) {
+            print_line(stdout, "%s: is the file of %s; to load it here, set name = %s in [node]",
+                       settings->config, draft->node, now->node);
+        }
         conf_difference(now, draft, changes, sizeof changes);
         print_reload(settings->config, changes);
         print_line(stdout, "%s: " NOT_LOADED "; compared with %s", settings->config, path);
