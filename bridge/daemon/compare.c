@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Log and show how the files of members differ. A heartbeat only has the digest of a member's file.
  * If it differs, this node requests the file and logs the difference. */
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -56,13 +55,11 @@ static const char *explain_difference(bool twice, bool foreign, const char *diff
 /* difference: NULL: unknown. */
 static void log_difference(struct daemon *daemon, uint32_t place, const char *difference) {
     const uint64_t epoch = daemon->files.differs[place].epoch;
-    char hex[20];
     bool twice = founded_twice(daemon, place);
-    (void)snprintf(hex, sizeof hex, "%016" PRIx64, daemon->files.differs[place].digest);
     log_event(daemon->log, twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING,
               twice ? "founded_twice" : "files_differ", "member", daemon->member[place].name,
-              "digest_there", hex, "epoch_there", epoch != 0 ? log_uint(epoch).text : NULL,
-              "difference", difference, "reason",
+              "digest_there", text_hex(daemon->files.differs[place].digest).text, "epoch_there",
+              epoch != 0 ? log_uint(epoch).text : NULL, "difference", difference, "reason",
               explain_difference(twice, is_foreign(daemon, place), difference), NULL);
     daemon->files.differs[place].until = 0;
 }

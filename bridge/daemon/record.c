@@ -44,11 +44,9 @@ static json_t *limit_json(int32_t limit) {
 /* Make an entry. unique: tells it from others with the same kind, subject and node */
 static json_t *make_entry(const char *kind, const char *of, const char *node, uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
-    char id[20];
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
-    (void)snprintf(id, sizeof id, "%016" PRIx64, deal_hash(text, strlen(text)));
-    return json_pack("{s:s, s:s, s:o, s:o}", "id", id, "kind", kind, "of", text_json(of), "node",
-                     text_json(node));
+    return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(deal_hash(text, strlen(text))).text,
+                     "kind", kind, "of", text_json(of), "node", text_json(node));
 }
 
 static void write_counter(const struct conf_override *override, char *out) {

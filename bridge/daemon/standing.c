@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* List the journal, and say of each change whether it is in force. No state is stored, because only
  * the node that made a change could update it, and that node may be down. */
-#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -225,14 +224,6 @@ static struct standing judge(struct listing *listing, json_t *entry) {
 
 /* ---- the list ---- */
 
-static struct short_text number_text(const json_t *entry, const char *key) {
-    struct short_text out = {"unlimited"};
-    if (ask_number(entry, key) >= 0) {
-        (void)snprintf(out.text, sizeof out.text, "%" PRId64, ask_number(entry, key));
-    }
-    return out;
-}
-
 static json_t *describe(const json_t *entry) {
     static const char *const deeds[][2] = {{"drain", "drained"},
                                            {"resume", "resumed"},
@@ -247,11 +238,12 @@ static json_t *describe(const json_t *entry) {
             return json_sprintf("%s %s", of, deeds[i][1]);
         }
     }
-    return from && to ? json_sprintf("%s %s -> %s", of, number_text(entry, "from").text,
-                                     number_text(entry, "to").text)
-           : to       ? json_sprintf("%s set to %s", of, number_text(entry, "to").text)
-           : from     ? json_sprintf("%s removed, was %s", of, number_text(entry, "from").text)
-                      : json_string(ask_text(entry, "what"));
+    return from && to ? json_sprintf("%s %s -> %s", of, text_limit(ask_number(entry, "from")).text,
+                                     text_limit(ask_number(entry, "to")).text)
+           : to       ? json_sprintf("%s set to %s", of, text_limit(ask_number(entry, "to")).text)
+           : from
+               ? json_sprintf("%s removed, was %s", of, text_limit(ask_number(entry, "from")).text)
+               : json_string(ask_text(entry, "what"));
 }
 
 /* Make a row of the list. Copy only fields of the right type, because members wrote them. */

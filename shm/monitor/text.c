@@ -219,3 +219,17 @@ int text_closed(const char *source) {
     const bool closed = strncmp(source, HOURS_CLOSED, strlen(HOURS_CLOSED)) == 0;
     return !closed ? 0 : end != NULL ? (int)(end - source) : (int)strlen(source);
 }
+
+struct short_text text_limit(int64_t limit) {
+    struct short_text out = {"unlimited"};
+    if (limit >= 0) {
+        (void)snprintf(out.text, sizeof out.text, "%" PRId64, limit);
+    }
+    return out;
+}
+
+struct short_text text_hex(uint64_t number) {
+    struct short_text out;
+    (void)snprintf(out.text, sizeof out.text, "%016" PRIx64, number);
+    return out;
+}

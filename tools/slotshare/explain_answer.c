@@ -191,12 +191,12 @@ static const json_t *add_override(FILE *line, const struct found *found,
     const int64_t end = ask_number(override, "until");
     if (!is_in_force(override, limit)) {
         fprintf(line, "; %s still applies, although it was set to %s",
-                limit_text(limit->limit).text, limit_text(now).text);
+                text_limit(limit->limit).text, text_limit(now).text);
     } else if (now == before || (found->conf == NULL && lowered == NULL)) {
         fprintf(line, ", set");
     } else {
         fprintf(line, ", %s from %s to %s", is_lower(now, before) ? "lowered" : "raised",
-                limit_text(before).text, limit_text(now).text);
+                text_limit(before).text, text_limit(now).text);
     }
     if (name_split(ask_text(override, "counter"), &name) && name.connection.binding != NULL) {
         fprintf(line, " for %s", name.connection.binding);
@@ -488,7 +488,7 @@ char *explain_answer(const struct found *found) {
                 "mail WAITS for another limit, although this one has room (%d of %s); why: "
                 "slotshare explain ",
                 found_decisive(found)->cluster_in_use,
-                limit_text(found_decisive(found)->limit).text);
+                text_limit(found_decisive(found)->limit).text);
         text_quote(line, target->other);
     } else if (found->why.would_admit) {
         add_flows(line, found);

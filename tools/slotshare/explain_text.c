@@ -12,7 +12,7 @@
 enum { HOLDERS_SHOWN = 20 };
 
 static void show_count(const char *label, int value) {
-    printf("%-16s %s\n", label, limit_text(value).text);
+    printf("%-16s %s\n", label, text_limit(value).text);
 }
 
 static void show_text(const char *label, const char *value) {
@@ -30,7 +30,7 @@ static void show_step(const struct slotshare_step *step, bool wins) {
     } else if (!step->set) {
         puts("not set");
     } else {
-        print_line(stdout, "%s%s at %s%s", limit_text(step->limit).text,
+        print_line(stdout, "%s%s at %s%s", text_limit(step->limit).text,
                    step->observed ? ", only observed," : "", step->source,
                    wins ? "  <- applies" : "  (does not count this connection)");
     }

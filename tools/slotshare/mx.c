@@ -49,7 +49,7 @@ static json_t *host_json(const struct mx_host *host, const struct slotshare_limi
 
 static struct short_text number_text(const json_t *host, const char *key) {
     return json_is_null(json_object_get(host, key)) ? (struct short_text){"-"}
-                                                    : limit_text(ask_number(host, key));
+                                                    : text_limit(ask_number(host, key));
 }
 
 static void print_row(const json_t *host, int width) {
