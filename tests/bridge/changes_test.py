@@ -57,7 +57,7 @@ class Overrides(Case):
             self.settled(cluster.nodes)
             cluster.take_until(workers, 6, 6)
             self.assertRegex(self.override(b, "list")[1],
-                             r'^6 +\[host "mx.example.com"\] until \S+Z, .* left, '
+                             r'^6 +\[host "mx.example.com"\] until [\w ]*\d\d:\d\d, .* left, '
                              r"by \S+: ticket #7, they asked for it\n$")
             for node in (a, b):
                 node.says('reason="ticket #7, they asked for it"')
