@@ -56,7 +56,8 @@ function showChanges({changes, left_out: unsent, error}) {
 
 function showToday({counters, since, error}) {
   const full = counters.filter(counter => counter.full_s > 0).sort((a, b) => b.full_s - a.full_s);
-  show("today", note(error ?? `${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} full since ` +
+  const least = counters.length >= 1000 ? "At least " : ""; /* the bridge keeps no more */
+  show("today", note(error ?? `${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} full since ` +
     `${when(since)}${since > startOfDay(0) ? ", when the history of this node begins" : ""}.`),
   full.length > 0 && shortened("full limits", full, shown => table("Full today",
     ["receiver", "#full for", "#sent here", "#refused here", "#longest wait"], shown.map(c => [c.name, counterLink(c.name),

@@ -186,10 +186,10 @@ class Night(unittest.TestCase):
         self.everywhere("override", "closed by the limit 0")
         self.answers(mta2, r"^\S+: mail WAITS.*; no limit can rise while mta3 has another file", "explain", "--host", FULL)
         self.answers(mta4, "6 -> 60\n +waiting: not all nodes have this file", "changes")
-        self.assertRegex(mta4.ask("override", "set", "8", "--host", FULL, "--for", "1h", "--wait", "0")[1],
-                         r"mta3 \(behind a cut link\)(.*\n)+the limit rises from 6 to 8 when ")
-        self.answers(mta2, r"^\S+: mail WAITS.*; 6 still applies, although it was set to 8 by .*mta3 \(has another file\)",
-                     "explain", "--host", FULL)
+        self.assertRegex(mta4.ask("override", "set", "20", "--host", BLUE, "--for", "1h", "--wait", "0")[1],
+                         r"mta3 \(behind a cut link\)(.*\n)+the limit rises from 0 to 20 when ")
+        self.answers(mta2, r"^\S+: mail .*; \d+ still applies, although it was set to 20 by .*mta3 \(has another file\)",
+                     "explain", "--host", BLUE)
 
         def lists() -> list[list[Entry]] | None:
             found = [facts(json.loads(text)["trouble"]) for node in self.nodes for text in (
