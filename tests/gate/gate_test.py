@@ -93,8 +93,8 @@ class Gate(unittest.TestCase):
         client.sendall(b"text")
         return client
 
-    def program(self, *before: str) -> "subprocess.Popen[str]":
-        process = self.host.start(*before, sys.executable, "-c", CLIENT, MX, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+    def program(self, *before: str, code: str = CLIENT) -> "subprocess.Popen[str]":
+        process = self.host.start(*before, sys.executable, "-c", code, MX, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
         assert process.stdout is not None
         self.assertEqual(process.stdout.readline(), "220\n")
         return process
@@ -339,6 +339,22 @@ class Gate(unittest.TestCase):
             self.program("env", "LD_PRELOAD=" + library)
         self.assertEqual(self.counter()["in_use"], 2)
         self.program()  # of the same user
+        self.assertEqual(self.counter()["in_use"], 3)
+
+    def test_clients_of_the_socket_need_no_second_slot(self) -> None:
+        self.host.configure(limit(3))
+        self.host.gate()
+        path = os.path.join(self.host.folder, "socket")
+        self.host.start("slotshare-socket", "--socket", path)
+        asks = (f"import os, socket; os.seteuid(%d); u = socket.socket(socket.AF_UNIX); u.connect({path!r}); "
+                f"u.send(b'take host={MX} wait=100\\n'); assert u.recv(2) == b'ok'; ")
+        eventually("it listens", lambda: path in self.host.shell("ss -Hxl"))
+        os.chmod(self.host.folder, 0o755)
+        os.chmod(path, 0o666)
+        for user in (0, 2):  # the second as with SupplementaryGroups= of systemd, which /etc/group does not show
+            self.program(code=asks % user + CLIENT)
+        self.assertEqual(self.counter()["in_use"], 2)
+        self.program()
         self.assertEqual(self.counter()["in_use"], 3)
 
     def test_one_slot_of_a_program_is_for_one_connection(self) -> None:

@@ -3,7 +3,7 @@
  * would wait for slots that they hold themselves.
  *
  * Only /proc says which process has a socket. Reading it needs rights that allow much more, so a
- * child process has them. It gets two numbers, and answers yes or no. */
+ * child process has them. It gets a few numbers, and answers yes or no. */
 #include <dirent.h>
 #include <errno.h>
 #include <glob.h>
@@ -19,31 +19,83 @@
 #include "shm/monitor/diag.h"
 #include "tools/adapters/gate/gate.h"
 
-enum { PATH_BYTES = 64 };
+/* The numbers of these system calls are the same on all processors. Older C libraries lack them. */
+enum { PATH_BYTES = 64, PIDFD_OPEN = 434, PIDFD_GETFD = 438 };
 
 struct question {
-    pid_t pid;
-    uint32_t inode;
+    pid_t pid;       /* that holds slots */
+    uint32_t serves; /* nonzero: it is slotshare-socket, and holds them for its clients */
+    uint32_t inode;  /* of the socket */
+    uid_t user;      /* the same */
 };
+
+/* Only root can have a child of another user. This saves looking into a busy mail server. */
+static bool can_have(uid_t user, const struct question *question) {
+    return user == 0 || user == question->user;
+}
 
 /* ---- the child ---- */
 
-static bool has_socket(pid_t pid, uint32_t inode) {
+/* Return the descriptor of the next socket in /proc/PID/fd, and set its inode. -1: there is none */
+static int next_socket(DIR *files, unsigned long *inode) {
+    static const char start[] = "socket:[";
+    for (const struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
+        char link[PATH_BYTES] = "";
+        if (readlinkat(dirfd(files), file->d_name, link, sizeof link - 1) > 0 &&
+            strncmp(link, start, strlen(start)) == 0) {
+            *inode = strtoul(link + strlen(start), NULL, 10);
+            return (int)strtol(file->d_name, NULL, 10);
+        }
+    }
+    return -1;
+}
+
+static DIR *open_files(pid_t pid) {
     char path[PATH_BYTES];
-    char wanted[PATH_BYTES];
-    const int length = snprintf(wanted, sizeof wanted, "socket:[%u]", inode);
-    bool found = false;
     (void)snprintf(path, sizeof path, "/proc/%d/fd", (int)pid);
-    DIR *files = opendir(path);
-    if (files == NULL) {
-        return false;
+    return opendir(path);
+}
+
+static bool has_socket(pid_t pid, uint32_t wanted) {
+    DIR *files = open_files(pid);
+    unsigned long inode = 0;
+    while (inode != wanted && next_socket(files, &inode) >= 0) {
     }
-    for (const struct dirent *file; !found && (file = readdir(files)) != NULL;) {
-        found = readlinkat(dirfd(files), file->d_name, path, sizeof path) == length &&
-                memcmp(path, wanted, (size_t)length) == 0;
+    if (files != NULL) {
+        (void)closedir(files);
     }
-    (void)closedir(files);
-    return found;
+    return inode == wanted;
+}
+
+static bool is_new(const pid_t *all, size_t count, pid_t pid) {
+    while (count > 0 && all[count - 1] != pid) {
+        count--;
+    }
+    return count == 0;
+}
+
+/* List the processes that are connected to slotshare-socket. Only a copy of its socket tells the
+ * process at the other end. @return their number */
+static size_t list_clients(const struct question *question, pid_t *all, size_t room) {
+    const int service = (int)syscall(PIDFD_OPEN, question->pid, 0);
+    DIR *files = open_files(question->pid);
+    unsigned long inode;
+    size_t count = 0;
+    for (int fd; count < room && (fd = next_socket(files, &inode)) >= 0;) {
+        const int copy = (int)syscall(PIDFD_GETFD, service, fd, 0);
+        struct ucred peer;
+        socklen_t size = sizeof peer;
+        if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
+            can_have(peer.uid, question) && is_new(all, count, peer.pid)) {
+            all[count++] = peer.pid;
+        }
+        (void)close(copy);
+    }
+    if (files != NULL) {
+        (void)closedir(files);
+    }
+    (void)close(service);
+    return count;
 }
 
 /* Add the children of a process to a list. @return its new length */
@@ -71,7 +123,8 @@ static void answer_questions(void) {
     while (read(STDIN_FILENO, &question, sizeof question) == sizeof question) {
         pid_t family[FAMILY] = {question.pid};
         bool found = false;
-        for (size_t i = 0, count = 1; i < count && !found; i++) {
+        size_t count = question.serves ? list_clients(&question, family, FAMILY) : 1;
+        for (size_t i = 0; i < count && !found; i++) {
             found = has_socket(family[i], question.inode);
             count = found ? count : add_children(family[i], family, count, FAMILY);
         }
@@ -104,13 +157,12 @@ bool askers_start(void) {
 struct search {
     const union address *local, *peer, *to;
     bool is_asked; /* the kernel, for the socket */
-    uid_t user;    /* of the socket */
     struct question question;
 };
 
 static bool note_socket(const struct inet_diag_msg *found, void *arg) {
     struct search *search = arg;
-    search->user = found->idiag_uid;
+    search->question.user = found->idiag_uid;
     search->question.inode = found->idiag_inode;
     return true;
 }
@@ -141,10 +193,11 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
     if (!search->is_asked) {
         find_socket(search);
     }
-    /* Only root can have a child of another user. This saves looking into a busy mail server. */
+    search->question.serves =
+        strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
     (void)snprintf(path, sizeof path, "/proc/%d", (int)owner->pid);
     if (search->question.inode == 0 || stat(path, &process) != 0 ||
-        (process.st_uid != 0 && process.st_uid != search->user)) {
+        (!search->question.serves && !can_have(process.st_uid, &search->question))) {
         return 0;
     }
     search->question.pid = owner->pid;

@@ -124,7 +124,7 @@ bool naming_choose(slotshare *handle, const char *binding, const union address *
 /** Start a process that may look into others, and give up that right. @return false, and errno */
 bool askers_start(void);
 
-/** Find the process with slots that has a connection, itself or in a child.
+/** Find the process with slots that has a connection: itself, in a child, or in a client.
  * @param local, peer  the ends of the gate's socket
  * @param to           where the program has connected to
  * @return 0: there is none */
