@@ -1,7 +1,8 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
-"""A slow SMTP server on 127.0.0.2. For each message, it prints the most connections that were open at once."""
+"""A slow SMTP server on the given address. For each message, it prints the most connections that were open at once."""
 import asyncio
+import sys
 
 
 class Receiver:
@@ -27,7 +28,7 @@ class Receiver:
 
 
 async def main() -> None:
-    server = await asyncio.start_server(Receiver().serve, "127.0.0.2", 25)
+    server = await asyncio.start_server(Receiver().serve, sys.argv[1], 25)
     await server.serve_forever()
 
 
