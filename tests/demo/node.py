@@ -6,6 +6,7 @@ import json
 import os
 import signal
 import subprocess
+import time
 
 import plan
 from processes import Problem, children
@@ -56,6 +57,9 @@ class Node:
     def ask_workers_to_stop(self, bindings=plan.DEMAND):
         """SIGTERM: each finishes the message at hand."""
         for worker in self.workers_of(bindings):
+            # On a slow machine, it may not handle the signal yet. It does so before it starts its processes.
+            while worker.poll() is None and not children(worker):
+                time.sleep(0.05)
             worker.expected = True
             worker.send_signal(signal.SIGTERM)
 
