@@ -191,8 +191,8 @@ class OnASingleHost(Case):
             node.write_config(head + limits(second=7).replace(OF, '[host "new.example"]\nhours = Mon 09:00-10:00 UTC')
                               + "warm_up = 2 + 50% daily from 2099-01-04\n")
             act("finn", node, "reload", node.config)
-            self.expect([node], ("finn", "mta1", f'hours of [host "new.example"] changed, or the limit within them, '
-                                                 f"warm_up of {OTHER} changed", "in force"), rows[0])
+            what = f'hours of [host "new.example"] changed, or the limit within them, warm_up of {OTHER} changed'
+            self.expect([node], ("finn", "mta1", what, "in force"), rows[0])
 
             # What was full stays known after a boot.
             def history() -> Any:
