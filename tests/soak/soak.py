@@ -143,8 +143,12 @@ def left(cluster, what):
 
 def check_connections(report, cluster):
     """The bridges see the workers' connections, and each of these has had a slot."""
-    for node in cluster.nodes:  # one by one, because a bridge shows its last look for up to 10 s
-        wait_for(f"connections that {node.name} sees", lambda node=node: node.status()["without_slot"].get("connections"))
+    for node, host in zip(cluster.nodes, cluster.network.hosts):  # one by one, because a look can be seconds old
+        try:
+            wait_for(f"connections that {node.name} sees", lambda node=node: node.status()["without_slot"].get("connections"))
+        except AssertionError as problem:
+            raise AssertionError(f"{problem}: {node.status()['without_slot']}\n{node.ask('status')[1]}"
+                                 f"{host.run('ss', '-tnp', 'state', 'all', 'exclude', 'time-wait')}") from None
     for path in glob.glob(os.path.join(cluster.directory, "*.log*")):
         with open(path, encoding="utf-8", errors="replace") as log:
             for line in re.findall("event=without_slot .*", log.read()):
