@@ -225,7 +225,7 @@ static json_t *look_once(struct lookout *lookout) {
         lookout->holders = json_array();
     }
     return json_pack("{s:I, s:I, s:I, s:I, s:o, s:O*}", "count", (json_int_t)count, "connections",
-                     (json_int_t)(with_slot + by_sums), "slots", (json_int_t)slots, "local",
+                     (json_int_t)with_slot + by_sums, "slots", (json_int_t)slots, "local",
                      (json_int_t)lookout->connections.local, "holders",
                      count > 0 ? json_incref(lookout->holders) : json_array(), "idle",
                      lookout->idle);
