@@ -54,6 +54,23 @@ class PythonTest(Case):
         thread.join()
         self.assertEqual(self.in_use(), 2)
 
+    def test_a_binding_that_goes_first_waits(self) -> None:
+        """Other bindings see that, and those that go first themselves do not."""
+        with open(self.path("first.ini"), "w", encoding="ascii") as file:
+            file.write(f'[defaults]\nfirst = urgent\n[host "{HOST}"]\ncluster_max_outbound_connections = 1\n')
+        with slotshare.Segment("first", self.folder, self.path("first.ini")) as segment:
+            def seen(binding: str) -> int:
+                return int(segment.explain(binding, host=HOST).counter[0].first_waits)
+
+            with segment.acquire("news", host=HOST):
+                self.assertFalse(segment.acquire("other", host=HOST, wait=0.01))
+                self.assertEqual(seen("news"), 0)
+                thread = threading.Thread(target=lambda: segment.acquire("urgent", host=HOST, wait=600).release())
+                thread.start()
+                eventually("only the other binding sees it", lambda: (seen("urgent"), seen("news"), seen("urgent")) == (0, 1, 0))
+            thread.join()
+            self.assertEqual(seen("news"), 0)
+
     def test_explain(self):
         slot = self.segment.acquire(host=HOST)
         why = self.segment.explain(host=HOST)
