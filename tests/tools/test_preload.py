@@ -3,6 +3,7 @@
 servers see tests/postfix/run."""
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -29,6 +30,10 @@ NO_MEMFD = ("(lambda c: (c.seccomp_rule_add(f := ctypes.c_void_p(c.seccomp_init(
             "c.seccomp_syscall_resolve_name(b'memfd_create'), 0), c.seccomp_load(f)))"
             "((lambda c: setattr(c.seccomp_init, 'restype', ctypes.c_void_p) or c)(ctypes.CDLL('libseccomp.so.2')))")
 COUNTER, COUNTER_6 = "host:localhost", "host:::1"
+# Between Postfix's SMTP client and its cache of connections.
+QUESTION = b"request\0find_dest\0label\0smtp\na.example\0\0"
+SAVE = b"request\0save_endp\0ttl\0002\0label\0smtp\n::1\0\0"
+MISS, HIT = "status\x004294967295\0\0", "status\x000\0\0"
 # Evaluates lines, and answers each with its result.
 CLIENT = """\
 import array, ctypes, json, os, socket, sys
@@ -336,6 +341,147 @@ class PreloadTest(Case):
             self.assertEqual(manager.recv(100), b"done")
             self.ask(lane, "os.close(kept['job'])")
             self.assertEqual(manager.recv(100), b"")
+
+    # ---- the line for open connections. This process is the queue manager and the cache. ----
+
+    def begin_job(self, name: str, settings: str = "wait=1000") -> subprocess.Popen[str]:
+        """Return an SMTP client that has a message."""
+        sender = self.client("smtp", settings, "", cwd=self.folder)
+        self.accept_job(sender, name)
+        manager = self.enterContext(socket.socket(socket.AF_UNIX))
+        manager.connect(self.path(name))
+        sender.stdout.readline()
+        return sender
+
+    def ask_cache(self, name: str, question: bytes = QUESTION) -> tuple[subprocess.Popen[str], socket.socket]:
+        """Return a client that the cache has no connection for, and the cache's end. The client prints the answer that it
+        gets in the end."""
+        sender = self.begin_job(name)
+        with socket.create_server(self.path("scache"), family=socket.AF_UNIX) as server:
+            self.ask(sender, "kept.update(cache=socket.socket(socket.AF_UNIX)) or kept['cache'].connect('scache')")
+            cache = self.enterContext(server.accept()[0])
+        os.unlink(self.path("scache"))
+        cache.settimeout(120)
+        self.tell(sender, f"os.write(kept['cache'].fileno(), {question!r}) and os.read(kept['cache'].fileno(), 99).decode()")
+        self.answer(cache, MISS, question)
+        return sender, cache
+
+    def answer(self, cache: socket.socket, answer: str, question: bytes = QUESTION) -> None:
+        self.assertEqual(cache.recv(1000), question)
+        cache.send(answer.encode())
+
+    def start_head(self) -> tuple[subprocess.Popen[str], socket.socket, subprocess.Popen[str]]:
+        """Return a client with the only slot, its cache, and the head. The head is stopped, so that it stays the head."""
+        self.make_segment(LIMITS)
+        sender, cache = self.ask_cache("sender")
+        sender.stdout.readline()
+        self.connect(sender, host="::1")
+        while True:
+            head, _ = self.ask_cache(f"head-{time.monotonic()}")
+            head.stdout.readline()
+            self.tell(head, f"connect({self.port}, '::1')")
+            eventually("it waits", lambda: self.counter(COUNTER_6)["waiting"] == 1)
+            head.send_signal(signal.SIGSTOP)
+            os.waitpid(head.pid, os.WUNTRACED)
+            if self.waiting("head/"):
+                return sender, cache, head
+            head.kill()  # this machine was too slow
+            head.wait()
+            self.call(SLOTSHARE, "run", "--host", "::1", "--wait", "0.3", "true")  # reclaims its record
+
+    def store(self, sender: subprocess.Popen[str], cache: socket.socket) -> tuple[bytes, int]:
+        """The client gives its connection to the cache. Return the request, and the number of descriptors."""
+        self.ask(sender, f"os.write(kept['cache'].fileno(), {SAVE!r})")
+        request = cache.recv(1000)
+        self.ask(sender, "socket.send_fds(kept['cache'], [b'x'], [kept['a'].fileno()])")
+        fds = socket.recv_fds(cache, 1, 3)[1]
+        for fd in fds:
+            os.close(fd)
+        return request, len(fds)
+
+    def join_line(self, count: int) -> list[tuple[subprocess.Popen[str], socket.socket]]:
+        line = []
+        for number in range(1, count + 1):
+            line.append(self.ask_cache(f"line-{number}"))
+            eventually("it is in line", lambda number=number: self.waiting("line/") == number)
+        self.answer(line[0][1], MISS)  # the front asks once more
+        return line
+
+    def test_a_connection_passes_to_the_next_in_line(self) -> None:
+        sender, cache, head = self.start_head()
+        line = self.join_line(3)
+        other, _ = self.ask_cache("other", QUESTION.replace(b"a.example", b"b.example"))
+        self.assertEqual(json.loads(other.stdout.readline()), MISS)
+        time.sleep(1)  # the connection has had its turn
+        self.assertEqual(self.store(sender, cache), (SAVE, 3))
+        self.answer(line[0][1], HIT)
+        self.assertEqual(json.loads(line[0][0].stdout.readline()), HIT)
+        knocks = self.waiting("head/")
+        self.answer(line[1][1], MISS)
+        eventually("the front watches the head", lambda: self.waiting("head/") > knocks)
+        head.kill()
+        self.answer(line[1][1], MISS)
+        self.assertEqual(json.loads(line[1][0].stdout.readline()), MISS)  # it is the head now
+        self.answer(line[2][1], HIT)
+        self.assertEqual(json.loads(line[2][0].stdout.readline()), HIT)
+
+    def test_the_line_outlasts_its_front(self) -> None:
+        self.start_head()
+        (front, _), (second, cache) = self.join_line(2)
+        front.kill()
+        self.answer(cache, HIT)
+        self.assertEqual(json.loads(second.stdout.readline()), HIT)
+
+    def test_a_connection_gives_way_to_others_than_its_head(self) -> None:
+        """No process finds it in the cache then."""
+        sender, cache, _ = self.start_head()
+        self.tell(self.client(settings="wait=1000"), f"connect({self.port}, '::1')")
+        eventually("it waits", lambda: self.counter(COUNTER_6)["waiting"] == 2)
+        time.sleep(1)
+        self.assertEqual(self.store(sender, cache), (SAVE.replace(b"smtp", b"#mtp"), 1))
+
+    def test_a_connection_gives_way_to_a_binding_that_goes_first(self) -> None:
+        """Also within its turn. So that the turn lasts, the cache dates the connection into the future."""
+        self.make_segment(LIMITS + "[defaults]\nfirst = urgent\n")
+        sender, cache = self.ask_cache("sender")
+        sender.stdout.readline()
+        self.connect(sender, host="::1")
+        self.ask(sender, "socket.send_fds(kept['cache'], [b'x'], [kept['a'].fileno()]) and kept['a'].close()")
+        fds = socket.recv_fds(cache, 1, 3)[1]
+        os.pwrite(fds[1], (2**60).to_bytes(8, sys.byteorder), os.pread(fds[1], 10000, 0).rindex(b"smtp\0") - 8)
+        socket.send_fds(cache, [b"x"], fds)
+        for fd in fds:
+            os.close(fd)
+        self.ask(sender, "kept.update(a=socket.socket(fileno=socket.recv_fds(kept['cache'], 1, 1)[1][0]))")
+        for count, binding in enumerate(("news", "urgent"), 1):
+            self.assertEqual(self.store(sender, cache), (SAVE, 3))
+            self.tell(self.client(settings=f"wait=1000,binding={binding}"), f"connect({self.port}, '::1')")
+            eventually("it waits", lambda count=count: self.counter(COUNTER_6)["waiting"] == count)
+        eventually("it gives way", lambda: self.store(sender, cache)[1] == 1)
+
+    def test_a_head_ends_its_line(self) -> None:
+        """Otherwise, connections would never give way to it."""
+        _, _, head = self.start_head()
+        head.send_signal(signal.SIGCONT)
+        eventually("it waits as others do", lambda: not self.waiting("head/") and self.counter(COUNTER_6)["waiting"] == 1)
+
+    def test_mail_that_is_deferred_after_a_flush(self) -> None:
+        """The process that waits for all refused mail gets its slot before another one has answered the queue manager."""
+        self.make_segment(LIMITS)
+        os.mkdir(self.path("public"))
+        manager = self.enterContext(socket.create_server(self.path("public/qmgr"), family=socket.AF_UNIX))
+        manager.settimeout(120)
+        holder = self.client()
+        self.connect(holder, host="::1")
+        self.tell(self.begin_job("stays", "wait=1"), f"connect({self.port}, '::1')")
+        eventually("it waits", lambda: self.waiting(COUNTER_6) == 1)
+        slow = self.begin_job("slow", "wait=1")
+        self.assert_refused(self.connect(slow, host="::1"))
+        holder.kill()
+        for step in "0", "os.close(kept['job']) or __import__('select').epoll().poll(0)":
+            self.ask(slow, step)
+            with manager.accept()[0] as stream:
+                self.assertEqual(stream.recv(100), b"FAID")
 
     def waiting(self, counter):
         """Return how many processes wait for slots, so that others need not."""

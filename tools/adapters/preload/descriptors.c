@@ -50,7 +50,7 @@ struct connection *connection_add(int fd, const struct names *names) {
     memcpy(connection->label.domain, names->domain, NAME_BYTES);
     memcpy(connection->label.host, names->host, NAME_BYTES);
     (void)snprintf(connection->label.binding, SLOTSHARE_BINDING_MAX + 1, "%s", settings.binding);
-    connection->held.keep = connection->refusal = -1;
+    connection->held.keep = connection->refusal = connection->ending = -1;
     put(fd, connection);
     return connection;
 }
@@ -149,6 +149,7 @@ void connection_end(struct connection *connection) {
         segment_give(connection);
     }
     (void)close(connection->refusal);
+    (void)close(connection->ending);
     free(connection);
     errno = why;
 }

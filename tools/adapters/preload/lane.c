@@ -136,20 +136,8 @@ static int receive_job(int fd) {
     enum {
         ARRIVAL_MS = 1000
     }; /* because the queue manager, which can also connect, sends nothing first */
-    char first;
-    struct iovec part = {&first, 1};
-    union {
-        char bytes[CMSG_SPACE(sizeof(int))];
-        struct cmsghdr align;
-    } control;
-    struct msghdr message = {.msg_iov = &part,
-                             .msg_iovlen = 1,
-                             .msg_control = control.bytes,
-                             .msg_controllen = sizeof control.bytes};
     struct pollfd look = {.fd = fd, .events = POLLIN};
-    const bool arrived = poll(&look, 1, ARRIVAL_MS) == 1 &&
-                         NEXT(recvmsg)(fd, &message, MSG_PEEK | MSG_CMSG_CLOEXEC) == 1;
-    return arrived ? postfix_sent_descriptor(&message) : -1;
+    return poll(&look, 1, ARRIVAL_MS) == 1 ? postfix_receive_descriptor(fd, MSG_PEEK) : -1;
 }
 
 bool lane_accept(int fd, int *job) {

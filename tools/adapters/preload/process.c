@@ -31,13 +31,17 @@ void log_line(const char *text) {
     }
 }
 
-int claim_name(const char *text) {
+struct sockaddr_un name_address(const char *text) {
     struct sockaddr_un name = {.sun_family = AF_UNIX};
-    const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
-    /* A NUL at the beginning: the name is not a file, and ends with its socket. The hash
-     * distinguishes long texts that begin alike. */
+    /* A NUL at the beginning: the name is not a file. The hash distinguishes long texts that begin
+     * alike. */
     (void)snprintf(name.sun_path + 1, sizeof name.sun_path - 1,
                    "slotshare-preload/%016" PRIx64 "/%s", XXH3_64bits(text, strlen(text)), text);
+    return name;
+}
+
+int claim_name(struct sockaddr_un name) {
+    const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     if (fd >= 0 && bind(fd, (const struct sockaddr *)&name, sizeof name) != 0) {
         (void)close(fd);
         return -1;

@@ -72,7 +72,7 @@ static void describe(const char *reason, int result, char out[REASON_BYTES]) {
     const bool relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
     (void)snprintf(out, REASON_BYTES, "%s%s", relative ? "/" : "", reason);
     (void)snprintf(name, sizeof name, "trouble/%u/%s", geteuid(), settings.binding);
-    if (claim_name(name) >= 0) {
+    if (claim_name(name_address(name)) >= 0) {
         (void)snprintf(line, sizeof line, "%s; until that is mended, mail is %s", out,
                        effect_on_mail(result, settings.hold != 0));
         log_line(line);
@@ -129,21 +129,36 @@ static int take_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
     return result;
 }
 
+/* Wait as the head of Postfix's line, whose connections go on meanwhile. After that, they give way.
+ * There is no line if it would keep messages from the free slots of another host, or if a rate
+ * refuses. */
+static int take_as_head(struct call *call, const struct connection *connection, int wait_ms) {
+    enum { HEAD_MS = 2000 };
+    const bool leads = call->why.counter[0].seconds == 0 &&
+                       !(call->why.another_host && connection->is_one_of_several) && line_lead();
+    return leads ? take(call, wait_ms < HEAD_MS ? wait_ms : HEAD_MS) : SLOTSHARE_FULL;
+}
+
 /* Postfix tries deferred mail again only after minutes or hours. So one of the refused processes
  * waits, and requests delivery of the others' mail when there are free slots. */
-static int take_in_time(struct call *call, bool *stalled) {
+static int take_in_time(struct call *call, struct connection *connection) {
     enum {
         STAY_MS = 4 * 60 * 60 * 1000
     }; /* because Postfix ends a process that is busy for 5 hours */
     const struct slotshare_limit *limit = &call->why.counter[0];
     const int wait_ms = postfix_wait_left();
     const bool in_vain = limit->limit == 0 || is_late(call, wait_ms);
-    int result = in_vain ? SLOTSHARE_FULL : take_unless_stalled(call, wait_ms, stalled);
+    int result = in_vain ? SLOTSHARE_FULL : take_as_head(call, connection, wait_ms);
+    line_stop_leading();
+    if (result == SLOTSHARE_FULL && !in_vain) {
+        result = take_unless_stalled(call, postfix_wait_left(), &connection->stalls);
+    }
     if (result != SLOTSHARE_FULL || settings.role != ROLE_SMTP) {
         return result;
     }
     const bool unwanted = guard_close_unwanted(); /* new processes wait for the new segment */
     const int stays = unwanted ? -1 : postfix_claim(limit->counter);
+    postfix_flush_later(limit->counter);
     if (stays >= 0) {
         result = take(call, STAY_MS);
         (void)close(stays);
@@ -195,7 +210,7 @@ static void note_address(const struct connection *connection) {
         named = named || strstr(call.why.counter[i].section, host) != NULL;
     }
     (void)snprintf(text, sizeof text, "address/%u/%s", geteuid(), settings.binding);
-    if (!named && claim_name(text) >= 0) {
+    if (!named && claim_name(name_address(text)) >= 0) {
         (void)snprintf(text, sizeof text,
                        "%s connects to %s without looking up a name, so no limit for a name "
                        "applies: give the program the name of that host, or add [host \"%s\"]",
@@ -224,7 +239,7 @@ bool segment_take(struct connection *connection, bool known, char why[REASON_BYT
         result = await_segment(&call, result);
     }
     if (waits() && result == SLOTSHARE_FULL) {
-        result = take_in_time(&call, &connection->stalls);
+        result = take_in_time(&call, connection);
     }
     if (result == SLOTSHARE_OK) {
         connection->held = call.held;
@@ -265,15 +280,28 @@ bool segment_message(const struct connection *connection) {
     return allows(at_root(&call, call_message));
 }
 
-bool segment_is_wanted(const struct connection *connection, bool had_turn) {
+static bool is_wanted(const struct connection *connection, int patient, bool idle) {
     struct call call = {.connection = described(connection)};
     bool wanted = !allows(at_root(&call, call_explain));
+    int waiting = 0;
     for (uint32_t i = 0; i < call.why.count; i++) {
         const struct slotshare_limit *limit = &call.why.counter[i];
-        wanted = wanted || (had_turn && limit->waiting > 0) ||
-                 (limit->share != SLOTSHARE_UNLIMITED && limit->in_use > limit->share);
+        waiting += limit->waiting;
+        wanted = wanted || (limit->first_waits && limit->seconds == 0) ||
+                 (limit->share != SLOTSHARE_UNLIMITED && limit->in_use > limit->share) ||
+                 (idle && limit->seconds == 0 && !limit->observed &&
+                  limit->limit != SLOTSHARE_UNLIMITED && limit->cluster_in_use >= limit->limit &&
+                  limit->in_use < limit->limit);
     }
-    return wanted;
+    return wanted || waiting > patient;
+}
+
+bool segment_is_wanted(const struct connection *connection, int patient) {
+    return is_wanted(connection, patient, false);
+}
+
+bool segment_is_wanted_idle(const struct connection *connection) {
+    return is_wanted(connection, 0, true);
 }
 
 bool segment_is_limited(const struct connection *connection) {
