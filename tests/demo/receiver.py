@@ -34,6 +34,7 @@ class Server:
     accepts: int = 0  # connections at once, the others get a 421; 0: any number
     smtps: bool = False  # also listens on port 465, with TLS from the start
     closes_ms: int = 0  # how much later than its client it closes a connection; without STARTTLS
+    record: str = ""  # a file for a line "SECONDS CONNECTION PHASE" whenever a connection begins to do something else
 
 
 def command(port, log, servers, *certificate):
@@ -53,9 +54,16 @@ class Receiver:
         self.accepts = server.accepts
         self.closes = server.closes_ms / 1000
         self.open = 0
+        self.record = os.open(server.record, os.O_WRONLY | os.O_CREAT | os.O_APPEND, 0o644) if server.record else None
+
+    def note(self, connection: SMTP, phase: str) -> None:
+        if self.record is not None:
+            os.write(self.record, f"{time.monotonic():.6f} {id(connection)} {phase}\n".encode())
 
     async def handle_EHLO(self, server, session, envelope, hostname, responses):
+        self.note(server, "ehlo")
         await asyncio.sleep(self.delay)
+        self.note(server, "commands")
         session.host_name = hostname
         return responses
 
@@ -66,7 +74,9 @@ class Receiver:
         return "250 2.1.5 OK"
 
     async def handle_DATA(self, server, session, envelope):
+        self.note(server, "message")
         await asyncio.sleep(self.delay)
+        self.note(server, "idle")
         identity = envelope.rcpt_tos[0].rpartition("@")[0]
         if f"Message-ID: <{identity}@".encode() not in envelope.content:
             return "554 5.6.0 not the message that was announced"
@@ -90,15 +100,22 @@ class Connection(SMTP):
             transport.close()
         else:
             handler.open += 1
+            handler.note(self, "open")
             super().connection_made(transport)
 
+    async def smtp_MAIL(self, arg: str | None) -> None:
+        self.event_handler.note(self, "commands")
+        await super().smtp_MAIL(arg)
+
     async def smtp_QUIT(self, arg):
+        self.event_handler.note(self, "closing")
         await asyncio.sleep(self.event_handler.closes)
         await super().smtp_QUIT(arg)
 
     def eof_received(self):
         """@return true: the connection stays open"""
         closes = self.event_handler.closes
+        self.event_handler.note(self, "closing")
         if closes:
             self.loop.call_later(closes, self.transport.close)
         return super().eof_received() if not closes else True
@@ -106,6 +123,7 @@ class Connection(SMTP):
     def connection_lost(self, error):
         if not self.refused:
             self.event_handler.open -= 1
+            self.event_handler.note(self, "closed")
             super().connection_lost(error)
 
 
