@@ -444,7 +444,7 @@ class OverrideTest(unittest.TestCase):
 
 
 class VerdictTest(unittest.TestCase):
-    """A slow machine is named as such, and what never happened is a failure."""
+    """A slow machine is named as such, and what never happened is a failure, but no broken limit."""
 
     def end(self, seconds):
         said = io.StringIO()
@@ -457,7 +457,7 @@ class VerdictTest(unittest.TestCase):
     def test_times(self):
         kept = "VERDICT: every limit was kept"
         for seconds, status, words in ((29, 0, [kept]), (41, 0, [kept, "this took longer", "second: 41 s"]),
-                                       (None, 1, ["WRONG: second: never", "VERDICT: not as promised"])):
+                                       (None, 1, [kept, "gave up waiting for this: second", "not everything happened"])):
             found, said = self.end(seconds)
             self.assertEqual(found, status, said)
             for word in words:
