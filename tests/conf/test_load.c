@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/time.h>
 #include <unistd.h>
 
 #define MAX "cluster_max_outbound_connections = "
@@ -393,9 +394,10 @@ TEST(many_sections_are_read_fast) {
         fprintf(out, "[binding_group \"%d\"]\nbindings = a%d b%d\n", i, i, i);
     }
     assert_int_equal(fclose(out), 0);
-    (void)alarm(20); /* a sanitizer takes longer */
+    /* Only processor time counts. Comparing each section with all others would take minutes. */
+    (void)setitimer(ITIMER_VIRTUAL, &(struct itimerval){.it_value.tv_sec = 60}, NULL);
     assert_int_equal(support_conf(text)->limits, 60000);
-    (void)alarm(0);
+    (void)setitimer(ITIMER_VIRTUAL, &(struct itimerval){0}, NULL);
     free(text);
 }
 
