@@ -60,7 +60,7 @@ class PythonTest(Case):
             file.write(f'[defaults]\nfirst = urgent\n[host "{HOST}"]\ncluster_max_outbound_connections = 1\n')
         with slotshare.Segment("first", self.folder, self.path("first.ini")) as segment:
             def seen(binding: str) -> int:
-                return int(segment.explain(binding, host=HOST).counter[0].first_waits)
+                return segment.explain(binding, host=HOST).reason.count(b"; a binding that goes first is waiting")
 
             with segment.acquire("news", host=HOST):
                 self.assertFalse(segment.acquire("other", host=HOST, wait=0.01))

@@ -287,13 +287,13 @@ static bool is_wanted(const struct connection *connection, int patient, bool idl
     for (uint32_t i = 0; i < call.why.count; i++) {
         const struct slotshare_limit *limit = &call.why.counter[i];
         waiting += limit->waiting;
-        wanted = wanted || (limit->first_waits && limit->seconds == 0) ||
-                 (limit->share != SLOTSHARE_UNLIMITED && limit->in_use > limit->share) ||
+        wanted = wanted || (limit->share != SLOTSHARE_UNLIMITED && limit->in_use > limit->share) ||
                  (idle && limit->seconds == 0 && !limit->observed &&
                   limit->limit != SLOTSHARE_UNLIMITED && limit->cluster_in_use >= limit->limit &&
                   limit->in_use < limit->limit);
     }
-    return wanted || waiting > patient;
+    return wanted || waiting > patient ||
+           strstr(call.why.reason, "a binding that goes first") != NULL;
 }
 
 bool segment_is_wanted(const struct connection *connection, int patient) {

@@ -63,7 +63,7 @@ class Limit(ctypes.Structure):
     """One limit that applies to a connection, and its counter. Texts are bytes."""
 
     _fields_ = [("counter", ctypes.c_char * 481), ("section", ctypes.c_char * 448), ("source", ctypes.c_char * 256),
-                ("first_waits", ctypes.c_ubyte), ("option", ctypes.c_char_p), ("scope", ctypes.c_int), ("limit", ctypes.c_int),
+                ("option", ctypes.c_char_p), ("scope", ctypes.c_int), ("limit", ctypes.c_int),
                 ("share", ctypes.c_int), ("reserve", ctypes.c_int), ("in_use", ctypes.c_int),
                 ("cluster_in_use", ctypes.c_int), ("waiting", ctypes.c_int),
                 ("observed", ctypes.c_int), ("would_admit", ctypes.c_int),
