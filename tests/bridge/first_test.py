@@ -132,6 +132,8 @@ class Words(unittest.TestCase):
             for node in cluster.nodes:
                 set_day(node, 7)
                 node.start()
+            # A member may have promised the closed limit just before. Its commit needs all members, and no slot in use.
+            wait_for("what was promised", lambda: all("pending" not in node.status() for node in cluster.nodes))
             workers = [cluster.worker(i) for i in range(3)]
             cluster.take_until(workers, 12, 12)
 
