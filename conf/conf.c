@@ -206,8 +206,8 @@ static int load(const char *path, const char *text, size_t size, const char *nod
     struct parse *parse = calloc(1, sizeof *parse);
     struct conf *conf = conf_new(path, defaults);
     *out = NULL;
-    *errors = (struct conf_errors){NULL, 0};
     if (parse == NULL || conf == NULL) {
+        errors_finish(&(struct errors){0}, errors);
         free(parse);
         conf_free(conf);
         return -1;
@@ -229,9 +229,9 @@ static int load(const char *path, const char *text, size_t size, const char *nod
         finish(parse);
     }
     parse->errors.no_memory = parse->errors.no_memory || parse->warnings.no_memory;
-    conf->warnings = errors_finish(&parse->warnings);
+    errors_finish(&parse->warnings, &conf->warnings);
     const bool failed = errors_any(&parse->errors);
-    *errors = errors_finish(&parse->errors);
+    errors_finish(&parse->errors, errors);
     if (failed) {
         conf_free(conf);
     } else {
@@ -256,8 +256,7 @@ int conf_load(const char *path, struct conf **out, struct conf_errors *errors) {
 int conf_load_place(const char *path, struct conf **out, struct conf_errors *errors) {
     char *text = NULL;
     size_t size = 0;
-    (void)conf_read(path, &text, &size, errors);
-    conf_errors_free(errors);
+    (void)conf_read(path, &text, &size, NULL);
     const int result = load(path, text, size, NULL, KIND_PLACE, conf_defaults(), out, errors);
     free(text);
     return result;
@@ -275,15 +274,13 @@ int conf_load_stored(const char *path, const char *text, size_t size, const char
 
 int conf_changes_parse(const char *text, size_t size, struct conf_changes *out) {
     struct conf *conf = NULL;
-    struct conf_errors errors;
     const int result =
-        load("changes", text, size, NULL, KIND_CHANGES, conf_defaults(), &conf, &errors);
+        load("changes", text, size, NULL, KIND_CHANGES, conf_defaults(), &conf, NULL);
     *out = (struct conf_changes){0};
     if (result == 0) {
         *out = conf->changes;
         conf->changes = (struct conf_changes){0};
     }
-    conf_errors_free(&errors);
     conf_free(conf);
     return result;
 }

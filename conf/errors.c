@@ -59,14 +59,18 @@ bool errors_any(const struct errors *errors) {
     return errors->found.count > 0 || errors->no_memory;
 }
 
-struct conf_errors errors_finish(struct errors *errors) {
+void errors_finish(struct errors *errors, struct conf_errors *out) {
     if (errors->cut) {
         errors_add(errors, LAST, "more than %d errors: the rest is not shown", ERRORS_MAX);
     }
     if (errors->no_memory) {
         errors_add(errors, LAST, "not read completely: out of memory");
     }
-    return errors->found;
+    if (out != NULL) {
+        *out = errors->found;
+    } else {
+        conf_errors_free(&errors->found);
+    }
 }
 
 void conf_errors_free(struct conf_errors *errors) {

@@ -117,7 +117,7 @@ int conf_read(const char *path, char **out, size_t *size, struct conf_errors *er
         free(folder);
     }
     const bool failed = errors_any(&found);
-    *errors = errors_finish(&found);
+    errors_finish(&found, errors);
     *out = text.at;
     *size = text.size;
     return failed ? -1 : 0;

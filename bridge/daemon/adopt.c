@@ -42,8 +42,8 @@ void daemon_adopt_begin(struct daemon *daemon) {
 
 void daemon_adopt_start(struct daemon *daemon) {
     struct state_saved saved;
-    char ignored[1024]; /* a damaged file is no reason not to start */
-    (void)state_load(daemon->state, STATE_COMMAND, &saved, ignored, sizeof ignored);
+    /* A damaged file is no reason not to start. */
+    (void)state_load(daemon->state, STATE_COMMAND, &saved, NULL, 0);
     daemon->adopt.number = saved.epoch;
     daemon->adopt.sent = saved.digest != SENT_NONE ? saved.digest : 0;
     free(saved.whole);

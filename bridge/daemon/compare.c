@@ -74,7 +74,6 @@ void daemon_files_differ(struct daemon *daemon, uint64_t member, uint64_t epoch,
 
 bool daemon_files_parse(const struct daemon *daemon, const struct member *member,
                         const struct wire_file *file, struct edition *out) {
-    char error[1024];
     struct state_saved saved = {.digest = file->digest, .size = strlen(file->text)};
     if (saved.size > TEXT_MAX) {
         return false;
@@ -83,7 +82,7 @@ bool daemon_files_parse(const struct daemon *daemon, const struct member *member
     saved.text = saved.whole;
     saved.whole_size = saved.size;
     return saved.whole != NULL &&
-           edition_restore(out, &saved, member->name, daemon->conf, error, sizeof error) == 0;
+           edition_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
 }
 
 const char *daemon_files_compare(const struct daemon *daemon, struct member *member,

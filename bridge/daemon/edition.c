@@ -25,10 +25,11 @@ void edition_error(struct conf_errors *errors, const char *path, const char *for
     }
 }
 
-/* Parse out->text as a file. */
+/* Parse out->text as a file. @return 0; -1: *out is empty */
 static int parse_file(struct edition *out, const char *path, struct conf_errors *errors) {
     out->file_size = out->size;
     if (conf_load_text(path, out->text, out->size, NULL, &out->conf, errors) != 0) {
+        edition_free(out);
         return -1;
     }
     out->digest = conf_digest(out->conf);
@@ -38,20 +39,17 @@ static int parse_file(struct edition *out, const char *path, struct conf_errors 
 int edition_read(struct edition *out, const char *path, struct conf_errors *errors) {
     *out = (struct edition){0};
     /* Check the same bytes that are kept, because the file may change in between. */
-    if (conf_read(path, &out->text, &out->size, errors) != 0 ||
-        parse_file(out, path, errors) != 0) {
+    if (conf_read(path, &out->text, &out->size, errors) != 0) {
         edition_free(out);
         return -1;
     }
-    return 0;
+    return parse_file(out, path, errors);
 }
 
 uint64_t edition_hash_file(const char *path) {
-    struct conf_errors errors = {0};
     char *text = NULL;
     size_t size = 0;
-    const uint64_t hash = conf_read(path, &text, &size, &errors) == 0 ? deal_hash(text, size) : 0;
-    conf_errors_free(&errors);
+    const uint64_t hash = conf_read(path, &text, &size, NULL) == 0 ? deal_hash(text, size) : 0;
     free(text);
     return hash;
 }
@@ -65,23 +63,15 @@ static size_t file_size(const char *text, size_t size) {
 }
 
 int edition_parse(struct edition *out, const char *path, const char *text, size_t size) {
-    struct conf_errors errors = {0};
     *out = (struct edition){.text = strndup(text, file_size(text, size))};
     out->size = out->text != NULL ? strlen(out->text) : 0;
-    const int result = out->text != NULL ? parse_file(out, path, &errors) : -1;
-    conf_errors_free(&errors);
-    if (result != 0) {
-        edition_free(out);
-    }
-    return result;
+    return out->text != NULL ? parse_file(out, path, NULL) : -1;
 }
 
 /* Parse a text that was checked before. @return 0; -1 */
 static int load_again(struct edition *out, const struct conf *like, uint32_t defaults) {
-    struct conf_errors errors = {0};
-    int result = conf_load_stored(like->file, out->text, out->size, like->node, defaults,
-                                  &out->conf, &errors);
-    conf_errors_free(&errors);
+    const int result =
+        conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
     if (result == 0) {
         conf_take_local(out->conf, like);
         out->digest = conf_digest(out->conf);
@@ -161,20 +151,17 @@ int edition_restore(struct edition *out, struct state_saved *saved, const char *
     } else if (out->digest != saved->digest) {
         state_fail_version(saved, path, "it means something else here", error, error_size);
         result = -1;
-    } else {
-        conf_take_local(out->conf, file);
-        memmove(saved->whole, saved->text, saved->size);
-        out->text = saved->whole;
-        out->file_size = file_size(out->text, out->size);
     }
-    if (out->text == NULL) {
+    if (result == 0) {
+        conf_take_local(out->conf, file);
+        out->text = memmove(saved->whole, saved->text, saved->size);
+        out->file_size = file_size(out->text, out->size);
+    } else {
         free(saved->whole);
+        edition_free(out);
     }
     *saved = (struct state_saved){0};
     conf_errors_free(&errors);
-    if (result != 0) {
-        edition_free(out);
-    }
     return result;
 }
 

@@ -20,14 +20,15 @@ void daemon_own_keep(struct daemon *daemon, char *text) {
 void daemon_own_store(struct daemon *daemon) {
     const struct own_file *own = &daemon->own_file;
     struct state_saved saved;
-    char ignored[1024]; /* an older text is only a proposal, and the committed one applies */
+
     if (own->text == NULL || daemon->configs.committed.conf == NULL) {
         return;
     }
-    (void)state_load(daemon->state, STATE_LOADED, &saved, ignored, sizeof ignored);
+    /* Ignore errors: an older text is only a proposal, and the committed one applies. */
+    (void)state_load(daemon->state, STATE_LOADED, &saved, NULL, 0);
     if (saved.digest != own->hash) {
         (void)state_store(daemon->state, STATE_LOADED, 1, own->hash, own->text, strlen(own->text),
-                          ignored, sizeof ignored);
+                          NULL, 0);
     }
     free(saved.whole);
 }
@@ -46,8 +47,7 @@ void daemon_own_refuse(struct daemon *daemon, const struct conf_errors *errors) 
 static bool restore(const struct state *state, enum state_file which, const char *path,
                     struct edition *out) {
     struct state_saved saved;
-    char ignored[1024];
-    const bool good = state_load(state, which, &saved, ignored, sizeof ignored) == 1 &&
+    const bool good = state_load(state, which, &saved, NULL, 0) == 1 &&
                       edition_parse(out, path, saved.text, saved.size) == 0 &&
                       out->conf->clustered && strcmp(out->conf->node, saved.node) == 0;
     free(saved.whole);
@@ -60,12 +60,11 @@ static bool restore(const struct state *state, enum state_file which, const char
 /* Parse only the lines of [node] that say which node this is, and where its state is. Without
  * access to the file, the defaults apply. */
 static int read_place(const char *path, struct edition *out) {
-    struct conf_errors errors = {0};
     char place[4 * CONF_PATH_MAX] = "[node]\n";
     char *text = NULL;
     size_t size = 0;
     bool inside = false;
-    (void)conf_read(path, &text, &size, &errors);
+    (void)conf_read(path, &text, &size, NULL);
     char *copy = text != NULL ? strndup(text, size) : NULL;
     for (char *rest = copy, *line; (line = strsep(&rest, "\n")) != NULL;) {
         char word[16] = "";
@@ -80,21 +79,19 @@ static int read_place(const char *path, struct edition *out) {
     }
     free(copy);
     free(text);
-    conf_errors_free(&errors);
     return edition_parse(out, path, place, strlen(place));
 }
 
 bool daemon_own_restore(const struct daemon_options *options, struct edition *out) {
     struct edition place = {0};
     struct state *state = NULL;
-    char ignored[1024];
     /* A path that does not exist is a mistake in the command. */
     const bool good =
         access(options->config, F_OK) == 0 && read_place(options->config, &place) == 0 &&
         access(place.conf->state, F_OK) == 0 &&
         state_open(&state, place.conf->state,
-                   options->name != NULL ? options->name : place.conf->segment, "", "", ignored,
-                   sizeof ignored) == 0 &&
+                   options->name != NULL ? options->name : place.conf->segment, "", "", NULL,
+                   0) == 0 &&
         (restore(state, STATE_LOADED, options->config, out) ||
          restore(state, STATE_COMMITTED, options->config, out)) &&
         (place.conf->line.name == 0 || strcmp(place.conf->node, out->conf->node) == 0);

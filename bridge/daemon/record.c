@@ -340,9 +340,7 @@ static void record_text(struct daemon *daemon, const struct edition *file, json_
     struct state_saved saved;
     struct edition old = {0};
     struct edition new = {0};
-    char ignored[1024];
-    const bool found =
-        state_load(daemon->state, STATE_RECORDED, &saved, ignored, sizeof ignored) > 0;
+    const bool found = state_load(daemon->state, STATE_RECORDED, &saved, NULL, 0) > 0;
     const char *text = found ? saved.text : committed->text;
     const size_t size = found ? saved.size : committed->file_size;
     const bool same =
@@ -361,7 +359,6 @@ static void record_text(struct daemon *daemon, const struct edition *file, json_
 
 void daemon_record_file(struct daemon *daemon, const struct conf_note *note, const char *how) {
     const struct configs *configs = &daemon->configs;
-    struct conf_errors errors = {0};
     struct edition file = {0};
     if (daemon->recorder == NULL) {
         return;
@@ -375,12 +372,10 @@ void daemon_record_file(struct daemon *daemon, const struct conf_note *note, con
         set(fields, "epoch",
             configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1) : NULL);
         record_text(daemon, daemon_latest_edition(daemon), fields);
-    } else if (daemon_own_in_force(daemon) &&
-               edition_read(&file, daemon->config_path, &errors) == 0) {
+    } else if (daemon_own_in_force(daemon) && edition_read(&file, daemon->config_path, NULL) == 0) {
         record_text(daemon, &file, fields);
     }
     edition_free(&file);
-    conf_errors_free(&errors);
     json_decref(fields);
 }
 
@@ -531,12 +526,11 @@ void daemon_record_receive(struct daemon *daemon, const char *text) {
 /* Begin with the stored journal. A damaged one is no reason to fail: the members have copies. */
 static void begin(struct daemon *daemon) {
     struct state_saved saved;
-    char ignored[1024];
     daemon->recorder = calloc(1, sizeof *daemon->recorder);
     if (daemon->recorder == NULL) {
         return;
     }
-    if (state_load(daemon->state, STATE_JOURNAL, &saved, ignored, sizeof ignored) == 1) {
+    if (state_load(daemon->state, STATE_JOURNAL, &saved, NULL, 0) == 1) {
         journal_receive(&daemon->recorder->journal, saved.text, saved.size);
         daemon->recorder->journal.unstored = false;
     }
