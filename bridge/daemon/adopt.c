@@ -107,7 +107,7 @@ void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
     if (!again) {
         set_command(daemon, file->load, 0);
     }
-    if (!again || log_rate_ok(&daemon->adopt.rate, daemon->now, COMPLAIN_MS, NULL)) {
+    if (!again || log_rate_ok(&daemon->adopt.rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, stored ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR,
                   stored ? "file_adopted" : "file_not_adopted", "member", member->name,
                   stored ? "note" : "reason",

@@ -47,7 +47,7 @@ static void log_lowering(struct daemon *daemon, const struct conf_override *new)
         log_event(daemon->log, LOG_LEVEL_NOTICE, "override_ended", "of",
                   conf_override_section(new, section), NULL);
     } else if (!new->over ||
-               log_rate_ok(&daemon->lowerings.observed_rate, daemon->now, COMPLAIN_MS, NULL)) {
+               log_rate_ok(&daemon->lowerings.observed_rate, daemon->now, COMPLAIN_MS)) {
         log_event(
             daemon->log, LOG_LEVEL_WARNING, new->over ? "would_back_off" : "backed_off", "counter",
             new->counter, "from", log_int(lowered->before).text, "to", log_int(new->limit).text,

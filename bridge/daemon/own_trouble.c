@@ -199,7 +199,7 @@ static void add_twin(struct daemon *daemon, struct troubles *out) {
     (void)snprintf(cost, sizeof cost, "two machines are member %s, at %s and %s", twin.name,
                    twin.address[0], twin.address[1]);
     trouble_add(out, &facts, "%s", cost);
-    if (log_rate_ok(&daemon->twin_rate, daemon->now, COMPLAIN_MS, NULL)) {
+    if (log_rate_ok(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason", cost,
                   "note", "limits can be exceeded: stop the mail server and the bridge of one",
                   NULL);

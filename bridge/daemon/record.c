@@ -110,7 +110,7 @@ static bool store(struct daemon *daemon, enum state_file file, const char *text,
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
                                                     sizeof error) == 0;
-    if (!stored && log_rate_ok(&daemon->recorder->store_rate, daemon->now, COMPLAIN_MS, NULL)) {
+    if (!stored && log_rate_ok(&daemon->recorder->store_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "state_not_written", "reason", error, "note",
                   "'slotshare changes' may lack entries after a restart", NULL);
     }

@@ -48,9 +48,8 @@ bool log_level_parse(const char *name, enum log_level *out) {
 }
 
 /* Append text. The NUL leaves one byte for the newline. */
-static void append(struct line *line, const char *format, ...)
-    __attribute__((format(printf, 2, 3)));
-static void append(struct line *line, const char *format, ...) {
+__attribute__((format(printf, 2, 3))) static void append(struct line *line, const char *format,
+                                                         ...) {
     const size_t room = sizeof line->text - line->length;
     va_list values;
     va_start(values, format);
@@ -90,40 +89,32 @@ static bool is_kept(const struct log *log, enum log_level level, const char *eve
     return log->events != NULL && (level <= LOG_LEVEL_INFO || strcmp(event, grant_event) == 0);
 }
 
-/* @return true: a line may be written. *suppressed is set by the first one of an interval. */
+/* @return true: a line may be written */
 static bool rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
-                    uint32_t lines_max, uint64_t *suppressed) {
+                    uint32_t lines_max) {
     if (now_ms >= rate->next) {
-        *suppressed = rate->suppressed;
-        *rate = (struct log_rate){.next = now_ms + interval_ms};
+        *rate = (struct log_rate){.next = now_ms + interval_ms, .omitted = rate->omitted};
     }
-    if (rate->lines < lines_max) {
-        rate->lines++;
-        return true;
-    }
-    rate->suppressed++;
-    return false;
+    const bool ok = rate->lines < lines_max;
+    rate->lines += ok;
+    rate->before = ok ? rate->omitted : 0;
+    rate->omitted = ok ? 0 : rate->omitted + 1;
+    return ok;
 }
 
-bool log_rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
-                 uint64_t *suppressed) {
-    uint64_t ignored;
-    return rate_ok(rate, now_ms, interval_ms, 1, suppressed != NULL ? suppressed : &ignored);
+bool log_rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
+    return rate_ok(rate, now_ms, interval_ms, 1);
 }
 
-/* @return true: too many lines of this kind. *left_out: number of lines omitted before this one. */
-static bool is_limited(struct log_limits *limits, const char *event, uint64_t *left_out) {
-    const uint64_t now_ms = (uint64_t)clock_ms();
-    for (size_t i = 0; i < LOG_LIMIT_KINDS; i++) {
-        struct log_limit *limit = &limits->kind[i];
-        if (limit->event == NULL) {
-            limit->event = event;
-        }
+/* Find the rate of this kind of event. @return NULL: there are more than LOG_LIMIT_KINDS */
+static struct log_rate *find_rate(struct log_limits *limits, const char *event) {
+    for (struct log_limit *limit = limits->kind; limit < limits->kind + LOG_LIMIT_KINDS; limit++) {
+        limit->event = limit->event != NULL ? limit->event : event;
         if (strcmp(limit->event, event) == 0) {
-            return !rate_ok(&limit->rate, now_ms, LOG_LIMIT_MS, LOG_LIMIT_LINES, left_out);
+            return &limit->rate;
         }
     }
-    return false; /* more than LOG_LIMIT_KINDS: not limited */
+    return NULL;
 }
 
 /* Add key=value. A value of NULL omits the pair. */
@@ -136,10 +127,11 @@ static void append_pair(struct line *line, const char *key, const char *value) {
 
 static void begin(struct line *line) {
     const struct log *log = line->log;
-    uint64_t left_out = 0;
-    if (log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG) {
-        line->quiet = is_limited(log->limits, line->event, &left_out);
-    }
+    const bool limited =
+        log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG;
+    struct log_rate *rate = limited ? find_rate(log->limits, line->event) : NULL;
+    line->quiet =
+        rate != NULL && !rate_ok(rate, (uint64_t)clock_ms(), LOG_LIMIT_MS, LOG_LIMIT_LINES);
     struct tm utc;
     line->time_ms = clock_of(CLOCK_REALTIME);
     (void)gmtime_r(&(time_t){line->time_ms / 1000}, &utc);
@@ -147,7 +139,8 @@ static void begin(struct line *line) {
     append(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000), level_name[line->level],
            line->event);
     line->head = line->length;
-    append_pair(line, "left_out", left_out > 0 ? log_uint(left_out).text : NULL);
+    append_pair(line, "left_out",
+                rate != NULL && rate->before > 0 ? log_uint(rate->before).text : NULL);
 }
 
 struct log_number log_int(int64_t value) {

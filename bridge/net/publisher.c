@@ -410,7 +410,7 @@ void publisher_follow(struct net *net, uint64_t now) {
     if (found != NULL) {
         if (move_listener(net, found->addresses)) {
             own->changed = false;
-        } else if (found->addresses != NULL && log_rate_ok(&own->rate, now, COMPLAIN_MS, NULL)) {
+        } else if (found->addresses != NULL && log_rate_ok(&own->rate, now, COMPLAIN_MS)) {
             log_event(net->log, LOG_LEVEL_WARNING, "address_not_changed", "url", own->url,
                       "address", net->address, "reason",
                       "the URL has no address of this host now, or its port is in use", NULL);

@@ -57,12 +57,12 @@ static struct refusal_place *find_place(struct refusal_book *book, enum refusal 
 
 void refusal_note(struct refusal_book *book, enum refusal why, const char *address,
                   const char *name, uint64_t now_ms) {
-    uint64_t suppressed;
+    struct log_rate *rate = &find_place(book, why, address)->rate;
     book->count[why]++;
-    if (log_rate_ok(&find_place(book, why, address)->rate, now_ms, REFUSAL_EVERY_MS, &suppressed)) {
+    if (log_rate_ok(rate, now_ms, REFUSAL_EVERY_MS)) {
         log_event(book->log, LOG_LEVEL_WARNING, "connection_refused", "from", address, "code",
                   text[why].code, "certificate", *name != '\0' ? name : NULL, "reason",
-                  text[why].reason, "suppressed", suppressed > 0 ? log_uint(suppressed).text : NULL,
-                  NULL);
+                  text[why].reason, "suppressed",
+                  rate->before > 0 ? log_uint(rate->before).text : NULL, NULL);
     }
 }

@@ -178,15 +178,14 @@ static void long_line(void **state) {
 static void rate(void **state) {
     (void)state;
     struct log_rate limit = {0};
-    uint64_t suppressed = 99;
-    assert_true(log_rate_ok(&limit, 1000, 500, &suppressed));
-    assert_int_equal(suppressed, 0);
-    assert_false(log_rate_ok(&limit, 1001, 500, &suppressed));
-    assert_false(log_rate_ok(&limit, 1499, 500, &suppressed));
-    assert_true(log_rate_ok(&limit, 1500, 500, &suppressed));
-    assert_int_equal(suppressed, 2);
-    assert_true(log_rate_ok(&limit, 2000, 500, &suppressed));
-    assert_int_equal(suppressed, 0);
+    assert_true(log_rate_ok(&limit, 1000, 500));
+    assert_int_equal(limit.before, 0);
+    assert_false(log_rate_ok(&limit, 1001, 500));
+    assert_false(log_rate_ok(&limit, 1499, 500));
+    assert_true(log_rate_ok(&limit, 1500, 500));
+    assert_int_equal(limit.before, 2);
+    assert_true(log_rate_ok(&limit, 2000, 500));
+    assert_int_equal(limit.before, 0);
 }
 
 static const json_t *field(const json_t *events, size_t i, const char *key) {
