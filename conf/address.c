@@ -78,11 +78,8 @@ static bool is_own(const char *name, char *address) {
 
 bool address_is_hidden(const struct conf *conf, char *name, size_t size, char *address) {
     const char *port;
-    const char *url = conf->listen;
+    const char *url = conf_own_url(conf);
     bool others = false;
-    if (*url == '\0' && conf->self != CONF_SELF_NONE) {
-        url = conf->member[conf->self].url;
-    }
     if (*url == '\0' || address_kind(url) != ADDRESS_NAME) {
         return false;
     }

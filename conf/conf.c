@@ -63,6 +63,16 @@ const struct conf_member *conf_member_find(const struct conf *conf, const char *
                         : NULL;
 }
 
+const char *conf_own_url(const struct conf *conf) {
+    return *conf->listen != '\0' || conf->self == CONF_SELF_NONE ? conf->listen
+                                                                 : conf->member[conf->self].url;
+}
+
+bool conf_same_timers(const struct conf *a, const struct conf *b) {
+    return a->session_ms == b->session_ms && a->drain_ms == b->drain_ms &&
+           a->take_over_after_ms == b->take_over_after_ms;
+}
+
 bool conf_others_take_slots(const struct conf *conf, const char *name) {
     bool others = false;
     for (uint32_t i = 0; i < conf->members; i++) {

@@ -22,8 +22,7 @@ static void check_pair(struct parse *parse, const struct conf_member *first,
         errors_add(&parse->errors, member->line,
                    "member \"%s\" is listed twice, first in %s: names must differ", member->name,
                    place.text);
-    } else if (deal_hash(first->name, strlen(first->name)) ==
-               deal_hash(member->name, strlen(member->name))) {
+    } else if (deal_hash_text(first->name) == deal_hash_text(member->name)) {
         errors_add(&parse->errors, member->line,
                    "members \"%s\" and \"%s\" (%s) have the same hash: rename one", member->name,
                    first->name, place.text);

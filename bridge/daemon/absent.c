@@ -5,30 +5,25 @@
 #include <string.h>
 
 #include "bridge/daemon/parts.h"
+#include "conf/array.h"
 
 enum {
     CHECK_MS = 500,
     UNSIGNED_MS = 10000, /* time for a new coordinator to sign the list */
 };
 
-static bool is_listed(const struct conf_changes *changes, const char *name) {
-    bool listed = false;
-    for (uint32_t i = 0; i < changes->absents; i++) {
-        listed = listed || strcmp(changes->absent[i], name) == 0;
-    }
-    return listed;
-}
-
 /* A new coordinator does not know yet which members are gone, so it keeps those in the list.
  * @param need  the proposal lowers something */
 static bool is_absent(const struct daemon *daemon, const struct conf_member *member, bool need) {
+    const struct conf_changes *now = &daemon->changes.now;
     struct core_member_state state;
     if (!daemon_member_state(daemon, member->name, &state) || state.vouched_dead ||
         strcmp(member->name, daemon->conf->node) == 0 ||
         (state.received != 0 && daemon->now <= state.received + daemon->timers.session)) {
         return false;
     }
-    return (need && state.gone) || is_listed(&daemon->changes.now, member->name);
+    return (need && state.gone) ||
+           array_find(now->absent, now->absents, sizeof now->absent[0], member->name) != NULL;
 }
 
 static void find_absents(const struct daemon *daemon, struct conf_changes *out) {
@@ -54,8 +49,7 @@ void daemon_absent_tick(struct daemon *daemon) {
     const struct conf_changes *now = &changes->now;
     const uint64_t coordinator = daemon_coordinator(daemon);
     const bool leads = coordinator == daemon->self;
-    const bool is_signed =
-        deal_hash(now->absent_last.author, strlen(now->absent_last.author)) == coordinator;
+    const bool is_signed = deal_hash_text(now->absent_last.author) == coordinator;
     const bool idle = now->absents == 0 && (!leads || daemon->configs.pending.conf == NULL);
     if (!daemon_may_change(daemon) || idle || (is_signed && !leads)) {
         changes->absent_checked = daemon->now;

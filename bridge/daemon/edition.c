@@ -177,10 +177,6 @@ void edition_move(struct edition *to, struct edition *from) {
     *from = (struct edition){0};
 }
 
-static uint64_t hash_of(const char *name) {
-    return deal_hash(name, strlen(name));
-}
-
 void edition_membership(const struct edition *edition, uint64_t epoch,
                         struct core_membership *out) {
     const struct conf *conf = edition->conf;
@@ -191,11 +187,11 @@ void edition_membership(const struct edition *edition, uint64_t epoch,
                                     .vacant = conf->vacants};
     for (uint32_t i = 0; i < conf->members; i++) {
         out->member[i] =
-            (struct core_member){.hash = hash_of(conf->member[i].name),
+            (struct core_member){.hash = deal_hash_text(conf->member[i].name),
                                  .witness = conf->member[i].witness || conf->member[i].drained,
                                  .absent = conf->member[i].absent};
     }
     for (uint32_t i = 0; i < conf->vacants; i++) {
-        out->vacant_hash[i] = hash_of(conf->vacant[i]);
+        out->vacant_hash[i] = deal_hash_text(conf->vacant[i]);
     }
 }

@@ -27,7 +27,7 @@ int journal_order(const void *one, const void *other) {
     return at_a != at_b ? (at_a < at_b ? 1 : -1) : strcmp(ask_text(a, "id"), ask_text(b, "id"));
 }
 
-bool journal_has(const struct journal *journal, const json_t *entry) {
+static bool has_id(const struct journal *journal, const json_t *entry) {
     const char *id = ask_text(entry, "id");
     for (size_t i = 0; i < journal->count; i++) {
         if (strcmp(ask_text(journal->entry[i], "id"), id) == 0) {
@@ -39,8 +39,7 @@ bool journal_has(const struct journal *journal, const json_t *entry) {
 
 /* Keep the sum positive, because JSON has signed numbers. */
 static uint64_t hash_of(const json_t *entry) {
-    const char *id = ask_text(entry, "id");
-    return deal_hash(id, strlen(id)) >> 1;
+    return deal_hash_text(ask_text(entry, "id")) >> 1;
 }
 
 static bool is_reply(const json_t *entry) {
@@ -67,7 +66,7 @@ static size_t trim(struct journal *journal, bool replies) {
 bool journal_add(struct journal *journal, json_t *entry) {
     const int64_t at_ms = ask_number(entry, "at_ms");
     if (*ask_text(entry, "id") == '\0' || *ask_text(entry, "kind") == '\0' || at_ms <= 0 ||
-        at_ms >> TIME_BITS != 0 || journal_has(journal, entry) ||
+        at_ms >> TIME_BITS != 0 || has_id(journal, entry) ||
         json_dumpb(entry, NULL, 0, JSON_COMPACT) - 1 >= JOURNAL_ENTRY_MAX) { /* 0: no memory */
         return false;
     }

@@ -35,9 +35,6 @@ void journal_free(struct journal *journal);
 /** Compare two `json_t *` for qsort(): the newest entry first. */
 int journal_order(const void *one, const void *other);
 
-/** Return whether the journal has an entry with the id of this one. */
-bool journal_has(const struct journal *journal, const json_t *entry);
-
 /** Add an entry, and keep a reference to it. @return false: it is invalid, known, or too old */
 bool journal_add(struct journal *journal, json_t *entry);
 

@@ -121,7 +121,7 @@ static struct key *add(struct keys *keys, const char *name, uint64_t hash, int32
 }
 
 bool keys_find(struct keys *keys, uint64_t now, const char *name, int32_t limit, uint32_t *key) {
-    const struct key like = {.hash = deal_hash(name, strlen(name))};
+    const struct key like = {.hash = deal_hash_text(name)};
     struct key *const *found = tfind(&like, &keys->tree, by_hash);
     struct key *entry = found != NULL ? *found : add(keys, name, like.hash, limit);
     if (entry == NULL) {

@@ -14,7 +14,7 @@ void daemon_own_keep(struct daemon *daemon, char *text) {
     struct own_file *own = &daemon->own_file;
     free(own->text);
     own->text = text;
-    own->hash = text != NULL ? deal_hash(text, strlen(text)) : 0;
+    own->hash = text != NULL ? deal_hash_text(text) : 0;
 }
 
 void daemon_own_store(struct daemon *daemon) {

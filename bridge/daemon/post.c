@@ -315,10 +315,10 @@ static json_t *node_json(const struct daemon *daemon, const struct members *memb
     }
     return json_pack(
         "{s:o, s:s, s:I, s:s, s:I, s:I, s:o}", "name", text_json(member->name), "state",
-        down                                           ? "down"
-        : daemon_is_drained(daemon, member->name)      ? "drained"
-        : session || daemon_is_witness(daemon, member) ? "works"
-                                                       : "no session",
+        down                                                  ? "down"
+        : conf_is_drained(&daemon->changes.now, member->name) ? "drained"
+        : session || daemon_is_witness(daemon, member)        ? "works"
+                                                              : "no session",
         "since", (json_int_t)(down ? ask_number(find_silence(members, member), "since") : 0),
         "role", daemon_member_role(daemon, member), "connections",
         (json_int_t)(down             ? -1

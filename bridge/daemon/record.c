@@ -15,6 +15,7 @@
 #include "conf/parse.h"
 #include "shm/monitor/answer.h"
 #include "shm/monitor/clock.h"
+#include "shm/monitor/override_json.h"
 
 enum {
     SEND_MS = 1000,
@@ -32,8 +33,7 @@ static void set(json_t *entry, const char *key, json_t *value) {
 
 static void set_note(json_t *entry, const struct conf_note *note) {
     if (note != NULL) {
-        set(entry, "user", text_json_given(note->user));
-        set(entry, "reason", text_json_given(note->reason));
+        (void)json_object_update_new(entry, override_note_json(note));
     }
 }
 
@@ -45,8 +45,8 @@ static json_t *limit_json(int32_t limit) {
 static json_t *make_entry(const char *kind, const char *of, const char *node, uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
-    return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(deal_hash(text, strlen(text))).text,
-                     "kind", kind, "of", text_json(of), "node", text_json(node));
+    return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(deal_hash_text(text)).text, "kind",
+                     kind, "of", text_json(of), "node", text_json(node));
 }
 
 static void write_counter(const struct conf_override *override, char *out) {

@@ -18,12 +18,6 @@
 
 enum { WATCH_MS = 5000 }; /* interval of checks for changed certificate files */
 
-/* @return the URL to listen on. */
-static const char *listen_url(const struct net *net) {
-    const struct conf *conf = net->conf;
-    return conf->listen[0] != '\0' ? conf->listen : conf->member[conf->self].url;
-}
-
 /* ---- certificates, which may change while the bridge runs ---- */
 
 enum net_renewal net_load_certificates(struct net *net, const char *const path[TLS_FILES],
@@ -43,7 +37,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     net->certificates_end = tls_side_end(side);
     net_tls_free(&net->files); /* the paths may have changed */
     net->files = files;
-    if (same || !net_tls_wanted(listen_url(net))) {
+    if (same || !value_url_tls(conf_own_url(net->conf))) {
         tls_side_close(side);
     } else {
         tls_side_close(net->tls); /* open connections use it until they end */
@@ -96,11 +90,9 @@ enum net_renewal net_renew(struct net *net, const struct conf *conf, char *error
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
     error[0] = '\0';
     set_joins(net, conf);
-    const char *url = conf->listen[0] != '\0' || conf->self == CONF_SELF_NONE
-                          ? conf->listen
-                          : conf->member[conf->self].url;
+    const char *url = conf_own_url(conf);
     if (*url != '\0' && strcmp(url, net->own.url) != 0 &&
-        net_tls_wanted(url) == net_tls_wanted(net->own.url)) {
+        value_url_tls(url) == value_url_tls(net->own.url)) {
         net_probe_free(net->own.probe);
         net->own = (struct net_own){.changed = true};
         (void)snprintf(net->own.url, sizeof net->own.url, "%s", url);
@@ -142,7 +134,7 @@ const char *net_any_host(void) {
  * @param found  why it is not the configured URL, FOUND_TEXT bytes; unchanged: it is
  * @return 0; NET_LATER, because the name can change */
 static int choose_listen(const struct net *net, char *url, char *found, char *error, size_t size) {
-    const char *wanted = listen_url(net);
+    const char *wanted = conf_own_url(net->conf);
     const char *port = strrchr(wanted, ':');
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
@@ -151,7 +143,7 @@ static int choose_listen(const struct net *net, char *url, char *found, char *er
         return 0;
     }
     (void)snprintf(found, FOUND_TEXT, "on this host, %s is %s (see /etc/hosts)", name, address);
-    if (!net_tls_wanted(wanted)) {
+    if (!value_url_tls(wanted)) {
         (void)snprintf(error, size,
                        "cannot listen on %s: %s, so other members cannot reach it: set listen = "
                        "tcp://ADDRESS%s in [node]",
@@ -170,11 +162,11 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
     if (choose_listen(net, url, found, error, error_size) != 0) {
         return NET_LATER;
     }
-    if (net_tls_wanted(url) &&
+    if (value_url_tls(url) &&
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
         return errno == EAGAIN ? NET_LATER : -1;
     }
-    (void)snprintf(net->own.url, sizeof net->own.url, "%s", listen_url(net));
+    (void)snprintf(net->own.url, sizeof net->own.url, "%s", conf_own_url(net->conf));
     const int result = publisher_open(net, url, error, error_size);
     if (result != 0) {
         return result;

@@ -10,6 +10,7 @@
 #include "conf/address.h"
 #include "conf/conf.h"
 #include "conf/ruleset.h"
+#include "conf/value.h"
 #include "conf/whole.h"
 #include "tools/slotshare/commands.h"
 
@@ -87,11 +88,6 @@ static void print_found(const struct conf *conf) {
     printf(", segment %s\n", conf->segment);
 }
 
-static bool is_encrypted(const struct conf *conf) {
-    const char *own = *conf->listen != '\0' ? conf->listen : conf->member[conf->self].url;
-    return strncmp(own, "tls+", 4) == 0;
-}
-
 /* Warn of what only this host can know. */
 static void warn_of_host(const struct conf *conf) {
     char name[CONF_URL_MAX + 1];
@@ -101,7 +97,8 @@ static void warn_of_host(const struct conf *conf) {
                 "warning: %s: members on other hosts must reach this node, %s, but in /etc/hosts "
                 "here it is %s. So the bridge %s. Correct /etc/hosts, or set listen in [node]\n",
                 conf->file, name, address,
-                is_encrypted(conf) ? "listens on all addresses of this host" : "does not start");
+                value_url_tls(conf_own_url(conf)) ? "listens on all addresses of this host"
+                                                  : "does not start");
     }
 }
 

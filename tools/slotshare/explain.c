@@ -60,7 +60,7 @@ static int read_rules(const struct ruleset *rules, struct found *out) {
         struct slotshare_limit *limit = &why->counter[i];
         limit->share = limit->reserve = limit->limit;
         if (why->clustered && !limit_is_of_node(limit)) {
-            const uint64_t counter = deal_hash(limit->counter, strlen(limit->counter));
+            const uint64_t counter = deal_hash_text(limit->counter);
             limit->share = deal_home(&members, self, counter, limit->limit);
             limit->reserve = deal_reserve(&members, self, limit->limit);
         }

@@ -67,9 +67,7 @@ static int try_draft(const struct settings *settings, const struct conf *draft, 
     const char *wrong = NULL;
     if (now == NULL) {
         wrong = "cannot be compared, because the file of the bridge has errors or cannot be read";
-    } else if (strcmp(now->cluster, draft->cluster) != 0 || now->session_ms != draft->session_ms ||
-               now->drain_ms != draft->drain_ms ||
-               now->take_over_after_ms != draft->take_over_after_ms) {
+    } else if (strcmp(now->cluster, draft->cluster) != 0 || !conf_same_timers(now, draft)) {
         wrong = "the name of the cluster, session, drain and take_over_after cannot change while "
                 "the cluster runs";
     } else if (!settings->no_limits && conf_loses_limits(now, draft)) {
