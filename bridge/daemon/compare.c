@@ -14,18 +14,14 @@ enum {
     TEXT_MAX = 1024 * 1024,
 };
 
-/* Two configurations were committed under one epoch. Only an operator's mistake can cause that. */
-static bool founded_twice(const struct daemon *daemon, uint32_t place) {
-    const struct configs *configs = &daemon->configs;
-    return configs->epoch != 0 && daemon->files.differs[place].epoch == configs->epoch &&
-           daemon->files.differs[place].digest != configs->committed.digest;
+/* The others committed it while this node was down, or this node was restored from a backup. */
+static bool is_foreign(const struct daemon *daemon, const struct member *member) {
+    return daemon->configs.epoch != 0 && member->differs.epoch > daemon->configs.epoch;
 }
 
-/* The others committed it while this node was down, or this node was restored from a backup. */
-static bool is_foreign(const struct daemon *daemon, uint32_t place) {
-    const struct configs *configs = &daemon->configs;
-    return configs->epoch != 0 && daemon->files.differs[place].epoch > configs->epoch;
-}
+#define DIFFERS                                                                                    \
+    "its configuration file differs from this node's: nothing is committed until all members "     \
+    "have the same file"
 
 /* difference: NULL: unknown. */
 static const char *explain_difference(bool twice, bool foreign, const char *difference) {
@@ -45,29 +41,28 @@ static const char *explain_difference(bool twice, bool foreign, const char *diff
         return "the cluster has committed that file: copy it from there and reload; until then "
                "this node keeps to its reserve";
     }
-    return difference != NULL
-               ? "its configuration file differs from this node's: nothing is committed until all "
-                 "members have the same file"
-               : "its configuration file differs from this node's: nothing is committed until all "
-                 "members have the same file; compare them by 'slotshare status' and diff";
+    return difference != NULL ? DIFFERS : DIFFERS "; compare them by 'slotshare status' and diff";
 }
 
 /* difference: NULL: unknown. */
-static void log_difference(struct daemon *daemon, uint32_t place, const char *difference) {
-    const uint64_t epoch = daemon->files.differs[place].epoch;
-    bool twice = founded_twice(daemon, place);
+static void log_difference(struct daemon *daemon, struct member *member, const char *difference) {
+    const uint64_t epoch = member->differs.epoch;
+    /* Two configurations were committed under one epoch. Only an operator's mistake can cause that.
+     */
+    const bool twice = epoch != 0 && epoch == daemon->configs.epoch &&
+                       member->differs.digest != daemon->configs.committed.digest;
     log_event(daemon->log, twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING,
-              twice ? "founded_twice" : "files_differ", "member", daemon->member[place].name,
-              "digest_there", text_hex(daemon->files.differs[place].digest).text, "epoch_there",
+              twice ? "founded_twice" : "files_differ", "member", member->name, "digest_there",
+              text_hex(member->differs.digest).text, "epoch_there",
               epoch != 0 ? log_uint(epoch).text : NULL, "difference", difference, "reason",
-              explain_difference(twice, is_foreign(daemon, place), difference), NULL);
-    daemon->files.differs[place].until = 0;
+              explain_difference(twice, is_foreign(daemon, member), difference), NULL);
+    member->differs.until = 0;
 }
 
 void daemon_files_differ(struct daemon *daemon, uint64_t member, uint64_t epoch, uint64_t digest) {
     const struct member *of = daemon_member(daemon, member);
     if (of != NULL) {
-        daemon->files.differs[of - daemon->member] =
+        daemon->member[of - daemon->member].differs =
             (struct difference){.until = daemon->now + WAIT_MS, .epoch = epoch, .digest = digest};
     }
 }
@@ -111,17 +106,16 @@ static void compare_for_displays(const struct daemon *daemon, struct member *mem
     }
 }
 
-void daemon_files_receive(struct daemon *daemon, const struct member *member,
+void daemon_files_receive(struct daemon *daemon, struct member *member,
                           const struct wire_file *file) {
     struct files *files = &daemon->files;
-    const uint32_t place = (uint32_t)(member - daemon->member);
-    const bool foreign = is_foreign(daemon, place);
+    const bool foreign = is_foreign(daemon, member);
     struct edition theirs;
     char difference[1000];
     for (uint32_t i = 0; i < file->wanted; i++) {
         files->requested = files->requested || file->wanted_of[i] == daemon->self;
     }
-    compare_for_displays(daemon, &daemon->member[place], file);
+    compare_for_displays(daemon, member, file);
     if (files->promised != 0 && file->digest == files->promised && file->text[0] != '\0') {
         files->promised = 0; /* one attempt per request */
         if (daemon_files_parse(daemon, member, file, &theirs)) {
@@ -130,20 +124,19 @@ void daemon_files_receive(struct daemon *daemon, const struct member *member,
             daemon->proposals.check_next = daemon->now;
         }
     }
-    if (file->text[0] == '\0' || files->differs[place].until == 0 ||
+    if (file->text[0] == '\0' || member->differs.until == 0 ||
         daemon_latest_edition(daemon)->conf == NULL ||
-        (file->digest != files->differs[place].digest && !foreign) ||
-        files->differs[place].tries == TRIES) {
+        (file->digest != member->differs.digest && !foreign) || member->differs.tries == TRIES) {
         return;
     }
-    files->differs[place].tries++;
+    member->differs.tries++;
     if (!daemon_files_parse(daemon, member, file, &theirs)) {
         return;
     }
     conf_difference(daemon_latest_edition(daemon)->conf, theirs.conf, difference,
                     sizeof difference);
     if (strcmp(difference, "nothing") != 0 || daemon->configs.pending.conf == NULL) {
-        log_difference(daemon, place, difference); /* not of a file that was just loaded here */
+        log_difference(daemon, member, difference); /* not of a file that was just loaded here */
     }
     if (foreign) { /* it may have lower limits */
         edition_move(&daemon->configs.foreign, &theirs);
@@ -160,7 +153,8 @@ static void request_files(struct daemon *daemon) {
     for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
         struct core_member_state state = {0};
         (void)core_member_state(daemon->core, daemon->member[i].hash, &state);
-        if (files->differs[i].until != 0 || daemon->now < daemon->member[i].comparison.until ||
+        if (daemon->member[i].differs.until != 0 ||
+            daemon->now < daemon->member[i].comparison.until ||
             (files->promised != 0 && state.proposed == files->promised)) {
             wanted[count++] = daemon->member[i].hash;
         }
@@ -195,8 +189,9 @@ void daemon_files_send(struct daemon *daemon, uint64_t load) {
 void daemon_files_tick(struct daemon *daemon) {
     struct files *files = &daemon->files;
     for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
-        if (files->differs[i].until != 0 && daemon->now >= files->differs[i].until) {
-            log_difference(daemon, i, NULL);
+        if (daemon->member[i].differs.until != 0 &&
+            daemon->now >= daemon->member[i].differs.until) {
+            log_difference(daemon, &daemon->member[i], NULL);
         }
     }
     request_files(daemon);
