@@ -30,7 +30,7 @@ int journal_order(const void *one, const void *other) {
 static bool has_id(const struct journal *journal, const json_t *entry) {
     const char *id = ask_text(entry, "id");
     for (size_t i = 0; i < journal->count; i++) {
-        if (strcmp(ask_text(journal->entry[i], "id"), id) == 0) {
+        if (ask_says(journal->entry[i], "id", id)) {
             return true;
         }
     }
@@ -43,7 +43,7 @@ static uint64_t hash_of(const json_t *entry) {
 }
 
 static bool is_reply(const json_t *entry) {
-    return strcmp(ask_text(entry, "kind"), "reply") == 0;
+    return ask_says(entry, "kind", "reply");
 }
 
 /* Remove the oldest entry of this class if there are too many. A night of replies must not displace

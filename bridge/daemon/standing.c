@@ -24,10 +24,6 @@ struct listing {
     bool agreed;      /* all members in contact have the same configuration */
 };
 
-static bool is(const json_t *entry, const char *key, const char *text) {
-    return strcmp(ask_text(entry, key), text) == 0;
-}
-
 /* Copy a standing. A note has a beginning, and ends with another text. */
 static struct standing stands(const char *state, const char *note, const char *more) {
     struct standing out = {.state = state};
@@ -45,7 +41,7 @@ static struct standing stands_uncommitted(const struct listing *listing, bool in
 static void add_live(struct listing *listing, json_t *entry, struct standing standing) {
     (void)json_object_set_new(entry, "state", json_string(standing.state));
     (void)json_object_set_new(entry, "note", text_json(standing.note));
-    if (is(entry, "state", "in force")) {
+    if (ask_says(entry, "state", "in force")) {
         (void)json_object_set(listing->covered, ask_text(entry, "of"), entry);
     }
     (void)json_object_set_new(listing->live, ask_text(entry, "id"), entry);
@@ -150,7 +146,7 @@ static uint64_t height(const json_t *entry, const char *key) {
 static struct standing judge_file(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = ask_text(entry, "node");
-    const bool limit = !is(entry, "of", "");
+    const bool limit = !ask_says(entry, "of", "");
     const bool shared = json_object_get(entry, "epoch") != NULL;
     const struct member *member = daemon_member(daemon, deal_hash_text(node));
     uint64_t digest = 0;
@@ -183,13 +179,13 @@ static struct standing judge_override(struct listing *listing, json_t *entry) {
     const json_t *later = swap_later(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, ask_text(entry, "of"));
     const int64_t until = ask_number(entry, "until");
-    if (is(entry, "kind", "clear")) {
+    if (ask_says(entry, "kind", "clear")) {
         return later != NULL   ? stands("replaced", "", "")
                : cover != NULL ? stands_uncommitted(listing, false)
                                : stands("in force", "", "");
     }
     if (later != NULL && ask_number(later, "at_ms") / 1000 < until) {
-        return stands(is(later, "kind", "clear") ? "cleared" : "replaced", "", "");
+        return stands(ask_says(later, "kind", "clear") ? "cleared" : "replaced", "", "");
     }
     return stands(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
 }
@@ -197,15 +193,15 @@ static struct standing judge_override(struct listing *listing, json_t *entry) {
 static struct standing judge_node(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, ask_text(entry, "of"));
-    const bool lists = is(entry, "kind", "add") || is(entry, "kind", "remove");
+    const bool lists = ask_says(entry, "kind", "add") || ask_says(entry, "kind", "remove");
     if (swap_later(listing, entry, lists ? "member" : "drain", "") != NULL) {
         return stands("replaced", "", "");
     }
-    if (committed != NULL && is(entry, "kind", "drain")) {
+    if (committed != NULL && ask_says(entry, "kind", "drain")) {
         return stands("ended", "", ""); /* unless it is live */
     }
-    const bool done =
-        lists ? (member != NULL) == is(entry, "kind", "add") : member == NULL || !member->drained;
+    const bool done = lists ? (member != NULL) == ask_says(entry, "kind", "add")
+                            : member == NULL || !member->drained;
     return done                                            ? stands("in force", "", "")
            : listing->daemon->configs.pending.conf != NULL ? stands_uncommitted(listing, false)
                                                            : stands("ended", "", "");
@@ -214,11 +210,12 @@ static struct standing judge_node(struct listing *listing, json_t *entry) {
 /* Call it for all entries, the newest first. */
 static struct standing judge(struct listing *listing, json_t *entry) {
     const json_t *live = json_object_get(listing->live, ask_text(entry, "id"));
-    const struct standing standing =
-        is(entry, "kind", "file") ? judge_file(listing, entry)
-        : is(entry, "kind", "override") || is(entry, "kind", "reply") || is(entry, "kind", "clear")
-            ? judge_override(listing, entry)
-            : judge_node(listing, entry);
+    const struct standing standing = ask_says(entry, "kind", "file") ? judge_file(listing, entry)
+                                     : ask_says(entry, "kind", "override") ||
+                                             ask_says(entry, "kind", "reply") ||
+                                             ask_says(entry, "kind", "clear")
+                                         ? judge_override(listing, entry)
+                                         : judge_node(listing, entry);
     return live != NULL ? stands(ask_text(live, "state"), ask_text(live, "note"), "") : standing;
 }
 
@@ -234,7 +231,7 @@ static json_t *describe(const json_t *entry) {
     const bool from = json_object_get(entry, "from") != NULL;
     const bool to = json_object_get(entry, "to") != NULL;
     for (size_t i = 0; i < sizeof deeds / sizeof *deeds; i++) {
-        if (is(entry, "kind", deeds[i][0])) {
+        if (ask_says(entry, "kind", deeds[i][0])) {
             return json_sprintf("%s %s", of, deeds[i][1]);
         }
     }
@@ -269,12 +266,12 @@ static json_t *make_row(const json_t *entry, const struct standing *standing) {
 static bool join_rows(json_t *rows, const json_t *row) {
     static const char *const same[] = {"kind", "what", "user", "reason", "how", "state", "note"};
     json_t *node = json_array_get(json_object_get(row, "nodes"), 0);
-    for (size_t i = json_array_size(rows); is(row, "kind", "file") && i > 0; i--) {
+    for (size_t i = json_array_size(rows); ask_says(row, "kind", "file") && i > 0; i--) {
         const json_t *later = json_array_get(rows, i - 1);
         json_t *nodes = json_object_get(later, "nodes");
         bool equal = ask_number(later, "at") - ask_number(row, "at") < TOGETHER_MS / 1000;
         for (size_t j = 0; equal && j < sizeof same / sizeof *same; j++) {
-            equal = is(later, same[j], ask_text(row, same[j]));
+            equal = ask_says(later, same[j], ask_text(row, same[j]));
         }
         for (size_t j = 0; equal && j < json_array_size(nodes); j++) {
             equal = !json_equal(json_array_get(nodes, j), node);
@@ -328,9 +325,10 @@ json_t *daemon_recorded(void *daemon, int64_t since, const char *find) {
     }
     for (size_t i = 0; i < count; i++) {
         const struct standing standing = judge(&listing, all[i]);
-        const bool lasts = json_object_get(listing.live, ask_text(all[i], "id")) != NULL ||
-                           strcmp(standing.state, "waiting") == 0 ||
-                           (is(all[i], "kind", "drain") && strcmp(standing.state, "in force") == 0);
+        const bool lasts =
+            json_object_get(listing.live, ask_text(all[i], "id")) != NULL ||
+            strcmp(standing.state, "waiting") == 0 ||
+            (ask_says(all[i], "kind", "drain") && strcmp(standing.state, "in force") == 0);
         if ((!lasts && ask_number(all[i], "at_ms") / 1000 < since) || !is_found(all[i], find)) {
             continue;
         }

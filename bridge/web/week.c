@@ -294,7 +294,7 @@ static json_t *read_waits(const char *segment) {
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(bulletin, "trouble"), i, entry) {
-        if (strcmp(ask_text(entry, "kind"), TROUBLE_WAITS) == 0) {
+        if (ask_says(entry, "kind", TROUBLE_WAITS)) {
             (void)json_object_set_new(waits, ask_text(entry, "about"),
                                       json_integer(ask_number(entry, "wait_ms")));
         }

@@ -18,6 +18,10 @@ bool ask_is(const json_t *object, const char *key) {
     return json_is_true(json_object_get(object, key));
 }
 
+bool ask_says(const json_t *object, const char *key, const char *text) {
+    return strcmp(ask_text(object, key), text) == 0;
+}
+
 /* Make a table of the rows in an array of the answer. */
 static bool take_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
     const json_t *array = json_object_get(answer, key);
@@ -56,7 +60,7 @@ bool answer_take(struct snapshot *snapshot, json_t *answer, bool debug) {
         qsort(snapshot->node, snapshot->nodes, sizeof(json_t *), by_name);
     }
     for (size_t i = 0; i < snapshot->events; i++) {
-        if (debug || strcmp(ask_text(snapshot->event[i], "level"), "debug") != 0) {
+        if (debug || !ask_says(snapshot->event[i], "level", "debug")) {
             snapshot->event[kept++] = snapshot->event[i];
         }
     }

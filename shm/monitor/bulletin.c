@@ -66,7 +66,7 @@ const json_t *bulletin_node(const json_t *bulletin, const char *name) {
     size_t i;
     json_t *node;
     json_array_foreach(json_object_get(bulletin, "cluster"), i, node) {
-        if (strcmp(ask_text(node, "name"), name) == 0) {
+        if (ask_says(node, "name", name)) {
             return node;
         }
     }
@@ -78,9 +78,8 @@ const json_t *bulletin_entry(const json_t *bulletin, const char *kind, const cha
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(bulletin, "trouble"), i, entry) {
-        if (strcmp(ask_text(entry, "kind"), kind) == 0 &&
-            (node == NULL || strcmp(ask_text(entry, "node"), node) == 0) &&
-            (about == NULL || strcmp(ask_text(entry, "about"), about) == 0)) {
+        if (ask_says(entry, "kind", kind) && (node == NULL || ask_says(entry, "node", node)) &&
+            (about == NULL || ask_says(entry, "about", about))) {
             return entry;
         }
     }

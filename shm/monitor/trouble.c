@@ -131,8 +131,7 @@ void trouble_add_json(struct troubles *out, const json_t *entry, int64_t wait_ms
                                   .advice = ask_text(entry, "advice"),
                                   .command = ask_text(entry, "command")};
     for (enum trouble_level level = TROUBLE_NOTE; level <= TROUBLE_CRITICAL; level++) {
-        facts.level =
-            strcmp(ask_text(entry, "level"), trouble_word(level)) == 0 ? level : facts.level;
+        facts.level = ask_says(entry, "level", trouble_word(level)) ? level : facts.level;
     }
     if (strcmp(facts.kind, TROUBLE_WAITS) == 0) {
         facts.level = facts.wait_ms > wait_ms ? TROUBLE_WARNING : TROUBLE_NOTE;

@@ -39,8 +39,7 @@ void trouble_write_kept(const json_t *bulletin, int unused, int reserve, unsigne
     size_t i;
     json_t *node;
     json_array_foreach(json_object_get(bulletin, "cluster"), i, node) {
-        if (strcmp(ask_text(node, "state"), "down") == 0 &&
-            strcmp(ask_text(node, "role"), "witness") != 0) {
+        if (ask_says(node, "state", "down") && !ask_says(node, "role", "witness")) {
             name = down++ == 0 ? ask_text(node, "name") : name;
         }
     }
@@ -343,10 +342,9 @@ static void add_posted(const struct snapshot *snapshot, int64_t wait_ms, struct 
         const char *kind = ask_text(entry, "kind");
         const bool of_counter =
             strcmp(kind, TROUBLE_WAITS) == 0 || strcmp(kind, TROUBLE_OVERRIDE) == 0;
-        if ((of_counter && snapshot->only != NULL &&
-             strcmp(ask_text(entry, "about"), snapshot->only) != 0) ||
+        if ((of_counter && snapshot->only != NULL && !ask_says(entry, "about", snapshot->only)) ||
             (snapshot->segment.stat.session && strcmp(kind, "no-session") == 0 &&
-             strcmp(ask_text(entry, "node"), out->node) == 0)) {
+             ask_says(entry, "node", out->node))) {
             continue;
         }
         trouble_add_json(out, entry, wait_ms);

@@ -63,7 +63,7 @@ static void add_holders(FILE *line, const struct snapshot *snapshot) {
         const char *state = ask_text(snapshot->node[i], "state");
         const char *posted = ask_text(bulletin_node(snapshot->bulletin, name), "state");
         if ((strcmp(state, "silent") == 0 || strcmp(state, "no contact") == 0) &&
-            strcmp(ask_text(snapshot->node[i], "role"), "witness") != 0) {
+            !ask_says(snapshot->node[i], "role", "witness")) {
             fprintf(line, "%s%s %s", open ? ", " : " (", name,
                     *posted == '\0'               ? state
                     : strcmp(posted, "down") == 0 ? "down"
