@@ -432,9 +432,7 @@ void check_limits(struct parse *parse) {
         add_limits(parse, stanza);
     }
     tdestroy(parse->grouped, keep);
-    if (conf->limits > 0) {
-        qsort(conf->limit, conf->limits, sizeof *conf->limit, section_order);
-    }
+    array_sort(conf->limit, conf->limits, sizeof *conf->limit, section_order);
     if (!errors_any(&parse->errors)) {
         check_overlaps(parse, false);
         check_overlaps(parse, true);

@@ -5,6 +5,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/array.h"
+
 const char *ask_text(const json_t *object, const char *key) {
     const char *text = json_string_value(json_object_get(object, key));
     return text != NULL ? text : "";
@@ -113,16 +115,12 @@ bool answer_take_counters(struct snapshot *snapshot, json_t *answer, const char 
     size_t i;
     json_t *item;
 
-    if (snapshot->counters > 0) {
-        qsort(snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
-    }
+    array_sort(snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
     json_array_foreach(rows != NULL ? counters : NULL, i, item) {
-        const struct counter_row *here = NULL;
+
         (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", ask_text(item, "name"));
-        if (snapshot->counters > 0) {
-            here = bsearch(&wanted, snapshot->counter, snapshot->counters, sizeof *rows,
-                           by_counter_name);
-        }
+        const struct counter_row *here = array_search(
+            &wanted, snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
         if (only == NULL || strcmp(wanted.stat.name, only) == 0) {
             take_counter(&rows[kept++], item, here != NULL ? here : &unknown);
         }

@@ -106,9 +106,7 @@ static int by_cookie(const void *one, const void *other) {
  * can send a connection twice if others begin or end meanwhile. */
 static void arrange(struct connections *out, const struct ifaddrs *own) {
     size_t kept = 0;
-    if (out->count > 0) {
-        qsort(out->row, out->count, sizeof *out->row, by_cookie);
-    }
+    array_sort(out->row, out->count, sizeof *out->row, by_cookie);
     for (size_t i = 0; i < out->count; i++) {
         const struct connection_row *row = &out->row[i];
         if (i > 0 && row->cookie == row[-1].cookie) {

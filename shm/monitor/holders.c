@@ -66,7 +66,7 @@ static void read_program(pid_t pid, char out[16]) {
 /* ---- the processes that hold slots ---- */
 
 struct owner_slots {
-    uint32_t index; /* first, for by_index() */
+    uint32_t index; /* first, for array_compare_numbers() */
     pid_t pid;
     uid_t user; /* (uid_t)-1: unknown, because the process has ended, or is of a container */
     char program[16];
@@ -97,15 +97,11 @@ static int add_owner(const struct slotshare_owner_stat *owner, void *arg) {
     return 0;
 }
 
-static int by_index(const void *one, const void *other) {
-    const uint32_t a = *(const uint32_t *)one, b = *(const uint32_t *)other;
-    return (a > b) - (a < b);
-}
-
 static int add_slot(const struct slotshare_slot_stat *slot, void *arg) {
     const struct holders *holders = arg;
-    struct owner_slots *row = bsearch(&slot->owner, holders->row + holders->first,
-                                      holders->count - holders->first, sizeof *row, by_index);
+    struct owner_slots *row =
+        bsearch(&slot->owner, holders->row + holders->first, holders->count - holders->first,
+                sizeof *row, array_compare_numbers);
     if (row != NULL) {
         row->records++;
         row->old += slot->age_ms > holders->old_ms;
@@ -297,9 +293,7 @@ struct holders_found holders_compare(struct holders *holders, struct connections
         find_processes(connections);
         qsort(connections->row, connections->count, sizeof *connections->row, by_holder);
     }
-    if (holders->count > 0) {
-        qsort(holders->row, holders->count, sizeof *holders->row, by_age);
-    }
+    array_sort(holders->row, holders->count, sizeof *holders->row, by_age);
     for (size_t i = 0; i < connections->count; i++) {
         const struct connection_row *row = &connections->row[i];
         if (i == 0 || by_holder(row - 1, row) != 0) {

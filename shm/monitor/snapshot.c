@@ -106,9 +106,7 @@ int snapshot_by_use(const void *one, const void *other) {
 }
 
 static void keep_most_used(struct snapshot *out, size_t most) {
-    if (out->counters > 0) {
-        qsort(out->counter, out->counters, sizeof *out->counter, snapshot_by_use);
-    }
+    array_sort(out->counter, out->counters, sizeof *out->counter, snapshot_by_use);
     if (out->counters > most) {
         out->left_out += out->counters - most;
         out->counters = most;
@@ -215,22 +213,13 @@ static int visit_blocked(const struct slotshare_blocked_stat *stat, void *arg) {
 
 /* ---- relations between rows, which are in the order of their indexes ---- */
 
-static int by_index(const void *one, const void *other) {
-    const uint32_t a = *(const uint32_t *)one;
-    const uint32_t b = *(const uint32_t *)other;
-
-    return (a > b) - (a < b);
-}
-
 static struct owner_row *find_owner(const struct snapshot *in, uint32_t index) {
-    return in->owners == 0 ? NULL
-                           : bsearch(&index, in->owner, in->owners, sizeof *in->owner, by_index);
+    return array_search(&index, in->owner, in->owners, sizeof *in->owner, array_compare_numbers);
 }
 
 static struct counter_row *find_counter(const struct snapshot *in, uint32_t index) {
-    return in->counters == 0
-               ? NULL
-               : bsearch(&index, in->counter, in->counters, sizeof *in->counter, by_index);
+    return array_search(&index, in->counter, in->counters, sizeof *in->counter,
+                        array_compare_numbers);
 }
 
 /* Replace threads by a number in the row of their process. A thread without a leader stays. */

@@ -11,6 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "conf/array.h"
 #include "shm/monitor/answer.h"
 #include "shm/monitor/clock.h"
 #include "shm/monitor/holders.h"
@@ -161,17 +162,12 @@ static bool compare(struct lookout *lookout, struct holders *owners, size_t *wit
     return true;
 }
 
-static int from_high_to_low(const void *one, const void *other) {
-    const uint32_t a = *(const uint32_t *)one, b = *(const uint32_t *)other;
-    return (a < b) - (a > b);
-}
-
 /* Return the highest number that FOUND of the last looks have reached. */
 static uint32_t lasting(const struct lookout *lookout) {
     uint32_t found[LOOKS];
     memcpy(found, lookout->found, sizeof found);
-    qsort(found, LOOKS, sizeof *found, from_high_to_low);
-    return found[FOUND - 1];
+    qsort(found, LOOKS, sizeof *found, array_compare_numbers);
+    return found[LOOKS - FOUND];
 }
 
 static bool is_named(const json_t *holders) {
