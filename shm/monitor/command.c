@@ -46,31 +46,22 @@ static bool parse_value(const struct option_row *row, const char *text, int64_t 
 
 static bool store(const char *program, const struct option_row *row, const char *text,
                   void *settings) {
-    char *place = (char *)settings + row->offset;
-    int64_t value = 0;
+    void *place = (char *)settings + row->offset;
 
-    switch (row->kind) {
-    case OPTION_FLAG:
-        *(bool *)(void *)place = true;
-        return true;
-    case OPTION_TEXT:
-        if (row->high > 0 && strlen(text) > (size_t)row->high) {
-            fprintf(stderr, "%s: --%s: write at most %" PRId64 " bytes\n", program, row->name,
-                    row->high);
-            return false;
-        }
-        memcpy(place, &text, sizeof text);
-        return true;
-    default:
-        break;
-    }
-    if (!parse_value(row, text, &value)) {
+    if (row->kind == OPTION_FLAG) {
+        *(bool *)place = true;
+    } else if (row->kind == OPTION_TEXT && row->high > 0 && strlen(text) > (size_t)row->high) {
+        fprintf(stderr, "%s: --%s: write at most %" PRId64 " bytes\n", program, row->name,
+                row->high);
+        return false;
+    } else if (row->kind == OPTION_TEXT) {
+        *(const char **)place = text;
+    } else if (!parse_value(row, text, place)) {
         fprintf(stderr, "%s: --%s: '%s' is not ", program, row->name, text);
         print_range(stderr, row);
         fputc('\n', stderr);
         return false;
     }
-    memcpy(place, &value, sizeof value);
     return true;
 }
 

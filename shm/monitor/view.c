@@ -24,45 +24,31 @@ bool view_is_text(const struct view_column *column) {
 }
 
 const char *view_text(const struct view_column *column, const void *row) {
-    const char *place = (const char *)row + column->offset;
-    const char *text = place;
-
-    if (column->type == VIEW_MEMBER_TEXT) {
-        return ask_text(*(json_t *const *)row, column->field);
-    }
-    if (column->type == VIEW_STRING) {
-        memcpy(&text, place, sizeof text);
-    }
-    return text;
+    const void *place = (const char *)row + column->offset;
+    return column->type == VIEW_MEMBER_TEXT ? ask_text(*(json_t *const *)row, column->field)
+           : column->type == VIEW_STRING    ? *(const char *const *)place
+                                            : place;
 }
 
 int64_t view_number(const struct view_column *column, const void *row) {
-    const char *place = (const char *)row + column->offset;
-    int plain = 0;
-    uint32_t small = 0;
-    uint64_t large = 0;
-    int64_t wide = 0;
+    const void *place = (const char *)row + column->offset;
     const json_t *member = NULL;
 
     switch (column->type) {
     case VIEW_INT:
     case VIEW_BOOL:
-        memcpy(&plain, place, sizeof plain);
-        return plain;
+        return *(const int *)place;
     case VIEW_UINT32:
-        memcpy(&small, place, sizeof small);
-        return small;
+        return *(const uint32_t *)place;
     case VIEW_UINT64:
-        memcpy(&large, place, sizeof large);
-        return large > INT64_MAX ? INT64_MAX : (int64_t)large;
+        return *(const uint64_t *)place > INT64_MAX ? INT64_MAX : *(const int64_t *)place;
     case VIEW_MEMBER_NUMBER:
         member = json_object_get(*(json_t *const *)row, column->field);
         return json_is_integer(member) ? json_integer_value(member) : -1;
     case VIEW_MEMBER_BOOL:
         return ask_is(*(json_t *const *)row, column->field);
     default:
-        memcpy(&wide, place, sizeof wide);
-        return wide;
+        return *(const int64_t *)place;
     }
 }
 
