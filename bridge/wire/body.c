@@ -18,6 +18,7 @@ struct shape {
     const ProtobufCMessageDescriptor *type;
     size_t size; /* of our structure */
     struct field field[21];
+    Wire__Envelope__BodyCase body; /* if it is a message of an envelope */
 };
 
 #define PAIR(ours, member, theirs, name)                                                           \
@@ -28,122 +29,73 @@ struct shape {
 #define FIELD(ours, theirs, member) PAIR(ours, member, theirs, member)
 
 static const struct shape term = {
-    &wire__term__descriptor,
-    sizeof(struct core_term),
-    {FIELD(core_term, Term, number), FIELD(core_term, Term, candidate)}};
+    &wire__term__descriptor, sizeof(struct core_term),
+    .field = {FIELD(core_term, Term, number), FIELD(core_term, Term, candidate)}};
 
 static const struct shape session = {
-    &wire__session__descriptor,
-    sizeof(struct core_session),
-    {FIELD(core_session, Session, term), FIELD(core_session, Session, number)}};
+    &wire__session__descriptor, sizeof(struct core_session),
+    .field = {FIELD(core_session, Session, term), FIELD(core_session, Session, number)}};
 
 static const struct shape record = {
-    &wire__record__descriptor,
-    sizeof(struct core_record),
-    {FIELD(core_record, Record, cap), FIELD(core_record, Record, held),
-     FIELD(core_record, Record, in_use), FIELD(core_record, Record, wants),
-     FIELD(core_record, Record, limit), FIELD(core_record, Record, grant),
-     FIELD(core_record, Record, first)}};
+    &wire__record__descriptor, sizeof(struct core_record),
+    .field = {FIELD(core_record, Record, cap), FIELD(core_record, Record, held),
+              FIELD(core_record, Record, in_use), FIELD(core_record, Record, wants),
+              FIELD(core_record, Record, limit), FIELD(core_record, Record, grant),
+              FIELD(core_record, Record, first)}};
 
 static const struct shape grant = {
-    &wire__grant__descriptor,
-    sizeof(struct core_grant),
-    {FIELD(core_grant, Grant, share), FIELD(core_grant, Grant, grant)}};
+    &wire__grant__descriptor, sizeof(struct core_grant),
+    .field = {FIELD(core_grant, Grant, share), FIELD(core_grant, Grant, grant)}};
 
 static const struct shape part = {
-    &wire__part__descriptor,
-    sizeof(struct core_part),
-    {FIELD(core_part, Part, to), FIELD(core_part, Part, boot), FIELD(core_part, Part, ack),
-     FIELD(core_part, Part, session), FIELD(core_part, Part, admission),
-     FIELD(core_part, Part, grant_floor), FIELD(core_part, Part, processed)}};
+    &wire__part__descriptor, sizeof(struct core_part),
+    .field = {FIELD(core_part, Part, to), FIELD(core_part, Part, boot), FIELD(core_part, Part, ack),
+              FIELD(core_part, Part, session), FIELD(core_part, Part, admission),
+              FIELD(core_part, Part, grant_floor), FIELD(core_part, Part, processed)}};
 
 static const struct shape total = {
-    &wire__total__descriptor,
-    sizeof(struct wire_total),
-    {PAIR(wire_total, name, Total, counter), FIELD(wire_total, Total, in_use),
-     FIELD(wire_total, Total, wants), FIELD(wire_total, Total, oldest_ms),
-     FIELD(wire_total, Total, drain_ms)}};
+    &wire__total__descriptor, sizeof(struct wire_total),
+    .field = {PAIR(wire_total, name, Total, counter), FIELD(wire_total, Total, in_use),
+              FIELD(wire_total, Total, wants), FIELD(wire_total, Total, oldest_ms),
+              FIELD(wire_total, Total, drain_ms)}};
 
-/* The messages of an envelope. */
+/* The messages of an envelope. Each has a macro for its fields. */
+#define KIND(kind, type, ours, ...)                                                                \
+    [WIRE_##kind] = {&wire__##type##__descriptor,                                                  \
+                     sizeof(struct ours),                                                          \
+                     {__VA_ARGS__},                                                                \
+                     WIRE__ENVELOPE__BODY_##kind}
+#define BEAT(member) FIELD(core_heartbeat, Heartbeat, member)
+#define DEAL(member) FIELD(core_deal, Deal, member)
+#define REQUEST(member) FIELD(core_vote_request, VoteRequest, member)
+#define VOTE(member) FIELD(core_vote, Vote, member)
+#define TOTALS(member) FIELD(wire_totals, Totals, member)
+#define CHANGES(member) FIELD(wire_changes, Changes, member)
+#define OF_FILE(member) FIELD(wire_file, File, member)
+#define REPORT(member) FIELD(back_off_report, Report, member)
+
 static const struct shape kinds[WIRE_KINDS] = {
-    [WIRE_HEARTBEAT] = {&wire__heartbeat__descriptor,
-                        sizeof(struct core_heartbeat),
-                        {FIELD(core_heartbeat, Heartbeat, boot),
-                         FIELD(core_heartbeat, Heartbeat, generation),
-                         FIELD(core_heartbeat, Heartbeat, sequence),
-                         FIELD(core_heartbeat, Heartbeat, term),
-                         FIELD(core_heartbeat, Heartbeat, session),
-                         FIELD(core_heartbeat, Heartbeat, epoch),
-                         FIELD(core_heartbeat, Heartbeat, epoch_digest),
-                         FIELD(core_heartbeat, Heartbeat, proposed),
-                         FIELD(core_heartbeat, Heartbeat, ready),
-                         FIELD(core_heartbeat, Heartbeat, ready_digest),
-                         PAIR(core_heartbeat, vouched, Heartbeat, n_vouched_dead),
-                         FIELD(core_heartbeat, Heartbeat, vouched_dead),
-                         FIELD(core_heartbeat, Heartbeat, echo_term),
-                         FIELD(core_heartbeat, Heartbeat, echo_time),
-                         FIELD(core_heartbeat, Heartbeat, age),
-                         FIELD(core_heartbeat, Heartbeat, join),
-                         FIELD(core_heartbeat, Heartbeat, leaving),
-                         FIELD(core_heartbeat, Heartbeat, gone),
-                         FIELD(core_heartbeat, Heartbeat, unheard),
-                         FIELD(core_heartbeat, Heartbeat, reach)}},
-    [WIRE_DEAL] = {&wire__deal__descriptor,
-                   sizeof(struct core_deal),
-                   {FIELD(core_deal, Deal, term), FIELD(core_deal, Deal, time),
-                    FIELD(core_deal, Deal, since), FIELD(core_deal, Deal, starts_known),
-                    FIELD(core_deal, Deal, epoch), FIELD(core_deal, Deal, epoch_digest),
-                    FIELD(core_deal, Deal, agreed), FIELD(core_deal, Deal, agreed_digest),
-                    FIELD(core_deal, Deal, minority), FIELD(core_deal, Deal, whole),
-                    FIELD(core_deal, Deal, gone)}},
-    [WIRE_VOTE_REQUEST] = {&wire__vote_request__descriptor,
-                           sizeof(struct core_vote_request),
-                           {FIELD(core_vote_request, VoteRequest, boot),
-                            FIELD(core_vote_request, VoteRequest, generation),
-                            FIELD(core_vote_request, VoteRequest, term),
-                            FIELD(core_vote_request, VoteRequest, round),
-                            FIELD(core_vote_request, VoteRequest, minority)}},
-    [WIRE_VOTE] = {&wire__vote__descriptor,
-                   sizeof(struct core_vote),
-                   {FIELD(core_vote, Vote, to), FIELD(core_vote, Vote, to_boot),
-                    FIELD(core_vote, Vote, to_generation), FIELD(core_vote, Vote, round),
-                    FIELD(core_vote, Vote, granted), FIELD(core_vote, Vote, term)}},
-    [WIRE_TOTALS] = {&wire__totals__descriptor,
-                     sizeof(struct wire_totals),
-                     {FIELD(wire_totals, Totals, sweep), FIELD(wire_totals, Totals, number),
-                      FIELD(wire_totals, Totals, last), FIELD(wire_totals, Totals, no_session),
-                      FIELD(wire_totals, Totals, connections), FIELD(wire_totals, Totals, time),
-                      FIELD(wire_totals, Totals, release), FIELD(wire_totals, Totals, reports),
-                      PAIR(wire_totals, lost, Totals, n_lost),
-                      PAIR(wire_totals, lost_of, Totals, lost)}},
-    [WIRE_CHANGES] = {&wire__changes__descriptor,
-                      sizeof(struct wire_changes),
-                      {FIELD(wire_changes, Changes, text), FIELD(wire_changes, Changes, sum),
-                       FIELD(wire_changes, Changes, lowerings),
-                       FIELD(wire_changes, Changes, journal)}},
-    [WIRE_FILE] = {&wire__file__descriptor,
-                   sizeof(struct wire_file),
-                   {PAIR(wire_file, wanted, File, n_wanted),
-                    PAIR(wire_file, wanted_of, File, wanted), FIELD(wire_file, File, digest),
-                    FIELD(wire_file, File, text), FIELD(wire_file, File, load)}},
-    [WIRE_REPORT] = {&wire__report__descriptor,
-                     sizeof(struct back_off_report),
-                     {FIELD(back_off_report, Report, counter),
-                      FIELD(back_off_report, Report, in_use),
-                      FIELD(back_off_report, Report, connection),
-                      FIELD(back_off_report, Report, age_ms),
-                      FIELD(back_off_report, Report, reply)}},
-};
-
-static const Wire__Envelope__BodyCase bodies[WIRE_KINDS] = {
-    [WIRE_HEARTBEAT] = WIRE__ENVELOPE__BODY_HEARTBEAT,
-    [WIRE_DEAL] = WIRE__ENVELOPE__BODY_DEAL,
-    [WIRE_VOTE_REQUEST] = WIRE__ENVELOPE__BODY_VOTE_REQUEST,
-    [WIRE_VOTE] = WIRE__ENVELOPE__BODY_VOTE,
-    [WIRE_TOTALS] = WIRE__ENVELOPE__BODY_TOTALS,
-    [WIRE_CHANGES] = WIRE__ENVELOPE__BODY_CHANGES,
-    [WIRE_FILE] = WIRE__ENVELOPE__BODY_FILE,
-    [WIRE_REPORT] = WIRE__ENVELOPE__BODY_REPORT,
+    KIND(HEARTBEAT, heartbeat, core_heartbeat, BEAT(boot), BEAT(generation), BEAT(sequence),
+         BEAT(term), BEAT(session), BEAT(epoch), BEAT(epoch_digest), BEAT(proposed), BEAT(ready),
+         BEAT(ready_digest), PAIR(core_heartbeat, vouched, Heartbeat, n_vouched_dead),
+         BEAT(vouched_dead), BEAT(echo_term), BEAT(echo_time), BEAT(age), BEAT(join), BEAT(leaving),
+         BEAT(gone), BEAT(unheard), BEAT(reach)),
+    KIND(DEAL, deal, core_deal, DEAL(term), DEAL(time), DEAL(since), DEAL(starts_known),
+         DEAL(epoch), DEAL(epoch_digest), DEAL(agreed), DEAL(agreed_digest), DEAL(minority),
+         DEAL(whole), DEAL(gone)),
+    KIND(VOTE_REQUEST, vote_request, core_vote_request, REQUEST(boot), REQUEST(generation),
+         REQUEST(term), REQUEST(round), REQUEST(minority)),
+    KIND(VOTE, vote, core_vote, VOTE(to), VOTE(to_boot), VOTE(to_generation), VOTE(round),
+         VOTE(granted), VOTE(term)),
+    KIND(TOTALS, totals, wire_totals, TOTALS(sweep), TOTALS(number), TOTALS(last),
+         TOTALS(no_session), TOTALS(connections), TOTALS(time), TOTALS(release), TOTALS(reports),
+         PAIR(wire_totals, lost, Totals, n_lost), PAIR(wire_totals, lost_of, Totals, lost)),
+    KIND(CHANGES, changes, wire_changes, CHANGES(text), CHANGES(sum), CHANGES(lowerings),
+         CHANGES(journal)),
+    KIND(FILE, file, wire_file, PAIR(wire_file, wanted, File, n_wanted),
+         PAIR(wire_file, wanted_of, File, wanted), OF_FILE(digest), OF_FILE(text), OF_FILE(load)),
+    KIND(REPORT, report, back_off_report, REPORT(counter), REPORT(in_use), REPORT(connection),
+         REPORT(age_ms), REPORT(reply)),
 };
 
 void body_init(const ProtobufCMessageDescriptor *type, void *message) {
@@ -458,7 +410,7 @@ bool body_put(struct arena *arena, const struct wire_message *from, const struct
     if (body == NULL) {
         return false;
     }
-    to->body_case = bodies[from->kind];
+    to->body_case = kinds[from->kind].body;
     to->heartbeat = *body;
     return from->kind == WIRE_HEARTBEAT ? put_records(arena, &from->heartbeat, names, to->heartbeat)
            : from->kind == WIRE_DEAL    ? put_deal(arena, &from->deal, names, to->deal)
@@ -470,7 +422,7 @@ enum wire_result body_take(struct arena *arena, const Wire__Envelope *from,
                            const struct body_reader *reader, struct wire_message *to) {
     unsigned kind = 0;
 
-    while (kind < WIRE_KINDS && bodies[kind] != from->body_case) {
+    while (kind < WIRE_KINDS && kinds[kind].body != from->body_case) {
         kind++;
     }
     if (kind == WIRE_KINDS) {
