@@ -11,32 +11,29 @@
 enum { HOUR_S = 3600, HOURS_MAX = 100000 };
 
 struct settings {
-    const char *name, *directory;
+    struct ask ask;
     int64_t hours;
     bool json;
 };
 
 static const struct option_row option_rows[] = {
-    OPTION_ROW_NAME(AT(name)),
-    OPTION_ROW_DIRECTORY(AT(directory)),
+    OPTION_ROWS_SEGMENT,
     {0, OPTION_NUMBER, "hours", "N", AT(hours), 1, HOURS_MAX,
      "the last N hours (default: today and yesterday)"},
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0, "print one JSON object"},
     OPTION_ROW_HELP,
 };
 
-void sign_change(const char *name, const char *directory, const char *kind,
-                 const struct conf_override *of, const char *reason) {
-    char path[BRIDGE_PATH_MAX];
+void sign_change(const struct ask *ask, const char *kind, const struct conf_override *of) {
     char section[CONF_SECTION_TEXT];
     char ignored[1024]; /* a single host need not have a bridge */
     json_t *answer = NULL;
-    bridge_path(path, name, directory);
-    (void)bridge_ask(path,
+
+    (void)bridge_ask(ask->path,
                      json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
                                text_json(of != NULL ? conf_override_section(of, section) : ""),
                                "user", text_json(user_name()), "reason",
-                               text_json(reason != NULL ? reason : "")),
+                               text_json(ask->reason != NULL ? ask->reason : "")),
                      BRIDGE_ANSWER_MS, &answer, ignored, sizeof ignored);
     json_decref(answer);
 }
@@ -99,7 +96,6 @@ static void print_change(const json_t *change) {
 
 static int run(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = 0};
-    struct ask ask;
     json_t *answer = NULL;
     const int first = command_begin(self, argc, argv, &settings);
     if (argc - first > 1) {
@@ -107,9 +103,9 @@ static int run(const struct command *self, int argc, char **argv) {
     }
     const int64_t since =
         settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(-1);
-    ask_init(&ask, self->program, settings.name, settings.directory);
+    ask_init(&settings.ask, self);
     const int status =
-        ask_bridge(&ask,
+        ask_bridge(&settings.ask,
                    json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,
                              "find", text_json(first < argc ? argv[first] : "")),
                    &answer);

@@ -3,6 +3,7 @@
  * the scopes that set a limit. A segment also shows what is in use, and which processes and nodes
  * hold it. */
 #include <stdio.h>
+#include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 
@@ -14,7 +15,8 @@
 enum { PATIENCE_MS = 2000 };
 
 struct settings {
-    const char *config, *name, *directory;
+    struct ask ask;
+    const char *config;
     const char *binding, *domain, *host, *server;
     int64_t recipients;
     bool json;
@@ -22,10 +24,10 @@ struct settings {
 
 static const struct option_row option_rows[] = {
     {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0, "read only this configuration file"},
-    {'n', OPTION_TEXT, "name", "NAME", AT(name), 0, 0,
+    {'n', OPTION_TEXT, "name", "NAME", AT(ask.name), 0, 0,
      "read this segment, which has what is in force now (default:\n"
      "slotshare, when there is no --config)"},
-    OPTION_ROW_DIRECTORY(AT(directory)),
+    OPTION_ROW_DIRECTORY(AT(ask.directory)),
     OPTION_ROW_BINDING(AT(binding)),
     OPTION_ROW_DOMAIN(AT(domain)),
     OPTION_ROW_HOST(AT(host)),
@@ -70,20 +72,19 @@ static int read_rules(const struct ruleset *rules, struct found *out) {
 
 /* Add the nodes. If the bridge does not answer, the rest is shown anyway. */
 static void ask_nodes(const struct settings *settings, struct found *found) {
-    char path[BRIDGE_PATH_MAX];
+
     json_t *answer = NULL;
 
-    bridge_path(path, settings->name, settings->directory);
     json_t *question = json_pack("{s:s, s:o}", "command", "nodes", "counter",
                                  text_json(found_decisive(found)->counter));
-    if (bridge_ask(path, question, PATIENCE_MS, &answer, found->trouble, sizeof found->trouble) ==
-        BRIDGE_ANSWERED) {
+    if (bridge_ask(settings->ask.path, question, PATIENCE_MS, &answer, found->trouble,
+                   sizeof found->trouble) == BRIDGE_ANSWERED) {
         (void)answer_take(&found->snapshot, answer, true);
         answer = NULL;
     }
     json_decref(answer);
     if (found->snapshot.answered) {
-        found->status = ask_status(settings->name, settings->directory);
+        found->status = ask_status(&settings->ask);
     }
 }
 
@@ -135,16 +136,15 @@ static int explain(const struct command *self, const struct settings *settings,
     const char *program = self->program;
     struct limits limits;
     struct found found = {.connection = {settings->binding, settings->domain, settings->host}};
-    int status = limits_open(self, settings->config, settings->name, settings->directory, &limits);
+    int status = limits_open(self, settings->config, &settings->ask, &limits);
 
     limits.recipients = (unsigned)settings->recipients;
     found.target.text = settings->domain[0] != '\0' ? settings->domain
                         : settings->host[0] != '\0' ? settings->host
                                                     : settings->binding;
     if (status == EX_OK) {
-        found.conf = settings->config != NULL
-                         ? load_file(settings->config)
-                         : load_file_in_force(settings->name, settings->directory);
+        found.conf = settings->config != NULL ? load_file(settings->config)
+                                              : load_file_in_force(&settings->ask);
     }
     if (status == EX_OK && operand != NULL) {
         status = find_target(program, settings, operand, &limits, &found);
@@ -164,7 +164,7 @@ static int explain(const struct command *self, const struct settings *settings,
         }
     }
     status = status == EX_OK ? found.target.status : status;
-    target_free(&found.target);
+    free(found.target.mx.host);
     snapshot_free(&found.snapshot);
     json_decref(found.changes);
     conf_free(found.conf);
@@ -185,6 +185,9 @@ static int run(const struct command *self, int argc, char **argv) {
     }
     if (operand == NULL && !is_connection_given(&connection)) {
         return command_usage(self, "name a domain, an MX host, a limit or a counter");
+    }
+    if (settings.config == NULL) {
+        ask_init(&settings.ask, self);
     }
     return explain(self, &settings, operand);
 }

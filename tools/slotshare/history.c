@@ -13,14 +13,13 @@
 enum { HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34 };
 
 struct settings {
-    const char *name, *directory;
+    struct ask ask;
     int64_t hours;
     bool json;
 };
 
 static const struct option_row option_rows[] = {
-    OPTION_ROW_NAME(AT(name)),
-    OPTION_ROW_DIRECTORY(AT(directory)),
+    OPTION_ROWS_SEGMENT,
     {0, OPTION_NUMBER, "hours", "N", AT(hours), 1, HOURS_MAX,
      "the last N hours, with the current one (default: 24)"},
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0, "print one JSON object"},
@@ -103,15 +102,14 @@ static int ask_history(const struct command *self, const struct ask *ask, int64_
 
 static int run(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = HOURS};
-    struct ask ask;
     json_t *answer = NULL;
     const int first = command_begin(self, argc, argv, &settings);
     if (argc - first > 1) {
         return command_usage(self, "takes one COUNTER");
     }
     const char *counter = first < argc ? argv[first] : "";
-    ask_init(&ask, self->program, settings.name, settings.directory);
-    int status = ask_history(self, &ask, settings.hours, counter, &answer);
+    ask_init(&settings.ask, self);
+    int status = ask_history(self, &settings.ask, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;
     }

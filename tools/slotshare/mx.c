@@ -14,17 +14,18 @@
 enum { FORMAT_VERSION = 1 };
 
 struct settings {
-    const char *config, *name, *directory, *binding, *server;
+    struct ask ask;
+    const char *config, *binding, *server;
     bool json;
 };
 
 static const struct option_row option_rows[] = {
     {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0,
      "show the limits of this configuration file"},
-    {'n', OPTION_TEXT, "name", "NAME", AT(name), 0, 0,
+    {'n', OPTION_TEXT, "name", "NAME", AT(ask.name), 0, 0,
      "show the limits in force in this segment (default:\n"
      "slotshare, when there is no --config)"},
-    OPTION_ROW_DIRECTORY(AT(directory)),
+    OPTION_ROW_DIRECTORY(AT(ask.directory)),
     OPTION_ROW_BINDING(AT(binding)),
     {0, OPTION_TEXT, "server", "ADDRESS[:PORT]", AT(server), 0, 0,
      "ask this name server (default: those of /etc/resolv.conf)"},
@@ -118,7 +119,7 @@ static int run(const struct command *self, int argc, char **argv) {
     if (argc - first != 1) {
         return command_usage(self, "takes one domain");
     }
-    int status = limits_open(self, settings.config, settings.name, settings.directory, &limits);
+    int status = limits_open(self, settings.config, &settings.ask, &limits);
     if (status == EX_OK) {
         status = mx_look_up(self->program, argv[first], settings.server, &list);
         fputs(list.error, stderr);

@@ -14,15 +14,14 @@
 enum { SECONDS_MAX = 366 * 24 * 3600 };
 
 struct settings {
-    const char *name, *directory, *scope, *time, *reason;
+    struct ask ask;
+    const char *scope, *time;
     struct slotshare_section of;
-    int64_t wait_ms;
     bool all, json;
 };
 
 static const struct option_row option_rows[] = {
-    OPTION_ROW_NAME(AT(name)),
-    OPTION_ROW_DIRECTORY(AT(directory)),
+    OPTION_ROWS_SEGMENT,
     {0, OPTION_TEXT, "binding", "B", AT(of.binding), 0, 0, "of this sending identity"},
     {0, OPTION_TEXT, "domain", "D", AT(of.domain), 0, 0, "of this domain of recipients"},
     {0, OPTION_TEXT, "host", "H", AT(of.host), 0, 0, "of this MX host"},
@@ -37,8 +36,7 @@ static const struct option_row option_rows[] = {
     {'f', OPTION_TEXT, "for", "TIME", AT(time), 0, 0,
      "set: how long: a number and s, m, h or d, such as 90s or 1h; at most 366d"},
     {'a', OPTION_FLAG, "all", NULL, AT(all), 0, 0, "clear: all of them"},
-    OPTION_ROW_REASON(AT(reason)),
-    OPTION_ROW_WAIT(AT(wait_ms)),
+    OPTION_ROWS_CHANGE,
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0, "list: print one JSON object"},
     OPTION_ROW_HELP,
 };
@@ -95,11 +93,11 @@ static int change_here(const struct command *self, const struct settings *settin
     const bool set = !section->over;
     char error[4096] = "";
     slotshare *handle = NULL;
-    int status = open_segment(self->program, settings->name, settings->directory, false, &handle);
+    int status = open_segment(&settings->ask, false, &handle);
     if (status != EX_OK) {
         return status;
     }
-    (void)slotshare_sign(handle, user_name(), settings->reason);
+    (void)slotshare_sign(handle, user_name(), settings->ask.reason);
     int result = set ? slotshare_override_set(handle, &settings->of, (int)limit, (unsigned)seconds,
                                               error, sizeof error)
                      : slotshare_override_clear(handle, settings->all ? NULL : &settings->of, error,
@@ -108,8 +106,7 @@ static int change_here(const struct command *self, const struct settings *settin
     if (result != SLOTSHARE_OK) {
         return command_fail(self->program, result, error);
     }
-    sign_change(settings->name, settings->directory, set ? "override" : "clear",
-                settings->all ? NULL : section, settings->reason);
+    sign_change(&settings->ask, set ? "override" : "clear", settings->all ? NULL : section);
     puts("in force");
     return EX_OK;
 }
@@ -119,9 +116,9 @@ static int change_here(const struct command *self, const struct settings *settin
 static int list(const struct command *self, const struct settings *settings) {
     slotshare *handle = NULL;
     json_t *list = NULL;
-    int status = open_segment(self->program, settings->name, settings->directory, true, &handle);
+    int status = open_segment(&settings->ask, true, &handle);
     if (status == EX_OK) {
-        json_t *answer = ask_status(settings->name, settings->directory);
+        json_t *answer = ask_status(&settings->ask);
         const int result = changes_list(handle, answer, &list);
         status = result != SLOTSHARE_OK ? command_fail(self->program, result, "")
                  : settings->json       ? command_print_json(self->program, json_incref(list))
@@ -140,7 +137,6 @@ static int list(const struct command *self, const struct settings *settings) {
 
 static int change(const struct command *self, const struct settings *settings, bool set,
                   const char *operand) {
-    struct ask ask;
     struct conf_override override = {.over = !set};
     struct conf_changes new = {.overrides = 1, .override = &override};
     int64_t limit = 0;
@@ -158,15 +154,14 @@ static int change(const struct command *self, const struct settings *settings, b
     override.limit = (int32_t)limit;
     override.until = (uint64_t)(time(NULL) + seconds);
     override.ms = (uint64_t)seconds * 1000;
-    ask_init(&ask, self->program, settings->name, settings->directory);
-    return (settings->all || !is_of_counter(settings)) && ask_possible(&ask)
-               ? ask_change(&ask, &new, settings->all, settings->reason, settings->wait_ms)
+    return (settings->all || !is_of_counter(settings)) && ask_possible(&settings->ask)
+               ? ask_change(&settings->ask, &new, settings->all)
                : change_here(self, settings, &override, limit, seconds);
 }
 
 static int run(const struct command *self, int argc, char **argv) {
     static char unlimited[] = "unlimited";
-    struct settings settings = {.wait_ms = 2000};
+    struct settings settings = {.ask.wait_ms = 2000};
     for (int i = 1; i < argc; i++) {
         if (strcmp(argv[i], "-1") == 0) {
             argv[i] = unlimited; /* not an option */
@@ -187,6 +182,7 @@ static int run(const struct command *self, int argc, char **argv) {
     if ((settings.time != NULL && !set) || (settings.all && !clear)) {
         return command_usage(self, "--for is for set, --all for clear");
     }
+    ask_init(&settings.ask, self);
     const int status =
         set || clear ? change(self, &settings, set, operand[1]) : list(self, &settings);
     return command_flush(self->program, status);

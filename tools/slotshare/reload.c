@@ -13,20 +13,19 @@
 #include "tools/slotshare/commands.h"
 
 struct settings {
-    const char *name, *directory, *config, *reason;
-    int64_t wait_ms;
+    struct ask ask;
+    const char *config;
     bool dry_run, no_limits, all;
 };
 
 static const struct option_row option_rows[] = {
-    {'n', OPTION_TEXT, "name", "NAME", AT(name), 0, 0,
+    {'n', OPTION_TEXT, "name", "NAME", AT(ask.name), 0, 0,
      "the segment (default: what FILE says, else slotshare)"},
-    {0, OPTION_TEXT, "directory", "DIR", AT(directory), 0, 0,
+    {0, OPTION_TEXT, "directory", "DIR", AT(ask.directory), 0, 0,
      "where segments are (default: what FILE says, else $SLOTSHARE_DIR, else\n"
      "/run/slotshare)"},
     {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0, "the same as the operand FILE"},
-    OPTION_ROW_REASON(AT(reason)),
-    OPTION_ROW_WAIT(AT(wait_ms)),
+    OPTION_ROWS_CHANGE,
     {0, OPTION_FLAG, "all", NULL, AT(all), 0, 0,
      "in a cluster: all members use this file instead of their own"},
     {0, OPTION_FLAG, "dry-run", NULL, AT(dry_run), 0, 0,
@@ -41,8 +40,7 @@ static int reload_single(const struct command *self, const struct settings *sett
     slotshare *handle = NULL;
     const unsigned flags = (settings->dry_run ? SLOTSHARE_RELOAD_DRY_RUN : 0u) |
                            (settings->no_limits ? SLOTSHARE_RELOAD_NO_LIMITS : 0u);
-    const int status = open_segment(self->program, settings->name, settings->directory,
-                                    settings->dry_run, &handle);
+    const int status = open_segment(&settings->ask, settings->dry_run, &handle);
     if (status != EX_OK) {
         return status;
     }
@@ -53,7 +51,7 @@ static int reload_single(const struct command *self, const struct settings *sett
         return command_fail(self->program, result, text);
     }
     if (!settings->dry_run && strcmp(text, "nothing") != 0) {
-        sign_change(settings->name, settings->directory, "file", NULL, settings->reason);
+        sign_change(&settings->ask, "file", NULL);
     }
     print_reload(settings->config, text);
     printf("%s: %s\n", settings->config, settings->dry_run ? NOT_LOADED : "loaded");
@@ -90,10 +88,9 @@ static int try_draft(const struct settings *settings, const struct conf *draft, 
 }
 
 /* Handle a file that is not the bridge's own. @return -1: it is; otherwise the exit status */
-static int check_other_file(const struct ask *ask, const struct settings *settings,
-                            const struct conf *conf) {
+static int check_other_file(const struct settings *settings, const struct conf *conf) {
     json_t *status = NULL;
-    int result = ask_bridge(ask, json_pack("{s:s}", "command", "status"), &status);
+    int result = ask_bridge_status(&settings->ask, &status);
     if (result != EX_OK) {
         return result;
     }
@@ -103,8 +100,9 @@ static int check_other_file(const struct ask *ask, const struct settings *settin
     } else if (settings->dry_run) {
         result = try_draft(settings, conf, ask_text(status, "file"));
     } else {
-        fprintf(stderr, "%s: the bridge reads %s, not %s: change that file\n", ask->program,
-                ask_text(status, "file"), own != NULL ? own : settings->config);
+        fprintf(stderr, "%s: the bridge reads %s, not %s: change that file\n",
+                settings->ask.program, ask_text(status, "file"),
+                own != NULL ? own : settings->config);
         result = EX_USAGE;
     }
     free(own);
@@ -114,21 +112,18 @@ static int check_other_file(const struct ask *ask, const struct settings *settin
 
 static int reload_cluster(const struct command *self, const struct settings *settings,
                           const struct conf *conf) {
-    struct ask ask;
-    ask_init(&ask, self->program, settings->name, settings->directory);
-    if (conf == NULL && !ask_possible(&ask)) {
+    if (conf == NULL && !ask_possible(&settings->ask)) {
         return command_usage(self, "name the configuration file");
     }
-    const int status = conf != NULL ? check_other_file(&ask, settings, conf) : -1;
+    const int status = conf != NULL ? check_other_file(settings, conf) : -1;
     if (status >= 0) {
         return status;
     }
-    return ask_reload(&ask, settings->dry_run, settings->no_limits, settings->all, settings->reason,
-                      settings->wait_ms);
+    return ask_reload(&settings->ask, settings->dry_run, settings->no_limits, settings->all);
 }
 
 static int run(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.wait_ms = 2000};
+    struct settings settings = {.ask.wait_ms = 2000};
     const int first = command_begin(self, argc, argv, &settings);
     int status;
     if (argc - first + (settings.config != NULL) > 1) {
@@ -138,9 +133,11 @@ static int run(const struct command *self, int argc, char **argv) {
     /* Errors are printed by the process that loads the file. */
     struct conf *conf = settings.config != NULL ? load_file(settings.config) : NULL;
     if (conf != NULL) {
-        settings.name = settings.name != NULL ? settings.name : conf->segment;
-        settings.directory = settings.directory != NULL ? settings.directory : conf->directory;
+        settings.ask.name = settings.ask.name != NULL ? settings.ask.name : conf->segment;
+        settings.ask.directory =
+            settings.ask.directory != NULL ? settings.ask.directory : conf->directory;
     }
+    ask_init(&settings.ask, self);
     if (settings.config == NULL || (conf != NULL && conf->clustered)) {
         status = reload_cluster(self, &settings, conf);
     } else {

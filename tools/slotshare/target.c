@@ -279,8 +279,3 @@ int target_find(const char *program, const struct limits *limits, const struct s
     (void)name_domain(text, out->domain, SLOTSHARE_DOMAIN_MAX);
     return find_connection(program, limits, snapshot, binding, out);
 }
-
-void target_free(struct target *target) {
-    free(target->mx.host);
-    target->mx = (struct mx_list){0};
-}
