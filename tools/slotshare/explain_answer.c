@@ -430,20 +430,13 @@ static void add_limit(FILE *line, const struct found *found) {
             name_of(found, limit), limit->source);
 }
 
-/* Copy a name of the connection. If a counter was named instead, find it there. */
-static void read_name(const char *given, const char *part, const char *counter,
-                      char out[SLOTSHARE_DOMAIN_MAX + 1]) {
-    const char *at = strstr(counter, part);
-    const char *name = at != NULL ? at + strlen(part) : given;
-    (void)snprintf(out, SLOTSHARE_DOMAIN_MAX + 1, "%.*s", (int)strcspn(name, ","), name);
-}
-
 /* Return the MX host, or domain, that refuses all mail; NULL: none does. */
 static const struct slotshare_blocked_stat *find_blocked(const struct found *found) {
-    char host[SLOTSHARE_DOMAIN_MAX + 1];
-    char domain[SLOTSHARE_DOMAIN_MAX + 1];
-    read_name(found->connection.host, "host:", found->target.counter, host);
-    read_name(found->connection.domain, "domain:", found->target.counter, domain);
+    struct name_parts counter;
+    const struct slotshare_connection *names =
+        name_split(found->target.counter, &counter) ? &counter.connection : &found->connection;
+    const char *host = names->host != NULL ? names->host : "";
+    const char *domain = names->domain != NULL ? names->domain : "";
     for (size_t i = 0; i < found->snapshot.blocked_count; i++) {
         const struct slotshare_blocked_stat *blocked = &found->snapshot.blocked[i];
         if (blocked->last_ms < BLOCKED_MS &&

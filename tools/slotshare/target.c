@@ -133,7 +133,7 @@ static bool is_known_host(const struct limits *limits, const struct snapshot *sn
                           const char *text) {
     const struct slotshare_connection connection[] = {{.host = text}, {.host = "unlisted.invalid"}};
     struct slotshare_explanation why[2];
-    char part[SLOTSHARE_COUNTER_MAX + 1];
+    struct name_parts name;
     bool known = false;
     if (limits_explain(limits, &connection[0], "", &why[0]) != SLOTSHARE_OK ||
         limits_explain(limits, &connection[1], "", &why[1]) != SLOTSHARE_OK) {
@@ -143,10 +143,9 @@ static bool is_known_host(const struct limits *limits, const struct snapshot *sn
         known = known || i >= why[1].count ||
                 strcmp(why[0].counter[i].section, why[1].counter[i].section) != 0;
     }
-    const size_t length = (size_t)snprintf(part, sizeof part, "host:%s", text);
-    for (size_t i = 0; snapshot != NULL && i < snapshot->counters && length < sizeof part; i++) {
-        const char *at = strstr(snapshot->counter[i].stat.name, part);
-        known = known || (at != NULL && (at[length] == '\0' || at[length] == ','));
+    for (size_t i = 0; snapshot != NULL && i < snapshot->counters; i++) {
+        known = known || (name_split(snapshot->counter[i].stat.name, &name) &&
+                          name.connection.host != NULL && strcmp(name.connection.host, text) == 0);
     }
     return known;
 }
@@ -154,20 +153,17 @@ static bool is_known_host(const struct limits *limits, const struct snapshot *sn
 /* List the bindings to try, as keys: the given one, or none and all that this node has used.
  * Counters of other nodes are here, too, without a share. */
 static json_t *find_bindings(const struct snapshot *snapshot, const char *given) {
-    static const char part[] = "binding:";
-    char name[SLOTSHARE_BINDING_MAX + 1];
+    struct name_parts name;
     json_t *out = json_object();
     (void)json_object_set_new_nocheck(out, given != NULL ? given : "", json_true());
     for (size_t i = 0; given == NULL && snapshot != NULL && i < snapshot->counters &&
                        json_object_size(out) < BINDINGS_MAX;
          i++) {
         const struct slotshare_counter_stat *stat = &snapshot->counter[i].stat;
-        const char *at = strstr(stat->name, part);
-        if (at != NULL && (stat->in_use > 0 || stat->waiting > 0 || stat->peak > 0 ||
-                           stat->takes > 0 || stat->refusals > 0)) {
-            at += strlen(part);
-            (void)snprintf(name, sizeof name, "%.*s", (int)strcspn(at, ","), at);
-            (void)json_object_set_new_nocheck(out, name, json_true());
+        if (name_split(stat->name, &name) && name.connection.binding != NULL &&
+            (stat->in_use > 0 || stat->waiting > 0 || stat->peak > 0 || stat->takes > 0 ||
+             stat->refusals > 0)) {
+            (void)json_object_set_new_nocheck(out, name.connection.binding, json_true());
         }
     }
     return out;
