@@ -4,6 +4,7 @@
 #include <dirent.h>
 #include <errno.h>
 #include <libgen.h>
+#include <poll.h>
 #include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -26,8 +27,8 @@ enum {
     OLD_MS = 30000,  /* without a configuration: when a slot without a connection is idle */
     STUCK = 10,      /* after so many times of that, its process is not expected to release it */
     FIND_LOOKS = 10, /* of without_slot_find() */
-    FIND_PAUSE_NS = 100000000, /* between these */
-    LOOK_MS = 250,             /* between those of the thread */
+    FIND_PAUSE_MS = 100, /* between these */
+    LOOK_MS = 250,       /* between those of the thread */
 };
 
 struct lookout {
@@ -264,14 +265,14 @@ json_t *lookout_read(struct lookout *lookout) {
 }
 
 json_t *without_slot_find(const char *name, const char *directory, const struct conf *conf) {
-    const struct timespec pause = {.tv_nsec = FIND_PAUSE_NS};
+
     struct lookout *lookout = create(name, directory, conf);
     if (lookout == NULL) {
         return NULL;
     }
     look(lookout);
     for (int i = 1; i < FIND_LOOKS && without_slot_count(lookout->latest) >= 0; i++) {
-        (void)nanosleep(&pause, NULL);
+        (void)poll(NULL, 0, FIND_PAUSE_MS);
         look(lookout);
     }
     json_t *found = json_incref(lookout->latest);

@@ -2,6 +2,7 @@
 /* shmstat: show what is in a segment. Never writes to it. */
 #include <errno.h>
 #include <locale.h>
+#include <poll.h>
 #include <stddef.h>
 #include <string.h>
 #include <sysexits.h>
@@ -68,13 +69,6 @@ static void more_help(void) {
           stdout);
 }
 
-static void sleep_ms(int64_t ms) {
-    struct timespec left = {.tv_sec = ms / 1000, .tv_nsec = ms % 1000 * 1000000};
-
-    while (nanosleep(&left, &left) != 0 && errno == EINTR) {
-    }
-}
-
 /* @return the tables to print. */
 static unsigned views_of(const struct settings *settings) {
     return settings->json ? (1U << VIEWS) - 1
@@ -125,7 +119,8 @@ static int print_run(struct source *source, const struct settings *settings) {
     }
     for (int64_t i = 0; count == 0 || i < count; i++) {
         if (i > 0) {
-            sleep_ms(settings->interval_ms != 0 ? settings->interval_ms : INTERVAL_MS);
+            (void)poll(NULL, 0,
+                       settings->interval_ms != 0 ? (int)settings->interval_ms : INTERVAL_MS);
         }
         int result = snapshot_read(source, &choice, &snapshot);
         if (result != SLOTSHARE_OK) {

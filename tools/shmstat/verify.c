@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* shmstat verify: compare counts with the records of held slots. */
 #include <inttypes.h>
+#include <poll.h>
 #include <stddef.h>
 #include <sysexits.h>
 #include <time.h>
@@ -15,17 +16,11 @@ static const char program[] = "shmstat verify";
  * between. So only a difference that is the same in so many readings is an error. */
 enum { READINGS = 8, PAUSE_MS = 150, DIFFERENT = 1 };
 
-struct verify {
-    const char *name, *directory;
-};
-
-#define AT(field) offsetof(struct verify, field)
 static const struct option_row option_rows[] = {
-    OPTION_ROW_NAME(AT(name)),
-    OPTION_ROW_DIRECTORY(AT(directory)),
+    OPTION_ROW_NAME(offsetof(struct source, name)),
+    OPTION_ROW_DIRECTORY(offsetof(struct source, directory)),
     OPTION_ROW_HELP,
 };
-#undef AT
 
 static void add_difference(json_t *out, const char *name, int64_t count, uint32_t records,
                            uint64_t changes) {
@@ -88,16 +83,15 @@ static int report(const struct snapshot *snapshot, json_t *suspects) {
     return DIFFERENT;
 }
 
-static int run(const struct verify *verify) {
-    static const struct timespec pause = {.tv_nsec = PAUSE_MS * 1000000L};
+static int run(struct source *source) {
     static const struct snapshot_choice all = {.idle = true};
-    struct source source = {.name = verify->name, .directory = verify->directory};
+
     struct snapshot snapshot = {0};
     json_t *suspects = NULL;
     int result = SLOTSHARE_OK;
 
     for (int i = 0; i < READINGS && result == SLOTSHARE_OK; i++) {
-        result = snapshot_read(&source, &all, &snapshot);
+        result = snapshot_read(source, &all, &snapshot);
         json_t *now = find_differences(&snapshot);
         if (i == 0) {
             suspects = json_incref(now);
@@ -107,20 +101,20 @@ static int run(const struct verify *verify) {
         if (json_object_size(suspects) == 0 && !snapshot.damaged) {
             break;
         }
-        (void)nanosleep(&pause, NULL);
+        (void)poll(NULL, 0, PAUSE_MS);
     }
     const int status = result == SLOTSHARE_OK ? report(&snapshot, suspects)
-                                              : command_fail(program, result, source.error);
+                                              : command_fail(program, result, source->error);
     json_decref(suspects);
     snapshot_free(&snapshot);
-    source_close(&source);
+    source_close(source);
     return status;
 }
 
 static int run_command(const struct command *self, int argc, char **argv) {
-    struct verify verify = {0};
-    const int status = command_parse(self, argc, argv, &verify, NULL);
-    return status >= 0 ? status : command_flush(program, run(&verify));
+    struct source source = {0};
+    const int status = command_parse(self, argc, argv, &source, NULL);
+    return status >= 0 ? status : command_flush(program, run(&source));
 }
 
 const struct command command_verify = {

@@ -3,6 +3,7 @@
  * process starts the workers, forwards signals, and sums up the results. */
 #include <fcntl.h>
 #include <inttypes.h>
+#include <poll.h>
 #include <pthread.h>
 #include <signal.h>
 #include <stdatomic.h>
@@ -93,7 +94,7 @@ static void record_delivery(const struct destination *to, const char *id) {
 }
 
 static void record_failure(const struct session *session, enum session_result result) {
-    const struct timespec pause = {.tv_nsec = 200000000}; /* to limit the load on a failed server */
+    enum { PAUSE_MS = 200 }; /* to limit the load on a failed server */
     const struct destination *to = session->to;
     atomic_fetch_add(&totals->left, 1);
     atomic_fetch_add(result == SESSION_REFUSED ? &totals->refused : &totals->failed, 1);
@@ -104,7 +105,7 @@ static void record_failure(const struct session *session, enum session_result re
     if (result == SESSION_BROKEN) {
         atomic_store(&broken, 1);
     } else if (result == SESSION_FAILED || session->connections > 0) {
-        nanosleep(&pause, NULL); /* also if a limit for messages refused it */
+        (void)poll(NULL, 0, PAUSE_MS); /* also if a limit for messages refused it */
     }
 }
 
@@ -317,12 +318,9 @@ static bool read_destination(char *text) {
 }
 
 int main(int argc, char **argv) {
-    int first = 0;
+
     standard_open();
-    const int status = command_parse(&command, argc, argv, &options, &first);
-    if (status >= 0) {
-        return status;
-    }
+    const int first = command_begin(&command, argc, argv, &options);
     if (options.session.binding == NULL || first == argc) {
         return command_usage(&command, "--binding and a destination are needed");
     }

@@ -111,9 +111,7 @@ static int begin_message(void *arg, char *remote, char *local, int remote_port, 
             break;
         }
         left_ms -= (int64_t)retry_ms;
-        (void)nanosleep(&(struct timespec){.tv_sec = (time_t)(retry_ms / 1000),
-                                           .tv_nsec = (long)(retry_ms % 1000) * 1000000},
-                        NULL);
+        (void)poll(NULL, 0, (int)retry_ms);
     }
     return session->taken == SLOTSHARE_OK ? CURL_PREREQFUNC_OK : CURL_PREREQFUNC_ABORT;
 }
