@@ -12,7 +12,6 @@
 #include <unistd.h>
 
 #include "bridge/net/parts.h"
-#include "bridge/net/room.h"
 #include "conf/address.h"
 #include "shm/monitor/text.h"
 

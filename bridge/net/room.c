@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-#include "bridge/net/room.h"
+/* Check that there is room for the threads of the network library. */
+#include "bridge/net/net.h"
 
 #include <errno.h>
 #include <malloc.h>
