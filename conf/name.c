@@ -4,7 +4,6 @@
 #include <arpa/inet.h>
 #include <idn2.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <strings.h>
 

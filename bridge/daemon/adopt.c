@@ -2,7 +2,6 @@
 /* Send this node's file to all members, and use the one that a member has sent. It replaces this
  * node's file, except its [node], until that changes. */
 #include <stdlib.h>
-#include <string.h>
 #include <time.h>
 
 #include "bridge/daemon/parts.h"

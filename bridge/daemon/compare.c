@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Log and show how the files of members differ. A heartbeat only has the digest of a member's file.
  * If it differs, this node requests the file and logs the difference. */
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 

@@ -1,14 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #include "bridge/daemon/edition.h"
 
-#include <errno.h>
-#include <fcntl.h>
 #include <stdarg.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
-#include <unistd.h>
 
 void edition_error(struct conf_errors *errors, const char *path, const char *format, ...) {
     char what[1024];

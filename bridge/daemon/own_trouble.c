@@ -2,7 +2,6 @@
 /* Find what is wrong on this node: shm/monitor/trouble.h. A thread reads the segment, because a
  * million counters take a third of a second. */
 #include <stdlib.h>
-#include <string.h>
 
 #include "bridge/daemon/parts.h"
 #include "shm/monitor/answer.h"

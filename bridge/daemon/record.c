@@ -14,7 +14,6 @@
 #include "conf/name.h"
 #include "conf/parse.h"
 #include "shm/monitor/answer.h"
-#include "shm/monitor/clock.h"
 #include "shm/monitor/override_json.h"
 
 enum {

@@ -21,13 +21,11 @@
 #include <netinet/tcp.h>
 #include <stdbool.h>
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/socket.h>
 #include <unistd.h>
 
-#include "bridge/net/connection.h"
 #include "conf/address.h"
 #include "shm/monitor/text.h"
 

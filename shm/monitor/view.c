@@ -9,7 +9,6 @@
 #include <time.h>
 
 #include "shm/monitor/answer.h"
-#include "shm/monitor/clock.h"
 #include "shm/monitor/text.h"
 
 enum {

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: MIT */
 /* shmstat: show what is in a segment. Never writes to it. */
-#include <errno.h>
 #include <locale.h>
 #include <poll.h>
 #include <stddef.h>
@@ -9,13 +8,11 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "shm/monitor/command.h"
 #include "shm/monitor/json.h"
 #include "shm/monitor/metrics.h"
 #include "shm/monitor/standard.h"
 #include "shm/monitor/tables.h"
 #include "shm/monitor/view.h"
-#include "tools/lib/bridge.h"
 #include "tools/shmstat/shmstat.h"
 
 static const char program[] = "shmstat";

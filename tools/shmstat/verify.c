@@ -6,7 +6,6 @@
 #include <sysexits.h>
 #include <time.h>
 
-#include "shm/monitor/command.h"
 #include "shm/monitor/text.h"
 #include "tools/shmstat/shmstat.h"
 

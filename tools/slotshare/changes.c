@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare changes: show who changed what, as the bridges have recorded it. */
 #include <inttypes.h>
-#include <stdio.h>
 #include <string.h>
 #include <sysexits.h>
 #include <time.h>

@@ -2,14 +2,10 @@
 /* slotshare check: print all errors of a configuration file. */
 #include <errno.h>
 #include <stddef.h>
-#include <stdio.h>
-#include <string.h>
 #include <sysexits.h>
 #include <unistd.h>
 
 #include "conf/address.h"
-#include "conf/conf.h"
-#include "conf/ruleset.h"
 #include "conf/value.h"
 #include "conf/whole.h"
 #include "tools/slotshare/commands.h"

@@ -2,14 +2,11 @@
 /* slotshare explain: show which limit applies to a connection, and why. A configuration file shows
  * the scopes that set a limit. A segment also shows what is in use, and which processes and nodes
  * hold it. */
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sysexits.h>
 
 #include "conf/deal.h"
 #include "shm/monitor/answer.h"
-#include "shm/monitor/text.h"
 #include "tools/slotshare/explain.h"
 
 enum { PATIENCE_MS = 2000 };

@@ -2,15 +2,11 @@
 /* slotshare explain: say in one line whether mail flows. If not, name the limit, the holders of its
  * slots, the end of an override, and the command that helps. */
 #include <fnmatch.h>
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 #include <sysexits.h>
 #include <time.h>
 
 #include "conf/name.h"
-#include "conf/ruleset.h"
-#include "shm/monitor/text.h"
 #include "shm/monitor/trouble.h"
 #include "tools/slotshare/explain.h"
 

@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare explain: print what was found as JSON. */
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "shm/monitor/json.h"
-#include "shm/monitor/text.h"
 #include "tools/slotshare/explain.h"
 
 enum { FORMAT_VERSION = 1 };

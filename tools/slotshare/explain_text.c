@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare explain: print what was found as text. */
-#include <stdio.h>
 #include <stdlib.h>
-#include <string.h>
 
 #include "shm/monitor/tables.h"
-#include "shm/monitor/text.h"
 #include "shm/monitor/view.h"
 #include "tools/slotshare/explain.h"
 

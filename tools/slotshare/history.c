@@ -2,12 +2,9 @@
 /* slotshare history: show what the limits did in the last hours, as the bridge of this host has
  * counted. */
 #include <inttypes.h>
-#include <stdio.h>
-#include <string.h>
 #include <sysexits.h>
 #include <time.h>
 
-#include "shm/monitor/text.h"
 #include "tools/slotshare/commands.h"
 
 enum { HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34 };

@@ -2,12 +2,10 @@
 /* slotshare mx: list the MX hosts of a domain, and the limit that applies to each. */
 #include <inttypes.h>
 #include <stddef.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 
-#include "shm/monitor/text.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/mx_hosts.h"
 

@@ -1,13 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare override: set another limit for a time, in the whole cluster or on a single host. */
 #include <stddef.h>
-#include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 #include <time.h>
 
-#include "conf/conf.h"
 #include "conf/value.h"
 #include "tools/slotshare/commands.h"
 

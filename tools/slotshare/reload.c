@@ -2,14 +2,11 @@
 /* slotshare reload: load a changed configuration file. On a single host this process loads it; in a
  * cluster the bridge does, and proposes it to the other members. */
 #include <stddef.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 
-#include "conf/conf.h"
 #include "conf/whole.h"
-#include "shm/monitor/text.h"
 #include "tools/slotshare/commands.h"
 
 struct settings {

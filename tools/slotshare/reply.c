@@ -2,7 +2,6 @@
 /* slotshare reply: print what receivers' replies mean for limits. */
 #include <ctype.h>
 #include <stddef.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>

@@ -7,7 +7,6 @@
 #include <errno.h>
 #include <fcntl.h>
 #include <signal.h>
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
@@ -16,8 +15,6 @@
 #include <sysexits.h>
 #include <unistd.h>
 
-#include "conf/conf.h"
-#include "shm/monitor/text.h"
 #include "tools/lib/guard.h"
 #include "tools/slotshare/commands.h"
 

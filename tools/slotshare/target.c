@@ -2,7 +2,6 @@
 #include "tools/slotshare/target.h"
 
 #include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 #include <sysexits.h>
 

@@ -12,10 +12,8 @@
  */
 #include "tools/adapters/mailworker/session.h"
 
-#include <errno.h>
 #include <poll.h>
 #include <stdio.h>
-#include <string.h>
 #include <sys/ioctl.h>
 #include <sys/socket.h>
 #include <time.h>
