@@ -52,8 +52,7 @@ void daemon_adopt_start(struct daemon *daemon) {
  * committed it. */
 static bool lacks(const struct daemon *daemon, const struct member *member, uint64_t digest) {
     struct core_member_state state = {0};
-    return member->hash != 0 && !member->self &&
-           core_member_state(daemon->core, member->hash, &state) &&
+    return !member->self && core_member_state(daemon->core, member->hash, &state) &&
            daemon->now <= state.received + CONTACT_MS && state.proposed != digest &&
            (state.proposed != 0 || state.epoch_digest != digest);
 }
@@ -67,8 +66,8 @@ void daemon_adopt_tick(struct daemon *daemon) {
     }
     adopt->next = daemon->now + AGAIN_MS;
     bool wanted = adopt->copies > 0;
-    for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
-        wanted = wanted || lacks(daemon, &daemon->member[i], latest->digest);
+    daemon_each_member(daemon, member) {
+        wanted = wanted || lacks(daemon, member, latest->digest);
     }
     if (adopt->sent != hash_loaded(daemon) || (!wanted && daemon->configs.pending.conf == NULL)) {
         set_command(daemon, adopt->number, 0);

@@ -149,13 +149,12 @@ static void request_files(struct daemon *daemon) {
     struct wire_message message = {.kind = WIRE_FILE};
     uint64_t wanted[CORE_MEMBERS_MAX];
     uint32_t count = 0;
-    for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
+    daemon_each_member(daemon, member) {
         struct core_member_state state = {0};
-        (void)core_member_state(daemon->core, daemon->member[i].hash, &state);
-        if (daemon->member[i].differs.until != 0 ||
-            daemon->now < daemon->member[i].comparison.until ||
+        (void)core_member_state(daemon->core, member->hash, &state);
+        if (member->differs.until != 0 || daemon->now < member->comparison.until ||
             (files->promised != 0 && state.proposed == files->promised)) {
-            wanted[count++] = daemon->member[i].hash;
+            wanted[count++] = member->hash;
         }
     }
     if (count > 0) {
@@ -187,10 +186,9 @@ void daemon_files_send(struct daemon *daemon, uint64_t load) {
 
 void daemon_files_tick(struct daemon *daemon) {
     struct files *files = &daemon->files;
-    for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
-        if (daemon->member[i].differs.until != 0 &&
-            daemon->now >= daemon->member[i].differs.until) {
-            log_difference(daemon, &daemon->member[i], NULL);
+    daemon_each_member(daemon, member) {
+        if (member->differs.until != 0 && daemon->now >= member->differs.until) {
+            log_difference(daemon, member, NULL);
         }
     }
     request_files(daemon);

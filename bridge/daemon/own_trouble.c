@@ -82,8 +82,8 @@ static bool is_odd(const struct daemon *daemon, const struct member *member, uin
     const uint64_t ours = daemon_latest_edition(daemon)->digest;
     const uint64_t committed = daemon->configs.committed.digest;
     int more = 0;
-    for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
-        const uint64_t digest = digest_of(daemon, &daemon->member[i]);
+    daemon_each_member(daemon, other) {
+        const uint64_t digest = digest_of(daemon, other);
         more += (digest == ours) - (digest == theirs);
     }
     return member->report == NULL || more > 0 ||
@@ -112,8 +112,7 @@ static void add_other_file(const struct daemon *daemon, struct member *member, u
 
 /* Members differ for a moment in each change, so wait for two sessions. */
 static void add_other_files(struct daemon *daemon, struct troubles *out) {
-    for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
-        struct member *member = &daemon->member[i];
+    daemon_each_member(daemon, member) {
         const uint64_t theirs = digest_of(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_edition(daemon)->digest;
         if (daemon_lasts(daemon, differs, &member->differs_since, 2 * daemon->timers.session) &&

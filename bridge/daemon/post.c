@@ -29,20 +29,18 @@ static const json_t *silence_of(const struct member *listener, const struct memb
 /* Return whether this node hears a member, or knows of a node that does. */
 static bool is_heard(const struct daemon *daemon, const struct member *member) {
     bool heard = member->self;
-    for (const struct member *other = daemon->member;
-         !heard && other < daemon->member + CORE_MEMBERS_MAX; other++) {
-        heard = other != member && other->report != NULL && silence_of(other, member) == NULL &&
-                member->position >= 0;
+    daemon_each_member(daemon, other) {
+        heard = heard || (other != member && other->report != NULL &&
+                          silence_of(other, member) == NULL && member->position >= 0);
     }
     return heard;
 }
 
 static json_t *find_unheard(struct daemon *daemon) {
     json_t *out = json_object();
-    for (struct member *member = daemon->member; member < daemon->member + CORE_MEMBERS_MAX;
-         member++) {
+    daemon_each_member(daemon, member) {
         struct core_member_state state = {0};
-        if (member->hash == 0 || member->self) {
+        if (member->self) {
             continue;
         }
         (void)core_member_state(daemon->core, member->hash, &state);
@@ -91,8 +89,7 @@ static void make_report(struct daemon *daemon, struct member *self, const json_t
 static bool is_missed(const struct daemon *daemon, const struct member *self,
                       const struct member *member) {
     bool missed = false;
-    for (const struct member *other = daemon->member; other < daemon->member + CORE_MEMBERS_MAX;
-         other++) {
+    daemon_each_member(daemon, other) {
         missed = missed || (silence_of(other, member) != NULL && silence_of(other, self) == NULL);
     }
     return missed && silence_of(self, member) == NULL;
@@ -102,9 +99,10 @@ char *daemon_reports_text(const struct daemon *daemon) {
     const struct member *self = daemon_member(daemon, daemon->self);
     json_t *all = json_object();
     size_t size = 0;
-    for (const struct member *member = daemon->member;
-         self != NULL && member < daemon->member + CORE_MEMBERS_MAX; member++) {
-        if (member->report == NULL || (member != self && !is_missed(daemon, self, member))) {
+
+    daemon_each_member(daemon, member) {
+        if (self == NULL || member->report == NULL ||
+            (member != self && !is_missed(daemon, self, member))) {
             continue;
         }
         size += member != self ? json_dumpb(member->report, NULL, 0, JSON_COMPACT) : 0;
@@ -120,10 +118,9 @@ char *daemon_reports_text(const struct daemon *daemon) {
 void daemon_reports_receive(struct daemon *daemon, const struct member *from, const char *text) {
     const struct member *self = daemon_member(daemon, daemon->self);
     json_t *all = self != NULL && strlen(text) <= MESSAGE_MAX ? json_loads(text, 0, NULL) : NULL;
-    for (struct member *member = daemon->member;
-         all != NULL && member < daemon->member + CORE_MEMBERS_MAX; member++) {
+    daemon_each_member(daemon, member) {
         json_t *report = json_object_get(all, member->name);
-        if (member->hash != 0 && json_is_object(json_object_get(report, "unheard")) &&
+        if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
             json_array_size(json_object_get(report, "trouble")) <= TROUBLES_MAX &&
             (member == from || silence_of(self, member) != NULL)) {
             set_report(member, json_incref(report), daemon->now);
@@ -134,8 +131,7 @@ void daemon_reports_receive(struct daemon *daemon, const struct member *from, co
 
 /* Drop reports that are old. Those of a silent member come through others each second, if any. */
 static void expire_reports(struct daemon *daemon, const struct member *self) {
-    for (struct member *member = daemon->member; member < daemon->member + CORE_MEMBERS_MAX;
-         member++) {
+    daemon_each_member(daemon, member) {
         const uint64_t most = silence_of(self, member) != NULL ? CUT_MS - SILENT_MS : STALE_MS;
         if (member->report != NULL && daemon->now > member->reported + most) {
             set_report(member, NULL, 0);
@@ -379,9 +375,8 @@ static void add_overrides(const struct daemon *daemon, struct troubles *out) {
 static json_t *add_cluster(const struct daemon *daemon, struct troubles *out) {
     struct members members = {.count = 0};
     json_t *nodes = json_array();
-    for (const struct member *member = daemon->member; member < daemon->member + CORE_MEMBERS_MAX;
-         member++) {
-        if (member->hash != 0 && (member->position >= 0 || member->self)) {
+    daemon_each_member(daemon, member) {
+        if (member->position >= 0 || member->self) {
             members.of[members.count++] = member;
             members.heard += is_heard(daemon, member);
         }

@@ -118,9 +118,9 @@ static void find_live(struct listing *listing) {
     daemon_describe_waits(daemon, listing->waits, sizeof listing->waits);
     add_overrides(listing, daemon->configs.committed.conf);
     listing->agreed = true;
-    for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {
+    daemon_each_member(daemon, member) {
         uint64_t digest = 0;
-        if (daemon_member_digest(daemon, &daemon->member[i], &digest)) {
+        if (daemon_member_digest(daemon, member, &digest)) {
             listing->agreed = listing->agreed && digest == daemon_latest_edition(daemon)->digest;
         }
     }
