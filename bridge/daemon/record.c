@@ -382,13 +382,9 @@ void daemon_record_file(struct daemon *daemon, const struct conf_note *note, con
  * @return (uid_t)-1: it has no login, or has ended */
 static uid_t login_of(uint32_t pid) {
     char text[40];
-    (void)snprintf(text, sizeof text, "/proc/%u/loginuid", pid);
-    FILE *file = fopen(text, "re");
-    const bool known = file != NULL && fgets(text, sizeof text, file) != NULL;
-    if (file != NULL) {
-        (void)fclose(file);
-    }
-    return known ? (uid_t)strtoul(text, NULL, 10) : (uid_t)-1;
+    return text_of_process((pid_t)pid, "loginuid", text, sizeof text)
+               ? (uid_t)strtoul(text, NULL, 10)
+               : (uid_t)-1;
 }
 
 struct conf_note record_sender(const struct signalfd_siginfo *signal) {

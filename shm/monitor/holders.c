@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/holders.h"
 
-#include <fcntl.h>
 #include <glob.h>
 #include <pwd.h>
 #include <stdio.h>
@@ -17,7 +16,7 @@ enum {
     ANCESTORS_MAX = 16,
     PLACES_MAX = 3,
     USER_SIZE = 64,
-    PATH_SIZE = 64,
+
     PASSWD_BYTES = 4096,
     LINK_MAX_BYTES = 64
 };
@@ -34,22 +33,11 @@ static void print_user(uid_t user, char out[USER_SIZE]) {
     }
 }
 
-/* Read the beginning of a file of a process. @return false: the process has ended */
-static bool read_proc(pid_t pid, const char *name, char *out, size_t size) {
-    char path[PATH_SIZE];
-    (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
-    const int fd = open(path, O_RDONLY | O_CLOEXEC);
-    const ssize_t length = read(fd, out, size - 1);
-    (void)close(fd);
-    out[length > 0 ? length : 0] = '\0';
-    return length > 0;
-}
-
 /* Read a number of a process. key: such as "\nPPid:"; skip: numbers before it
  * @return -1: the process has ended, or is hidden */
 static long read_status(pid_t pid, const char *key, int skip) {
     char text[2048];
-    char *at = read_proc(pid, "status", text, sizeof text) ? strstr(text, key) : NULL;
+    char *at = text_of_process(pid, "status", text, sizeof text) ? strstr(text, key) : NULL;
     long number = -1;
     at = at != NULL ? at + strlen(key) : NULL;
     for (int i = 0; at != NULL && i <= skip; i++) {
@@ -59,7 +47,7 @@ static long read_status(pid_t pid, const char *key, int skip) {
 }
 
 static void read_program(pid_t pid, char out[16]) {
-    (void)read_proc(pid, "comm", out, 16);
+    (void)text_of_process(pid, "comm", out, 16);
     out[strcspn(out, "\n")] = '\0';
 }
 

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/text.h"
 
+#include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <stdarg.h>
@@ -156,6 +157,16 @@ const char *text_full_path(const char *path) {
     const size_t used = strlen(text);
     const int length = snprintf(text + used, sizeof text - used, "/%s", path);
     return length > 0 && (size_t)length < sizeof text - used ? text : path;
+}
+
+bool text_of_process(pid_t pid, const char *name, char *out, size_t size) {
+    char path[64];
+    (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
+    const int fd = open(path, O_RDONLY | O_CLOEXEC);
+    const ssize_t length = read(fd, out, size - 1);
+    (void)close(fd);
+    out[length > 0 ? length : 0] = '\0';
+    return length > 0;
 }
 
 void text_path_beside(const char *segment, const char *ending, char out[PATH_MAX]) {

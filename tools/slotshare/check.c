@@ -22,6 +22,12 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
+static void print_part(size_t count, const char *what) {
+    if (count > 0) {
+        printf(", %zu of them %s", count, what);
+    }
+}
+
 /* Print e.g. "3 limits (1 host, 2 domain)". */
 static void print_limits(const struct conf *conf) {
     size_t count[SLOTSHARE_SCOPE_LIMIT + 1] = {0};
@@ -50,18 +56,10 @@ static void print_limits(const struct conf *conf) {
         }
         putchar(')');
     }
-    if (messages > 0) {
-        printf(", %zu of them for messages", messages);
-    }
-    if (recipients > 0) {
-        printf(", %zu of them for recipients", recipients);
-    }
-    if (observed > 0) {
-        printf(", %zu of them only observed", observed);
-    }
-    if (hours > 0) {
-        printf(", %zu of them with hours", hours);
-    }
+    print_part(messages, "for messages");
+    print_part(recipients, "for recipients");
+    print_part(observed, "only observed");
+    print_part(hours, "with hours");
     for (const char *at = conf->first; at != NULL && *at != '\0'; at++) {
         if (*at == '\n') { /* the next section */
             fputs(at == conf->first ? ", first:" : ";", stdout);
