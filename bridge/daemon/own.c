@@ -20,7 +20,6 @@ void daemon_own_keep(struct daemon *daemon, char *text) {
 void daemon_own_store(struct daemon *daemon) {
     const struct own_file *own = &daemon->own_file;
     struct state_saved saved;
-
     if (own->text == NULL || daemon->configs.committed.conf == NULL) {
         return;
     }

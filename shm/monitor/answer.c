@@ -117,7 +117,6 @@ bool answer_take_counters(struct snapshot *snapshot, json_t *answer, const char 
 
     array_sort(snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
     json_array_foreach(rows != NULL ? counters : NULL, i, item) {
-
         (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", ask_text(item, "name"));
         const struct counter_row *here = array_search(
             &wanted, snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);

@@ -16,7 +16,6 @@ enum {
     ANCESTORS_MAX = 16,
     PLACES_MAX = 3,
     USER_SIZE = 64,
-
     PASSWD_BYTES = 4096,
     LINK_MAX_BYTES = 64
 };

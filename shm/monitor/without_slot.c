@@ -264,7 +264,6 @@ json_t *lookout_read(struct lookout *lookout) {
 }
 
 json_t *without_slot_find(const char *name, const char *directory, const struct conf *conf) {
-
     struct lookout *lookout = create(name, directory, conf);
     if (lookout == NULL) {
         return NULL;

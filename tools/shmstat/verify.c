@@ -84,7 +84,6 @@ static int report(const struct snapshot *snapshot, json_t *suspects) {
 
 static int run(struct source *source) {
     static const struct snapshot_choice all = {.idle = true};
-
     struct snapshot snapshot = {0};
     json_t *suspects = NULL;
     int result = SLOTSHARE_OK;

@@ -69,7 +69,6 @@ static int read_rules(const struct ruleset *rules, struct found *out) {
 
 /* Add the nodes. If the bridge does not answer, the rest is shown anyway. */
 static void ask_nodes(const struct settings *settings, struct found *found) {
-
     json_t *answer = NULL;
 
     json_t *question = json_pack("{s:s, s:o}", "command", "nodes", "counter",

@@ -318,7 +318,6 @@ static bool read_destination(char *text) {
 }
 
 int main(int argc, char **argv) {
-
     standard_open();
     const int first = command_begin(&command, argc, argv, &options);
     if (options.session.binding == NULL || first == argc) {
