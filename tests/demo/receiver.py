@@ -37,9 +37,9 @@ class Server:
     record: str = ""  # a file for a line "SECONDS CONNECTION PHASE" whenever a connection begins to do something else
 
 
-def command(port, log, servers, *certificate):
-    """Return the command that starts this program for these servers."""
-    return [sys.executable, "-B", __file__, str(port), log, json.dumps([vars(server) for server in servers]),
+def command(port, log, servers, *certificate, program=None):
+    """Return the command that starts this program for these servers, or another one with the same arguments."""
+    return [sys.executable, "-B", program or __file__, str(port), log, json.dumps([vars(server) for server in servers]),
             *certificate]
 
 

@@ -100,16 +100,17 @@ class Cluster:
         for name, command in (
                 ("dns", [sys.executable, "-B", os.path.join(HERE, "dns.py"), self.resolver,
                          json.dumps(table)]),
-                ("smtp", receiver.command(25, self.arrived_file, self.plan.SERVERS, *arguments))):
+                ("smtp", receiver.command(25, self.arrived_file, self.plan.SERVERS, *arguments,
+                                          program=getattr(self.plan, "RECEIVER", None)))):
             process = self.helper(name, *command)
             if process.stdout.readline() != b"ready\n":
                 raise self.ended(name, process)
 
-    def start_witness(self, port: int = 25) -> None:
+    def start_witness(self, port: int = 25, interval_ms: int = 3) -> None:
         """Count connections as the receivers do."""
         self.report, self.unread = None, b""
         self.witness = self.helper("witness", os.path.join(self.options.build, "bin/demo-witness"),
-                                   "--port", str(port), "--receivers", "--interval", "3", *self.plan.watches())
+                                   "--port", str(port), "--receivers", "--interval", str(interval_ms), *self.plan.watches())
 
     def stop_witness(self):
         self.run(0.3)
