@@ -62,6 +62,24 @@ async function restarted(other) {
     after.close();
 }
 
+/** The next slot uses the connection of a released one, which is closed if there is none. */
+async function reused(other) {
+    const clients = [];
+    const service = net.createServer((socket) => clients.push(socket.on('data', () => socket.write('ok 1\n'))));
+    await new Promise((resolve) => service.listen(other, resolve));
+    const slots = new Slots(other);
+    const both = [await slots.own({ host }), await slots.own({ host })];
+    await Promise.all(both.map((slot) => slot.give()));
+    const third = await slots.own({ host });
+    assert.strictEqual(clients.length, 2);
+    await until(() => clients.some((socket) => socket.destroyed));
+    await pause(100);
+    assert.strictEqual(clients.filter((socket) => !socket.destroyed).length, 1, 'the third slot needs its connection');
+    await third.give();
+    await until(() => clients.every((socket) => socket.destroyed));
+    service.close();
+}
+
 async function attached() {
     const server = net.createServer((socket) => socket.resume()).listen(0, '127.0.0.1');
     await new Promise((resolve) => server.once('listening', resolve));
@@ -118,11 +136,17 @@ async function haraka(address) {
     let reload;
     class Own extends Message {} // a class for each call, because the plugin changes it
     for (const name of ['_send', 'try_deliver', 'try_deliver_host_on_socket']) Own.prototype[name] = Message.prototype[name];
+    const lookups = [];
+    const utils = { is_local_host: async (name) => lookups.push(name) && name === 'own' };
+    process.mainModule.require = (name) => ({ 'haraka-net-utils': utils })[name];
     plugin.register.call({
         config: { get: (name, changed) => { reload = changed; return { main }; } },
         haraka_require: (name) => ({ 'outbound/hmail': Own, 'outbound/queue': { delivery_queue: { push } } })[name],
         logerror: (text) => log.push(text),
     });
+    delete process.mainModule.require;
+    assert.deepStrictEqual(await Promise.all(['own', 'far', 'own', 'far'].map(utils.is_local_host)), [true, false, true, false]);
+    assert.deepStrictEqual(lookups, ['own', 'far']);
     main = { socket: path }; // a setting that was removed has its default again
     reload();
     const watch = new Slots(path);
@@ -174,6 +198,7 @@ async function haraka(address) {
     }
     await client();
     await restarted(`${path}.other`);
+    await reused(`${path}.reused`);
     await attached();
     await haraka('127.0.0.1');
     await haraka('::1');
