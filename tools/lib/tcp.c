@@ -5,6 +5,7 @@
 #include <errno.h>
 #include <netinet/in.h>
 #include <netinet/tcp.h>
+#include <poll.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -77,11 +78,19 @@ bool connection_mine(const char *remote) {
     in_port_t port;
     bool found = false;
     const bool valid = read_end(remote, family, &address, &port) > 0;
+    /* One call finds the open descriptors, because a slot may be unused meanwhile. If it fails, all
+     * count as open. */
+    struct pollfd all[DESCRIPTORS];
+    for (int fd = 0; fd < DESCRIPTORS; fd++) {
+        all[fd] = (struct pollfd){.fd = fd};
+    }
+    (void)poll(all, DESCRIPTORS, 0);
     for (int fd = 0; valid && !found && fd < DESCRIPTORS; fd++) {
         struct sockaddr_in6 peer = {0}; /* IPv4 has the family and the port at the same places */
         const struct sockaddr_in *four = (const void *)&peer;
         socklen_t size = sizeof peer;
-        found = getpeername(fd, (struct sockaddr *)&peer, &size) == 0 &&
+        found = all[fd].revents != POLLNVAL &&
+                getpeername(fd, (struct sockaddr *)&peer, &size) == 0 &&
                 peer.sin6_family == family && peer.sin6_port == port &&
                 (family == AF_INET ? memcmp(&four->sin_addr, &address, sizeof four->sin_addr) == 0
                                    : memcmp(&peer.sin6_addr, &address, sizeof address) == 0);
