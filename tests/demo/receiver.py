@@ -12,6 +12,7 @@ import asyncio
 import functools
 import json
 import os
+import selectors
 import signal
 import ssl
 import sys
@@ -149,8 +150,10 @@ def main():
     if len(sys.argv) > 4:
         tls = ssl.create_default_context(ssl.Purpose.CLIENT_AUTH)
         tls.load_cert_chain(sys.argv[4])
+    # For measurements, a delay must be exact. epoll rounds it up to a millisecond, but select() takes only 1,024 descriptors.
+    selector = selectors.SelectSelector() if any(server.record for server in servers) else None
     try:
-        asyncio.run(serve(port, log, servers, tls))
+        asyncio.SelectorEventLoop(selector).run_until_complete(serve(port, log, servers, tls))
     except OSError as error:
         sys.exit(f"receiver: cannot listen on port {port}: {error.strerror}; is another demo running?")
 

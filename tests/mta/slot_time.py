@@ -11,7 +11,7 @@ from typing import Self
 
 import slotshare
 
-SAMPLE_SECONDS = 0.007
+SAMPLE_SECONDS = 0.017
 # The first ones are the phases of a connection in receiver.py.
 PARTS = {
     "message": "receiver: a message",
