@@ -136,11 +136,26 @@ static void answer_questions(void) {
 
 static int line = -1;
 
+/* Some containers forbid the call that list_clients() needs. */
+static void warn_if_forbidden(void) {
+    const int self = (int)syscall(PIDFD_OPEN, getpid(), 0);
+    const int copy = (int)syscall(PIDFD_GETFD, self, self, 0);
+    if (copy < 0) {
+        service_log(
+            "pidfd_getfd: %s; so clients of slotshare-socket need a second slot at the gate. "
+            "Allow this system call, or name their users in --except-from",
+            strerror(errno));
+    }
+    (void)close(copy);
+    (void)close(self);
+}
+
 bool askers_start(void) {
     const uint32_t rights = 1U << CAP_SYS_PTRACE | 1U << CAP_DAC_READ_SEARCH;
     struct __user_cap_header_struct self = {.version = _LINUX_CAPABILITY_VERSION_3};
     struct __user_cap_data_struct caps[_LINUX_CAPABILITY_U32S_3] = {0};
     int pair[2];
+    warn_if_forbidden();
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
         gate_fork("slotshare-find", pair[1], pair[1], answer_questions) < 0 ||
         syscall(SYS_capget, &self, caps) != 0) {
