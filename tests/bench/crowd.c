@@ -75,11 +75,21 @@ static void split(struct crowd *crowd, char *place) {
     crowd->segment = colon + 1;
 }
 
+static void find_contended(struct crowd *crowd, unsigned i) {
+    char domain[64];
+    (void)snprintf(domain, sizeof domain, "busy%u.example.com", i);
+    struct slotshare_connection to = {NULL, domain, NULL};
+    const int result = slotshare_counters_find(crowd->handle, &to, &crowd->counter[i]);
+    if (result != SLOTSHARE_OK) {
+        fail(domain, result);
+    }
+}
+
 static void start(struct work *work, struct crowd *crowd) {
     struct slotshare_options options = SLOTSHARE_OPTIONS_INIT;
     char domain[64];
     options.directory = crowd->directory;
-    int result = slotshare_open(&crowd->handle, crowd->segment, &options);
+    const int result = slotshare_open(&crowd->handle, crowd->segment, &options);
     if (result != SLOTSHARE_OK) {
         fail(crowd->segment, result);
     }
@@ -87,12 +97,7 @@ static void start(struct work *work, struct crowd *crowd) {
     crowd->held = must_have(work->contended, sizeof *crowd->held);
     crowd->slot = must_have((size_t)work->contended * work->most, sizeof *crowd->slot);
     for (unsigned i = 0; i < work->contended; i++) {
-        (void)snprintf(domain, sizeof domain, "busy%u.example.com", i);
-        struct slotshare_connection to = {NULL, domain, NULL};
-        result = slotshare_counters_find(crowd->handle, &to, &crowd->counter[i]);
-        if (result != SLOTSHARE_OK) {
-            fail(domain, result);
-        }
+        find_contended(crowd, i);
     }
     for (unsigned i = 0; i < work->idle; i++) {
         (void)snprintf(domain, sizeof domain, "idle%u.example.com", i);
@@ -127,7 +132,9 @@ static void go_round(struct work *work, struct crowd *crowd, unsigned round) {
             work->total[i] += result == SLOTSHARE_OK;
         }
         work->over += work->total[i] > work->limit;
-        if (result < 0) {
+        if (result == SLOTSHARE_ESTALE) { /* a bridge that has just started stores limits again */
+            find_contended(crowd, i);
+        } else if (result < 0) {
             fail("take", result);
         }
     }
