@@ -70,6 +70,13 @@ def eventually(what, condition):
         time.sleep(0.01)
 
 
+def remove_folder(folder: str) -> None:
+    """Rename the folder first, because a process can outlive its test and create a file there. The keeper of a
+    killed slotshare-socket does that."""
+    os.rename(folder, folder + ".old")
+    shutil.rmtree(folder + ".old")
+
+
 def help_fields(text, section):
     """The fields that 'shmstat --help' documents for one table of its JSON."""
     body = re.search(rf"^  {section}: .*\n((?:    .*\n)+)", text, re.M).group(1)
@@ -83,7 +90,7 @@ class Case(unittest.TestCase):
 
     def setUp(self):
         self.folder = tempfile.mkdtemp(prefix="slotshare-test-")
-        self.addCleanup(shutil.rmtree, self.folder)
+        self.addCleanup(remove_folder, self.folder)
         self.environment = {
             **{k: v for k, v in os.environ.items()
                if not k.startswith(("LC_", "SLOTSHARE_")) and k not in ("LANGUAGE", "NO_COLOR")},
