@@ -8,7 +8,7 @@
 #include <sys/un.h>
 #include <unistd.h>
 
-#include "shm/monitor/rights.h"
+#include "shm/system/rights.h"
 
 static void send_state(const char *state, int fd, int flags) {
     const char *path = getenv("NOTIFY_SOCKET");

@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/clock.h"
-#include "shm/monitor/rights.h"
+#include "shm/system/rights.h"
 #include "tools/adapters/exim/exim.h"
 #include "tools/lib/refusals.h"
 #include "tools/lib/tcp.h"
