@@ -13,23 +13,12 @@
 #include "conf/array.h"
 #include "shm/monitor/diag.h"
 #include "shm/monitor/gate_state.h"
+#include "shm/system/ip.h"
 
 static struct in6_addr address_of(int family, const void *address) {
     struct in6_addr out = {.s6_addr = {[10] = 0xff, [11] = 0xff}};
-    if (family == AF_INET) {
-        memcpy(&out.s6_addr[12], address, sizeof(struct in_addr));
-    } else {
-        memcpy(&out, address, sizeof out);
-    }
+    memcpy(out.s6_addr + sizeof out - ip_size(family), address, ip_size(family));
     return out;
-}
-
-void connections_print_address(const struct in6_addr *address, char out[INET6_ADDRSTRLEN]) {
-    const bool v4 = IN6_IS_ADDR_V4MAPPED(address);
-    if (inet_ntop(v4 ? AF_INET : AF_INET6, &address->s6_addr[v4 ? 12 : 0], out, INET6_ADDRSTRLEN) ==
-        NULL) {
-        (void)snprintf(out, INET6_ADDRSTRLEN, "?");
-    }
 }
 
 /* Does the address belong to this host? own: from getifaddrs() */
@@ -38,12 +27,9 @@ static bool is_own(const struct ifaddrs *own, const struct in6_addr *address) {
     struct in6_addr one = {.s6_addr = {[10] = 0xff, 0xff, 127, 0, 1, 1}};
     bool found = memcmp(&one, address, sizeof one) == 0;
     for (; own != NULL && !found; own = own->ifa_next) {
-        const void *at = own->ifa_addr;
-        const int family = at != NULL ? own->ifa_addr->sa_family : AF_UNSPEC;
+        const int family = own->ifa_addr != NULL ? own->ifa_addr->sa_family : AF_UNSPEC;
         if (family == AF_INET || family == AF_INET6) {
-            one = address_of(family, family == AF_INET
-                                         ? (const void *)&((const struct sockaddr_in *)at)->sin_addr
-                                         : &((const struct sockaddr_in6 *)at)->sin6_addr);
+            one = address_of(family, ip_bytes(own->ifa_addr));
             found = memcmp(&one, address, sizeof one) == 0;
         }
     }

@@ -10,6 +10,7 @@
 
 #include "conf/array.h"
 #include "shm/monitor/text.h"
+#include "shm/system/ip.h"
 
 enum {
     HOLDERS_MAX = 3,
@@ -218,7 +219,7 @@ static json_t *places_json(const struct holder *holder) {
     json_t *known = json_object();
     char address[INET6_ADDRSTRLEN];
     for (int64_t i = 0; i < holder->count && json_array_size(list) < PLACES_MAX; i++) {
-        connections_print_address(&holder->row[i].to, address);
+        ip_write(AF_INET6, &holder->row[i].to, address);
         if (json_object_get(known, address) == NULL) {
             (void)json_object_set_new(known, address, json_true());
             (void)json_array_append_new(list, json_string(address));

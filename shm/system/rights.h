@@ -24,3 +24,12 @@ static inline void rights_attach(struct msghdr *message, union rights *room, con
     message->msg_control = room->bytes;
     message->msg_controllen = CMSG_SPACE(size);
 }
+
+/** Send data with one descriptor. @return as sendmsg() */
+static inline ssize_t rights_send(int to, void *data, size_t size, int fd, int flags) {
+    struct iovec part = {data, size};
+    struct msghdr message = {.msg_iov = &part, .msg_iovlen = 1};
+    union rights room;
+    rights_attach(&message, &room, &fd, 1);
+    return sendmsg(to, &message, flags);
+}

@@ -11,6 +11,8 @@
 #include <string.h>
 #include <strings.h>
 
+#include "shm/system/ip.h"
+
 static pthread_mutex_t mutex = PTHREAD_MUTEX_INITIALIZER;
 
 /* Copy a name without a final dot. */
@@ -90,37 +92,6 @@ static void add(struct facts *facts, const char *key, const struct names *names)
     facts->hash[facts->count++ % NAMES_FACTS] = hash_key(fact.key);
 }
 
-/* Compare addresses. An IPv4 address can also be written as IPv6. */
-static void write_address(int family, const void *bytes, char out[INET6_ADDRSTRLEN]) {
-    static const unsigned char mapped[12] = {[10] = 0xff, 0xff}; /* before the IPv4 address */
-    if (family == AF_INET6 && memcmp(bytes, mapped, sizeof mapped) == 0) {
-        family = AF_INET;
-        bytes = (const char *)bytes + sizeof mapped;
-    }
-    if (inet_ntop(family, bytes, out, INET6_ADDRSTRLEN) == NULL) {
-        out[0] = '\0';
-    }
-}
-
-const void *address_bytes(const struct sockaddr *address) {
-    return (const char *)address + (address->sa_family == AF_INET6
-                                        ? offsetof(struct sockaddr_in6, sin6_addr)
-                                        : offsetof(struct sockaddr_in, sin_addr));
-}
-
-uint16_t address_port(const struct sockaddr *address) {
-    struct sockaddr_in v4; /* the port of IPv6 is at the same offset */
-    memcpy(&v4, address, sizeof v4);
-    return ntohs(v4.sin_port);
-}
-
-bool address_is_loopback(const struct sockaddr *address) {
-    const unsigned char *bytes = address_bytes(address);
-    return address->sa_family == AF_INET6
-               ? memcmp(bytes, &in6addr_loopback, sizeof in6addr_loopback) == 0
-               : bytes[0] == IN_LOOPBACKNET;
-}
-
 /* Is this the header of an answer to one question? */
 static bool is_answer(const unsigned char *data, size_t size) {
     enum { KIND = 2, KIND_BITS = 0xf8, ANSWER = 0x80, QUESTIONS = 4 };
@@ -178,7 +149,7 @@ static bool learn_record(struct facts *facts, const ns_msg *message, const ns_rr
         return true;
     }
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
-        write_address(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
+        ip_write(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
         add(facts, text, asked);
         return true;
     }
@@ -213,7 +184,7 @@ void names_learn_address(struct facts *facts, const char *host, int family, cons
     const int why = errno;
     char text[INET6_ADDRSTRLEN];
     struct names names;
-    write_address(family, address, text);
+    ip_write(family, address, text);
     (void)pthread_mutex_lock(&mutex);
     (void)find(facts, host, &names, 1);
     add(facts, text, &names);
@@ -223,7 +194,7 @@ void names_learn_address(struct facts *facts, const char *host, int family, cons
 
 void names_renew(struct facts *facts, const struct sockaddr *address, const struct names *names) {
     char text[INET6_ADDRSTRLEN];
-    write_address(address->sa_family, address_bytes(address), text);
+    ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
     add(facts, text, names);
     (void)pthread_mutex_unlock(&mutex);
@@ -242,7 +213,7 @@ bool names_have_port(const struct facts *facts, uint16_t port) {
 size_t names_find(const struct facts *facts, const struct sockaddr *address, struct names *out,
                   size_t room) {
     char text[INET6_ADDRSTRLEN];
-    write_address(address->sa_family, address_bytes(address), text);
+    ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
     const size_t found = find(facts, text, out, room);
     (void)pthread_mutex_unlock(&mutex);

@@ -59,12 +59,3 @@ bool names_have_port(const struct facts *facts, uint16_t port);
  */
 size_t names_find(const struct facts *facts, const struct sockaddr *address, struct names *out,
                   size_t room);
-
-/** Return the IP address in a socket's address. */
-const void *address_bytes(const struct sockaddr *address);
-
-/** Return the port in a socket's address, in host order. */
-uint16_t address_port(const struct sockaddr *address);
-
-/** Is this ::1, or in 127.0.0.0/8? */
-bool address_is_loopback(const struct sockaddr *address);

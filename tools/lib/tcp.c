@@ -12,10 +12,7 @@
 #include <sys/socket.h>
 
 #include "shm/monitor/diag.h"
-
-static int family_of(const char *address) {
-    return strchr(address, ':') != NULL ? AF_INET6 : AF_INET;
-}
+#include "shm/system/ip.h"
 
 /* Read "ADDRESS PORT". @return its length; 0: another format */
 static size_t read_end(const char *text, int family, void *address, in_port_t *port) {
@@ -33,7 +30,7 @@ static size_t read_end(const char *text, int family, void *address, in_port_t *p
 
 bool connection_read(struct connection_ends *out, const char *text) {
     struct inet_diag_sockid *id = &out->id;
-    *out = (struct connection_ends){.family = family_of(text),
+    *out = (struct connection_ends){.family = ip_family(text),
                                     .id.idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}};
     const size_t local = read_end(text, out->family, id->idiag_src, &id->idiag_sport);
     text += local + strspn(text + local, " ,");
@@ -73,7 +70,7 @@ enum connection_state connection_state(const struct connection_ends *ends) {
 
 bool connection_mine(const char *remote) {
     enum { DESCRIPTORS = 1024 }; /* a mail server that asks this has fewer */
-    const int family = family_of(remote);
+    const int family = ip_family(remote);
     struct in6_addr address;
     in_port_t port;
     bool found = false;
@@ -87,13 +84,11 @@ bool connection_mine(const char *remote) {
     (void)poll(all, DESCRIPTORS, 0);
     for (int fd = 0; valid && !found && fd < DESCRIPTORS; fd++) {
         struct sockaddr_in6 peer = {0}; /* IPv4 has the family and the port at the same places */
-        const struct sockaddr_in *four = (const void *)&peer;
         socklen_t size = sizeof peer;
         found = all[fd].revents != POLLNVAL &&
                 getpeername(fd, (struct sockaddr *)&peer, &size) == 0 &&
                 peer.sin6_family == family && peer.sin6_port == port &&
-                (family == AF_INET ? memcmp(&four->sin_addr, &address, sizeof four->sin_addr) == 0
-                                   : memcmp(&peer.sin6_addr, &address, sizeof address) == 0);
+                memcmp(ip_bytes((struct sockaddr *)&peer), &address, ip_size(family)) == 0;
     }
     return found;
 }

@@ -10,17 +10,13 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/prctl.h>
-#include <sys/syscall.h>
 #include <sys/wait.h>
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "shm/system/syscalls.h"
 #include "tools/lib/guard.h"
 #include "tools/slotshare/commands.h"
-
-#ifndef SYS_close_range /* in Linux since 5.9 */
-#define SYS_close_range 436
-#endif
 
 struct settings {
     const char *name, *directory, *config;

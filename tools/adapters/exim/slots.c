@@ -161,12 +161,8 @@ void slots_prepare_child(void) {
 /* Put a copy of a descriptor into the box. A child has one connection at a time. */
 static void box_put(int keep) {
     char byte = 0;
-    struct iovec part = {&byte, 1};
-    struct msghdr sent = {.msg_iov = &part, .msg_iovlen = 1};
-    union rights rights;
-    rights_attach(&sent, &rights, &keep, 1);
     if (box_maker != getpid()) {
-        (void)sendmsg(box[1], &sent, MSG_DONTWAIT | MSG_NOSIGNAL);
+        (void)rights_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
 }
 

@@ -13,14 +13,13 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/stat.h>
-#include <sys/syscall.h>
 #include <unistd.h>
 
 #include "shm/monitor/diag.h"
+#include "shm/system/syscalls.h"
 #include "tools/adapters/gate/gate.h"
 
-/* The numbers of these system calls are the same on all processors. Older C libraries lack them. */
-enum { PATH_BYTES = 64, PIDFD_OPEN = 434, PIDFD_GETFD = 438 };
+enum { PATH_BYTES = 64 };
 
 struct question {
     pid_t pid;       /* that holds slots */
@@ -77,12 +76,12 @@ static bool is_new(const pid_t *all, size_t count, pid_t pid) {
 /* List the processes that are connected to slotshare-socket. Only a copy of its socket tells the
  * process at the other end. @return their number */
 static size_t list_clients(const struct question *question, pid_t *all, size_t room) {
-    const int service = (int)syscall(PIDFD_OPEN, question->pid, 0);
+    const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
     DIR *files = open_files(question->pid);
     unsigned long inode;
     size_t count = 0;
     for (int fd; count < room && (fd = next_socket(files, &inode)) >= 0;) {
-        const int copy = (int)syscall(PIDFD_GETFD, service, fd, 0);
+        const int copy = (int)syscall(SYS_pidfd_getfd, service, fd, 0);
         struct ucred peer;
         socklen_t size = sizeof peer;
         if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
@@ -138,8 +137,8 @@ static int line = -1;
 
 /* Some containers forbid the call that list_clients() needs. */
 static void warn_if_forbidden(void) {
-    const int self = (int)syscall(PIDFD_OPEN, getpid(), 0);
-    const int copy = (int)syscall(PIDFD_GETFD, self, self, 0);
+    const int self = (int)syscall(SYS_pidfd_open, getpid(), 0);
+    const int copy = (int)syscall(SYS_pidfd_getfd, self, self, 0);
     if (copy < 0) {
         service_log(
             "pidfd_getfd: %s; so clients of slotshare-socket need a second slot at the gate. "
@@ -183,16 +182,15 @@ static bool note_socket(const struct inet_diag_msg *found, void *arg) {
 }
 
 static void find_socket(struct search *search) {
-    const bool v4 = search->to->any.sa_family == AF_INET;
-    const size_t size = v4 ? sizeof(struct in_addr) : sizeof(struct in6_addr);
+    const size_t size = ip_size(search->to->any.sa_family);
     struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)search->to->any.sa_family,
         .idiag_states = ~0U,
         .id = {.idiag_sport = netfilter_find_port(search->local, search->peer),
                .idiag_dport = search->to->v4.sin_port,
                .idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}}};
-    memcpy(wanted.id.idiag_src, address_bytes(&search->peer->any), size);
-    memcpy(wanted.id.idiag_dst, address_bytes(&search->to->any), size);
+    memcpy(wanted.id.idiag_src, ip_bytes(&search->peer->any), size);
+    memcpy(wanted.id.idiag_dst, ip_bytes(&search->to->any), size);
     (void)diag_ask(&wanted, false, note_socket, search);
     search->is_asked = true;
 }

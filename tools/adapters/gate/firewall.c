@@ -108,7 +108,7 @@ static bool write_network(FILE *out, const char *field, const char *word) {
     char address[INET6_ADDRSTRLEN];
     struct in6_addr bytes;
     const size_t length = strcspn(word, "/");
-    const bool v6 = strchr(word, ':') != NULL;
+    const bool v6 = ip_family(word) == AF_INET6;
     (void)snprintf(address, sizeof address, "%.*s", (int)length, word);
     return length < sizeof address && inet_pton(v6 ? AF_INET6 : AF_INET, address, &bytes) == 1 &&
            (word[length] == '\0' || is_number(word + length + 1, v6 ? 128 : 32)) &&
@@ -155,7 +155,7 @@ static void write_own_addresses(FILE *out) {
     for (const struct ifaddrs *own = all; own != NULL; own = own->ifa_next) {
         const struct sockaddr *address = own->ifa_addr;
         if (address != NULL && (own->ifa_flags & IFF_LOOPBACK) == 0 &&
-            inet_ntop(address->sa_family, address_bytes(address), text, sizeof text) != NULL &&
+            inet_ntop(address->sa_family, ip_bytes(address), text, sizeof text) != NULL &&
             strncmp(text, "fe80:", strlen("fe80:")) != 0) {
             (void)write_to(out, text);
         }

@@ -13,6 +13,7 @@
 #include <sys/types.h>
 
 #include "shm/monitor/ports.h"
+#include "shm/system/ip.h"
 #include "tools/lib/daemon.h"
 #include "tools/lib/names.h"
 
@@ -36,8 +37,7 @@ static inline socklen_t address_size(const union address *address) {
 
 /** A pair of --bindings. */
 struct binding {
-    int family;
-    struct in6_addr address; /**< or an in_addr */
+    char address[INET6_ADDRSTRLEN]; /**< as inet_ntop() writes it */
     char name[SLOTSHARE_BINDING_MAX + 1];
 };
 

@@ -505,16 +505,13 @@ void links_fetch(struct watcher *self, uint32_t events) {
 
 /* The binding is the address, unless --bindings has "ADDRESS=NAME". */
 static void choose_binding(struct link *link) {
-    const int family = link->from.any.sa_family;
-    const void *own = address_bytes(&link->from.any);
-    const size_t size = family == AF_INET ? sizeof(struct in_addr) : sizeof(struct in6_addr);
-    (void)inet_ntop(family, own, link->binding, sizeof link->binding);
+    char own[INET6_ADDRSTRLEN];
+    const char *name = own;
+    (void)inet_ntop(link->from.any.sa_family, ip_bytes(&link->from.any), own, sizeof own);
     for (size_t i = 0; i < settings.binding_count; i++) {
-        const struct binding *binding = &settings.binding[i];
-        if (binding->family == family && memcmp(&binding->address, own, size) == 0) {
-            memcpy(link->binding, binding->name, sizeof link->binding);
-        }
+        name = strcmp(settings.binding[i].address, own) == 0 ? settings.binding[i].name : name;
     }
+    memcpy(link->binding, name, strlen(name) + 1);
 }
 
 /* @return false: the firewall has not led it here */
@@ -525,16 +522,16 @@ static bool begin(struct link *link, int fd) {
     if (getsockname(fd, &local.any, &size) != 0 ||
         getsockopt(fd, family == AF_INET ? IPPROTO_IP : IPPROTO_IPV6, ORIGINAL_ADDRESS, &link->to,
                    &to_size) != 0 ||
-        address_port(&link->to.any) == settings.listen || !watch_side(link, &link->near, fd)) {
+        ip_port(&link->to.any) == settings.listen || !watch_side(link, &link->near, fd)) {
         return false;
     }
     link->far.fd = -1;
-    link->is_local = address_is_loopback(&local.any);
+    link->is_local = ip_is_loopback(&local.any);
     if (link->is_local && supply.result == SLOTSHARE_OK) {
         link->asker = askers_find(supply.handle, &local, &link->from, &link->to);
     }
     choose_binding(link);
-    (void)inet_ntop(family, address_bytes(&link->to.any), link->names.host, NAME_BYTES);
+    (void)inet_ntop(family, ip_bytes(&link->to.any), link->names.host, NAME_BYTES);
     talk_begin(&link->talk);
     return true;
 }

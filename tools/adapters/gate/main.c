@@ -23,6 +23,7 @@
 #include "shm/monitor/notify.h"
 #include "shm/monitor/standard.h"
 #include "shm/monitor/text.h"
+#include "shm/system/syscalls.h"
 #include "tools/adapters/gate/gate.h"
 #include "tools/lib/bridge.h"
 #include "tools/lib/guard.h"
@@ -109,13 +110,12 @@ void gate_unwatch(int fd) {
 }
 
 pid_t gate_fork(const char *name, int input, int output, void (*run)(void)) {
-    enum { CLOSE_RANGE = 436 }; /* on all processors; older C libraries do not know it */
     const pid_t child = fork();
     if (child == 0) {
         (void)prctl(PR_SET_NAME, name);
         (void)dup2(input, STDIN_FILENO);
         (void)dup2(output, STDOUT_FILENO);
-        (void)syscall(CLOSE_RANGE, STDERR_FILENO, ~0U, 0);
+        (void)syscall(SYS_close_range, STDERR_FILENO, ~0U, 0);
         run();
         _exit(0);
     }
@@ -321,15 +321,16 @@ static bool add_port(void *arg, const char *word) {
 }
 
 static bool add_binding(void *arg, const char *word) {
-    char address[INET6_ADDRSTRLEN];
+    struct in6_addr bytes;
     int length = 0;
     struct binding *new =
         array_add(arg, &settings.binding_count, &settings.binding_room, sizeof *new);
-    if (new == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", address, new->name, &length) != 2) {
+    if (new == NULL || sscanf(word, "%45[^=]=%128[!-~]%n", new->address, new->name, &length) != 2) {
         return false;
     }
-    new->family = strchr(address, ':') != NULL ? AF_INET6 : AF_INET;
-    return word[length] == '\0' && inet_pton(new->family, address, &new->address) == 1;
+    const int family = ip_family(new->address);
+    return word[length] == '\0' && inet_pton(family, new->address, &bytes) == 1 &&
+           inet_ntop(family, &bytes, new->address, sizeof new->address) != NULL;
 }
 
 int main(int argc, char **argv) {

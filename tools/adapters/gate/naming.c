@@ -38,7 +38,7 @@ static void look_up_host(const char *host) {
     struct addrinfo *all = NULL;
     if (getaddrinfo(host, NULL, &hints, &all) == 0) {
         for (const struct addrinfo *at = all; at != NULL; at = at->ai_next) {
-            names_learn_address(&known->of_limits, host, at->ai_family, address_bytes(at->ai_addr));
+            names_learn_address(&known->of_limits, host, at->ai_family, ip_bytes(at->ai_addr));
         }
         freeaddrinfo(all);
     }

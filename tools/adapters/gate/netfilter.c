@@ -149,7 +149,7 @@ void netfilter_read_log(int fd, struct facts *facts) {
 
 in_port_t netfilter_find_port(const union address *local, const union address *peer) {
     const bool v4 = peer->any.sa_family == AF_INET;
-    const size_t size = v4 ? sizeof(struct in_addr) : sizeof(struct in6_addr);
+    const size_t size = ip_size(peer->any.sa_family);
     const size_t addresses = 2 * (ATTRIBUTE + size), ports = 3 * (ATTRIBUTE + align(1));
     const uint8_t tcp = IPPROTO_TCP;
     struct request request = {
@@ -159,8 +159,8 @@ in_port_t netfilter_find_port(const union address *local, const union address *p
     in_port_t port = peer->v4.sin_port;
     put(&request, CTA_TUPLE_REPLY, NULL, ATTRIBUTE + addresses + ATTRIBUTE + ports);
     put(&request, CTA_TUPLE_IP, NULL, addresses);
-    put(&request, v4 ? CTA_IP_V4_SRC : CTA_IP_V6_SRC, address_bytes(&local->any), size);
-    put(&request, v4 ? CTA_IP_V4_DST : CTA_IP_V6_DST, address_bytes(&peer->any), size);
+    put(&request, v4 ? CTA_IP_V4_SRC : CTA_IP_V6_SRC, ip_bytes(&local->any), size);
+    put(&request, v4 ? CTA_IP_V4_DST : CTA_IP_V6_DST, ip_bytes(&peer->any), size);
     put(&request, CTA_TUPLE_PROTO, NULL, ports);
     put(&request, CTA_PROTO_NUM, &tcp, sizeof tcp);
     put(&request, CTA_PROTO_SRC_PORT, &local->v4.sin_port, sizeof port);

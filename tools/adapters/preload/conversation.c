@@ -37,10 +37,9 @@ static bool replace(int fd, int by) {
 extern int get_mail_conf_bool(const char *name, int otherwise) __attribute__((weak));
 
 /* Does the program expect TLS at once? */
-static bool has_wrapper(in_port_t port) {
-    return ntohs(port) == PORT_SUBMISSIONS ||
-           (settings.role == ROLE_SMTP && get_mail_conf_bool != NULL &&
-            get_mail_conf_bool("smtp_tls_wrappermode", 0) != 0);
+static bool has_wrapper(uint16_t port) {
+    return port == PORT_SUBMISSIONS || (settings.role == ROLE_SMTP && get_mail_conf_bool != NULL &&
+                                        get_mail_conf_bool("smtp_tls_wrappermode", 0) != 0);
 }
 
 /* msmtp has a status for mail to be tried again (75) only if it cannot connect. */
@@ -48,7 +47,7 @@ static bool is_msmtp(void) {
     return settings.role == ROLE_PROGRAM && strcmp(settings.program, "msmtp") == 0;
 }
 
-bool refuse(int fd, in_port_t port, struct connection *connection, const char *why) {
+bool refuse(int fd, uint16_t port, struct connection *connection, const char *why) {
     int pair[2];
     if (is_msmtp() || has_wrapper(port)) {
         log_line(why);
