@@ -67,6 +67,16 @@ static int end(int result) {
 
 /* ---- the segment ---- */
 
+int open_place(const struct place *place, slotshare **out, char *error, size_t size) {
+    const struct slotshare_options options = {.size = sizeof options,
+                                              .directory = place->directory,
+                                              .config = place->config,
+                                              .read_only = place->read_only,
+                                              .error = error,
+                                              .error_size = size};
+    return slotshare_open(out, place->name, &options);
+}
+
 /* A handle without slots, for the next call. Opening one takes more time than all else. */
 static slotshare *_Atomic idle;
 
@@ -94,24 +104,20 @@ bool guard_close_unwanted(void) {
 }
 
 static int open_segment(struct call *call) {
-    struct slotshare_options options = {.size = sizeof options,
-                                        .directory = call->place->directory,
-                                        .config = call->place->config,
-                                        .error = call->reason,
-                                        .error_size = sizeof call->reason};
+    struct place place = *call->place;
     call->reason[0] = '\0';
     call->handle = call->held.handle != NULL ? call->held.handle : atomic_exchange(&idle, NULL);
     if (call->handle != NULL) {
         return SLOTSHARE_OK;
     }
-    const int result = GUARDED(slotshare_open(&call->handle, call->place->name, &options));
-    if (result != SLOTSHARE_OK && options.config != NULL) {
-        options.config = options.error = NULL; /* because the file may be inaccessible */
-        return GUARDED(slotshare_open(&call->handle, call->place->name, &options)) == SLOTSHARE_OK
-                   ? SLOTSHARE_OK
-                   : result;
+    const int result =
+        GUARDED(open_place(&place, &call->handle, call->reason, sizeof call->reason));
+    if (result == SLOTSHARE_OK || place.config == NULL) {
+        return result;
     }
-    return result;
+    place.config = NULL; /* because the file may be inaccessible */
+    return GUARDED(open_place(&place, &call->handle, NULL, 0)) == SLOTSHARE_OK ? SLOTSHARE_OK
+                                                                               : result;
 }
 
 int guard_call(struct call *call, int (*function)(struct call *)) {

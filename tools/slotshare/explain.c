@@ -13,8 +13,8 @@ enum { PATIENCE_MS = 2000 };
 
 struct settings {
     struct ask ask;
-    const char *config;
-    const char *binding, *domain, *host, *server;
+    const char *config, *server;
+    struct slotshare_connection to;
     int64_t recipients;
     bool json;
 };
@@ -25,9 +25,9 @@ static const struct option_row option_rows[] = {
      "read this segment, which has what is in force now (default:\n"
      "slotshare, when there is no --config)"},
     OPTION_ROW_DIRECTORY(AT(ask.directory)),
-    OPTION_ROW_BINDING(AT(binding)),
-    OPTION_ROW_DOMAIN(AT(domain)),
-    OPTION_ROW_HOST(AT(host)),
+    OPTION_ROW_BINDING(AT(to.binding)),
+    OPTION_ROW_DOMAIN(AT(to.domain)),
+    OPTION_ROW_HOST(AT(to.host)),
     {0, OPTION_NUMBER, "recipients", "N", AT(recipients), 1, CONF_RATE_MAX,
      "recipients of the message, for limits that count them (default: 1)"},
     {0, OPTION_TEXT, "server", "ADDRESS[:PORT]", AT(server), 0, 0,
@@ -104,7 +104,7 @@ static int read_segment(const struct settings *settings, struct source *source, 
 static int find_target(const char *program, const struct settings *settings, const char *operand,
                        struct limits *limits, struct found *out) {
     static const struct snapshot_choice all = {.idle = true};
-    const char *binding = settings->binding[0] != '\0' ? settings->binding : NULL;
+    const char *binding = settings->to.binding[0] != '\0' ? settings->to.binding : NULL;
     struct target *target = &out->target;
     struct snapshot snapshot = {0};
     const bool in_force = settings->config == NULL;
@@ -131,13 +131,13 @@ static int explain(const struct command *self, const struct settings *settings,
                    const char *operand) {
     const char *program = self->program;
     struct limits limits;
-    struct found found = {.connection = {settings->binding, settings->domain, settings->host}};
+    struct found found = {.connection = settings->to};
     int status = limits_open(self, settings->config, &settings->ask, &limits);
 
     limits.recipients = (unsigned)settings->recipients;
-    found.target.text = settings->domain[0] != '\0' ? settings->domain
-                        : settings->host[0] != '\0' ? settings->host
-                                                    : settings->binding;
+    found.target.text = settings->to.domain[0] != '\0' ? settings->to.domain
+                        : settings->to.host[0] != '\0' ? settings->to.host
+                                                       : settings->to.binding;
     if (status == EX_OK) {
         found.conf = settings->config != NULL ? load_file(settings->config)
                                               : load_file_in_force(&settings->ask);
@@ -170,16 +170,14 @@ static int explain(const struct command *self, const struct settings *settings,
 }
 
 static int run(const struct command *self, int argc, char **argv) {
-    struct settings settings = {.binding = "", .domain = "", .host = "", .recipients = 1};
+    struct settings settings = {.to = {"", "", ""}, .recipients = 1};
     const int first = command_begin(self, argc, argv, &settings);
     const char *operand = first < argc ? argv[first] : NULL;
-    const struct slotshare_connection connection = {settings.binding, settings.domain,
-                                                    settings.host};
     if (operand != NULL &&
-        (argc - first > 1 || settings.domain[0] != '\0' || settings.host[0] != '\0')) {
+        (argc - first > 1 || settings.to.domain[0] != '\0' || settings.to.host[0] != '\0')) {
         return command_usage(self, "takes one NAME, or --domain and --host");
     }
-    if (operand == NULL && !is_connection_given(&connection)) {
+    if (operand == NULL && !is_connection_given(&settings.to)) {
         return command_usage(self, "name a domain, an MX host, a limit or a counter");
     }
     if (settings.config == NULL) {

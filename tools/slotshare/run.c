@@ -19,8 +19,8 @@
 #include "tools/slotshare/commands.h"
 
 struct settings {
-    const char *name, *directory, *config;
-    const char *binding, *domain, *host;
+    struct place place;
+    struct slotshare_connection to;
     int64_t wait_ms, recipients;
 };
 
@@ -31,18 +31,18 @@ enum { STORING_MS = 100, BRIDGE_MS = 2000 }; /* time to store starts: usually, a
 #define SIGNAL_STAYS SIGRTMIN
 
 static const struct option_row option_rows[] = {
-    {'n', OPTION_TEXT, "name", "NAME", AT(name), 0, 0,
+    {'n', OPTION_TEXT, "name", "NAME", AT(place.name), 0, 0,
      "the segment (default: what the configuration says, else slotshare)"},
-    {0, OPTION_TEXT, "directory", "DIR", AT(directory), 0, 0,
+    {0, OPTION_TEXT, "directory", "DIR", AT(place.directory), 0, 0,
      "where segments are (default: what the configuration says, else\n"
      "$SLOTSHARE_DIR, else /run/slotshare)"},
-    {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0,
+    {'c', OPTION_TEXT, "config", "FILE", AT(place.config), 0, 0,
      "configuration to create the segment from if there is none (an existing\n"
      "one keeps its limits); only for a single host, because in a cluster\n"
      "the bridge creates the segment"},
-    OPTION_ROW_BINDING(AT(binding)),
-    OPTION_ROW_DOMAIN(AT(domain)),
-    OPTION_ROW_HOST(AT(host)),
+    OPTION_ROW_BINDING(AT(to.binding)),
+    OPTION_ROW_DOMAIN(AT(to.domain)),
+    OPTION_ROW_HOST(AT(to.host)),
     {'w', OPTION_FOREVER, "wait", "SECONDS", AT(wait_ms), -1, 2147483000,
      "longest wait for a slot, or 'forever' (default: 0); if a rate has no\n"
      "room within this time, do not wait, and print when it has"},
@@ -217,20 +217,19 @@ static bool awaits_bridge(slotshare *handle) {
 /* Run the command in a slot, and close the handle. */
 static int run_in_slot(const struct command *self, slotshare *handle,
                        const struct settings *settings, char **command) {
-    struct slotshare_connection connection = {settings->binding, settings->domain, settings->host};
     slotshare_slot slot;
     bool stays = false;
     struct slotshare_explanation why;
     const unsigned recipients = (unsigned)settings->recipients;
     const struct slotshare_limit *late =
         settings->wait_ms > 0 &&
-                slotshare_explain_for(handle, &connection, recipients, &why) == SLOTSHARE_OK
+                slotshare_explain_for(handle, &settings->to, recipients, &why) == SLOTSHARE_OK
             ? find_late_rate(&why, settings->wait_ms)
             : NULL;
-    int result = slotshare_acquire_for(handle, &connection, recipients, &slot,
+    int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot,
                                        late != NULL ? 0 : (int)settings->wait_ms, -1);
     if (result == SLOTSHARE_FULL && late == NULL && awaits_bridge(handle)) {
-        result = slotshare_acquire_for(handle, &connection, recipients, &slot, BRIDGE_MS, -1);
+        result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, BRIDGE_MS, -1);
     }
     const int keep = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
     const int status = result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS
@@ -250,19 +249,14 @@ static int run(const struct command *self, int argc, char **argv) {
     const int first = command_begin(self, argc, argv, &settings);
     char error[4096] = "";
     slotshare *handle = NULL;
-    struct slotshare_connection connection = {settings.binding, settings.domain, settings.host};
     if (first >= argc) {
         return command_usage(self, "name the command to run");
     }
-    if (!is_connection_given(&connection)) {
+    if (!is_connection_given(&settings.to)) {
         return command_usage(self, "name the connection: --binding, --domain, --host");
     }
-    struct slotshare_options options = SLOTSHARE_OPTIONS_INIT;
-    options.directory = settings.directory;
-    options.config = text_full_path(settings.config);
-    options.error = error;
-    options.error_size = sizeof error;
-    int result = slotshare_open(&handle, settings.name, &options);
+    settings.place.config = text_full_path(settings.place.config);
+    const int result = open_place(&settings.place, &handle, error, sizeof error);
     if (result != SLOTSHARE_OK) {
         return command_fail(self->program, result, error);
     }

@@ -1,10 +1,6 @@
 # The adapter for Exim's ${dlfunc}: a module that Exim loads. It uses only the public headers.
-add_library(slotshare_exim MODULE adapter.c attach.c slots.c
-            ${CMAKE_SOURCE_DIR}/tools/lib/tcp.c ${CMAKE_SOURCE_DIR}/tools/lib/guard.c
-            ${CMAKE_SOURCE_DIR}/tools/lib/tally.c
-            ${CMAKE_SOURCE_DIR}/tools/lib/words.c ${CMAKE_SOURCE_DIR}/tools/lib/refusals.c
-            ${CMAKE_SOURCE_DIR}/shm/monitor/diag.c)
-target_link_libraries(slotshare_exim PRIVATE slotshare_options slotshare::slotshare)
+add_library(slotshare_exim MODULE adapter.c attach.c slots.c)
+target_link_libraries(slotshare_exim PRIVATE slotshare_adapters)
 set_target_properties(slotshare_exim PROPERTIES PREFIX "" OUTPUT_NAME slotshare-exim
     INSTALL_RPATH "$ORIGIN/..")
 # In its own folder, because programs do not link with it.

@@ -15,6 +15,7 @@
 #include "shm/monitor/ports.h"
 #include "shm/system/ip.h"
 #include "tools/lib/daemon.h"
+#include "tools/lib/guard.h"
 #include "tools/lib/names.h"
 
 enum {
@@ -42,7 +43,7 @@ struct binding {
 };
 
 struct settings {
-    const char *name, *directory, *config;
+    struct place place;
     const char *ports, *bindings, *except_from, *except_to, *if_ended;
     int64_t wait_ms, idle_ms, listen;
     bool holds; /**< if_ended is "wait" */

@@ -52,9 +52,9 @@ static const struct option_row option_rows[] = {
      "addresses and networks to which connections need no slot of the gate"},
     {0, OPTION_NUMBER, "listen", "PORT", AT(listen), 1024, UINT16_MAX,
      "the gate's own port, and its log group in netfilter (default: 7925)"},
-    OPTION_ROW_NAME(AT(name)),
-    OPTION_ROW_DIRECTORY(AT(directory)),
-    {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0,
+    OPTION_ROW_NAME(AT(place.name)),
+    OPTION_ROW_DIRECTORY(AT(place.directory)),
+    {'c', OPTION_TEXT, "config", "FILE", AT(place.config), 0, 0,
      "configuration to create the segment from if there is none; only for a\n"
      "single host (default: the installed slotshare.ini)"},
     {0, OPTION_FLAG, "off", NULL, AT(off), 0, 0,
@@ -343,9 +343,9 @@ int main(int argc, char **argv) {
         printf("%s %s\n", service_program, slotshare_version());
         return command_flush(service_program, EX_OK);
     }
-    settings.config = text_full_path(settings.config);
+    settings.place.config = text_full_path(settings.place.config);
     settings.holds = strcmp(settings.if_ended, "wait") == 0;
-    bridge_path(segment, settings.name, settings.directory);
+    bridge_path(segment, settings.place.name, settings.place.directory);
     if (!settings.holds && strcmp(settings.if_ended, "pass") != 0) {
         return command_usage(&command, "--if-ended takes wait or pass");
     }

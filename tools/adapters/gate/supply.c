@@ -79,18 +79,12 @@ void supply_note(int result) {
 
 static void open_segment(struct watcher *queue) {
     char error[sizeof supply.reason] = "";
-    struct slotshare_options options = {.size = sizeof options,
-                                        .directory = settings.directory,
-                                        .config = settings.config,
-                                        .error = error,
-                                        .error_size = sizeof error};
-    int result = slotshare_open(&supply.handle, settings.name, &options);
-    if (result == SLOTSHARE_EGONE && options.config == NULL) {
-        options.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */
-        options.error = NULL;
-        if (slotshare_open(&supply.handle, settings.name, &options) == SLOTSHARE_OK) {
-            result = SLOTSHARE_OK;
-        }
+    struct place place = settings.place;
+    int result = open_place(&place, &supply.handle, error, sizeof error);
+    if (result == SLOTSHARE_EGONE && place.config == NULL) {
+        place.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */
+        result =
+            open_place(&place, &supply.handle, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
     }
     if (result == SLOTSHARE_OK) {
         start_keeper();
