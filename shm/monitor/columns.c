@@ -154,7 +154,7 @@ static const struct view_column segment_columns[] = {
     SEGMENT("name", VIEW_CHARS, stat.name, "name of the segment"),
     SEGMENT("path", VIEW_CHARS, stat.path, "path of its file"),
     SEGMENT("layout", VIEW_UINT32, stat.layout, "layout version"),
-    SEGMENT("incarnation", VIEW_CHARS, incarnation,
+    SEGMENT("incarnation", VIEW_CHARS, incarnation.text,
             "random number of this segment; a new segment has another"),
     SEGMENT("rules", VIEW_UINT64, stat.rules, "how often limits were loaded, from 1"),
     SEGMENT("age_ms", VIEW_UINT64, stat.age_ms, "time since the segment was created"),

@@ -395,8 +395,7 @@ int snapshot_read(struct source *source, const struct snapshot_choice *choice,
     forget(out);
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
-    snprintf(out->segment.incarnation, sizeof out->segment.incarnation, "%016" PRIx64,
-             stat.incarnation);
+    out->segment.incarnation = text_hex(stat.incarnation);
     /* Read slots and owners first, so that the counters of these slots are found, too. */
     const bool is_whole = choice->most == 0;
     int slots = is_whole ? slotshare_stat_slots(source->handle, visit_slot, &reading) : 0;

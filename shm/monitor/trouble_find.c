@@ -143,8 +143,9 @@ static void add_limit(const struct snapshot *snapshot, const struct counter_row 
     facts.kind = TROUBLE_WAITS;
     facts.since = row->held_since;
     /* A wait for the hours of a limit is no reason for a warning. */
-    facts.wait_ms =
-        row->stat.longest_wait_ms > 0 && text_closed(cost) == 0 ? row->stat.longest_wait_ms : 0;
+    facts.wait_ms = row->stat.longest_wait_ms > 0 && text_closed(row->stat.source) == 0
+                        ? row->stat.longest_wait_ms
+                        : 0;
     facts.level = facts.wait_ms > wait_ms ? TROUBLE_WARNING : TROUBLE_NOTE;
     trouble_add(out, &facts, "%s: mail waits", name);
 }

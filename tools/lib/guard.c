@@ -143,17 +143,11 @@ int guard_call(struct call *call, int (*function)(struct call *)) {
     return result;
 }
 
-static unsigned count_recipients(const struct call *call) {
-    return call->recipients == 0               ? 1
-           : call->recipients < RECIPIENTS_MAX ? call->recipients
-                                               : RECIPIENTS_MAX;
-}
-
 int call_take(struct call *call) {
     struct held *held = &call->held;
     const int result =
-        slotshare_acquire_for(call->handle, &call->connection, count_recipients(call), &held->slot,
-                              call->wait_ms, call->until);
+        slotshare_acquire_for(call->handle, &call->connection, recipients_counted(call->recipients),
+                              &held->slot, call->wait_ms, call->until);
     if (result == SLOTSHARE_OK) {
         held->keep = slotshare_leave(call->handle);
         call->handle = held->keep < 0 ? call->handle : NULL;
@@ -168,12 +162,13 @@ int call_take(struct call *call) {
 }
 
 int call_explain(struct call *call) {
-    return slotshare_explain_for(call->handle, &call->connection, count_recipients(call),
-                                 &call->why);
+    return slotshare_explain_for(call->handle, &call->connection,
+                                 recipients_counted(call->recipients), &call->why);
 }
 
 int call_message(struct call *call) {
-    return slotshare_message_for(call->handle, call->held.slot, count_recipients(call), NULL);
+    return slotshare_message_for(call->handle, call->held.slot,
+                                 recipients_counted(call->recipients), NULL);
 }
 
 int call_report(struct call *call) {

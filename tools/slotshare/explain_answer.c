@@ -10,11 +10,7 @@
 #include "shm/monitor/trouble.h"
 #include "tools/slotshare/explain.h"
 
-enum {
-    HOLDERS_NAMED = 4,
-    BLOCKED_MS = 3600000,
-    STORED_ABOVE_S = 60 /* a bridge stores what has begun of longer rates */
-};
+enum { HOLDERS_NAMED = 4, BLOCKED_MS = 3600000 };
 
 /* ---- the holders of slots: nodes, or on a single host commands ---- */
 
@@ -73,7 +69,7 @@ static void add_holders(FILE *line, const struct snapshot *snapshot) {
 const struct slotshare_limit *found_winner(const struct found *found) {
     for (uint32_t i = 0; i < found->why.count; i++) {
         const struct slotshare_limit *limit = &found->why.counter[i];
-        if (limit->scope != SLOTSHARE_SCOPE_LIMIT && limit_is_of_steps(limit)) {
+        if (limit->scope != SLOTSHARE_SCOPE_LIMIT && name_find_option(limit->option) == CONF_OPEN) {
             return limit;
         }
     }
@@ -287,7 +283,7 @@ static void add_command(FILE *line, const struct found *found, const struct slot
                         is_of_own_section(override, limit));
     } else if (limit->seconds == 0 || limit->in_use > 0) { /* else, a higher one would not help */
         add_raise(line, limit);
-    } else if (!found->why.clustered && limit->seconds > STORED_ABOVE_S && limit->limit > 0 &&
+    } else if (!found->why.clustered && limit->seconds > CONF_SECONDS_STORED && limit->limit > 0 &&
                limit->retry_ms > 1000 && limit->retry_ms < INT64_MAX / 2) {
         fprintf(line,
                 "; if you know that nothing has begun within %s, stop the bridge if it runs, and "

@@ -80,7 +80,6 @@ static pid_t fork_tied(const char *program) {
 
 /* Become the command. It inherits `keep`, which keeps the slot if the keeper is killed. */
 _Noreturn static void become(const char *program, char **command, int keep, const sigset_t *mask) {
-    enum { OUT_OF_THE_WAY = 100 }; /* because scripts redirect low numbers */
     if (fcntl(keep, F_DUPFD, OUT_OF_THE_WAY) < 0) {
         (void)fcntl(keep, F_SETFD, 0); /* cannot fail */
     }

@@ -267,7 +267,6 @@ void slot_report(const struct settings *settings, const struct slotshare_connect
 /* The receiver counts a connection until it has closed it, too. Most do so at once. closed: its
  * ends, but Exim may no longer know the remote one */
 static void await_receiver(const struct slot *slot, const char *closed) {
-    enum { CLOSE_MS = 2000 };
     const struct timespec pause = {.tv_nsec = 2000000};
     const int64_t end = clock_ms() + CLOSE_MS;
     char text[TEXT_BYTES];

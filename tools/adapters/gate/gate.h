@@ -18,10 +18,7 @@
 #include "tools/lib/guard.h"
 #include "tools/lib/names.h"
 
-enum {
-    GATE_MARK = 25,  /**< of the gate's own packets, which the firewall lets pass */
-    LINGER_MS = 2000 /**< a receiver has this time to close a connection */
-};
+enum { GATE_MARK = 25 }; /**< of the gate's own packets, which the firewall lets pass */
 
 /** IPv4 has the family and the port at the same places as IPv6. */
 union address {
@@ -176,5 +173,5 @@ void links_fetch(struct watcher *self, uint32_t events);
  * @return the number of connections that have a slot, or wait for one */
 size_t links_sweep(bool ends);
 
-/** End all connections, within LINGER_MS. */
+/** End all connections, within CLOSE_MS. */
 void links_end(void);

@@ -19,6 +19,7 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "conf/name.h"
 #include "shm/monitor/clock.h"
 #include "tools/adapters/gate/gate.h"
 #include "tools/adapters/gate/talk.h"
@@ -246,7 +247,8 @@ static bool limits_recipients(const struct slotshare_connection *connection) {
     const bool is_known = slotshare_explain(supply.handle, connection, &why) == SLOTSHARE_OK;
     for (uint32_t i = 0; is_known && i < why.count; i++) {
         const struct slotshare_limit *limit = &why.counter[i];
-        if (limit->limit != SLOTSHARE_UNLIMITED && strstr(limit->option, "recipients") != NULL) {
+        if (limit->limit != SLOTSHARE_UNLIMITED &&
+            conf_is_recipients(name_find_option(limit->option))) {
             return true;
         }
     }
@@ -347,8 +349,8 @@ static void read_far(struct link *link) {
 
 /* Count a message, unless a limit has no room for it. */
 static bool count_message(struct link *link) {
-    const uint32_t named = link->needs_recipients ? link->talk.recipients : 0;
-    const uint32_t recipients = named == 0 ? 1 : named < RECIPIENTS_MAX ? named : RECIPIENTS_MAX;
+    const unsigned recipients =
+        recipients_counted(link->needs_recipients ? link->talk.recipients : 0);
     const int result = slotshare_message_for(supply.handle, link->slot, recipients, NULL);
     char reason[256];
     link->needs_at = link->is_paused ? link->needs_at : clock_ms();
@@ -681,7 +683,7 @@ static int64_t patience(const struct link *link) {
     return link->stage == CONNECTING || link->stage == RESUMING ? CONNECT_MS
            : link->stage == PARKED                              ? PARKED_MS
            : link->stage == LEAVING && awaits_reply             ? REPLY_MS
-                                                                : LINGER_MS;
+                                                                : CLOSE_MS;
 }
 
 static void sweep(struct link *link, int64_t now, bool ends) {

@@ -374,7 +374,7 @@ int main(int argc, char **argv) {
     firewall_hold();
     finish(FINISH_MS);
     links_end();
-    finish(LINGER_MS + SWEEP_MS);
+    finish(CLOSE_MS + SWEEP_MS);
     supply_close();
     if (stopped) {
         status = remove_all();

@@ -24,7 +24,7 @@ static int keeper_line = -1;
 static void keep_slots(void) {
     char byte;
     (void)!read(STDIN_FILENO, &byte, 1);
-    (void)poll(NULL, 0, LINGER_MS);
+    (void)poll(NULL, 0, CLOSE_MS);
 }
 
 static void start_keeper(void) {

@@ -13,18 +13,13 @@
 #include "shm/monitor/clock.h"
 #include "tools/adapters/preload/preload.h"
 
-enum {
-    LINGER_MS = 2000,    /* the longest time */
-    OUT_OF_THE_WAY = 100 /* because some programs expect low numbers */
-};
-
 static atomic_int threads;
 
-/* Return when the other end is closed, too, or after LINGER_MS. */
+/* Return when the other end is closed, too, or after CLOSE_MS. */
 static void await_receiver(int fd) {
-    const int64_t end = clock_ms() + LINGER_MS;
+    const int64_t end = clock_ms() + CLOSE_MS;
     char rest[512];
-    for (int64_t left = LINGER_MS; left > 0; left = end - clock_ms()) {
+    for (int64_t left = CLOSE_MS; left > 0; left = end - clock_ms()) {
         struct pollfd look = {.fd = fd, .events = POLLIN};
         if (poll(&look, 1, (int)left) > 0 && read(fd, rest, sizeof rest) <= 0) {
             return;
@@ -88,7 +83,7 @@ int connection_close(int fd) {
 /* A program can end right after its last connection. Its slots would be free at once then. */
 __attribute__((destructor)) void linger_finish(void) {
     enum { PAUSE_MS = 5 };
-    const int64_t end = clock_ms() + LINGER_MS;
+    const int64_t end = clock_ms() + CLOSE_MS;
     while (atomic_load(&threads) > 0 && clock_ms() < end) {
         (void)poll(NULL, 0, PAUSE_MS);
     }

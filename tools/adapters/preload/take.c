@@ -43,7 +43,6 @@ static void open_now(void) {
 }
 
 void segment_prepare(void) {
-    enum { OUT_OF_THE_WAY = 100 }; /* because some programs expect low numbers */
     const int fd = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     root = fcntl(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY);
     (void)close(fd);
