@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/holders.h"
 
+#include <fcntl.h>
 #include <glob.h>
 #include <pwd.h>
 #include <stdio.h>
@@ -12,14 +13,7 @@
 #include "shm/monitor/text.h"
 #include "shm/system/ip.h"
 
-enum {
-    HOLDERS_MAX = 3,
-    ANCESTORS_MAX = 16,
-    PLACES_MAX = 3,
-    USER_SIZE = 64,
-    PASSWD_BYTES = 4096,
-    LINK_MAX_BYTES = 64
-};
+enum { HOLDERS_MAX = 3, ANCESTORS_MAX = 16, PLACES_MAX = 3, USER_SIZE = 64, PASSWD_BYTES = 4096 };
 
 /* Write the name of a user, or the number if it has none. */
 static void print_user(uid_t user, char out[USER_SIZE]) {
@@ -116,23 +110,16 @@ static int by_inode(const void *one, const void *other) {
 
 /* Set the processes that have the connections open. Only root may look at all processes. */
 static void find_processes(struct connections *connections) {
-    static const char socket_link[] = "socket:[";
-    char link[LINK_MAX_BYTES];
     glob_t files = {0};
     qsort(connections->row, connections->count, sizeof *connections->row, by_inode);
     (void)glob("/proc/[0-9]*/fd/*", GLOB_NOSORT, NULL, &files);
     for (size_t i = 0; i < files.gl_pathc; i++) {
-        const ssize_t length = readlink(files.gl_pathv[i], link, sizeof link - 1);
-        link[length > 0 ? length : 0] = '\0';
-        if (strncmp(link, socket_link, sizeof socket_link - 1) != 0) {
-            continue;
-        }
         const pid_t pid = (pid_t)strtol(files.gl_pathv[i] + strlen("/proc/"), NULL, 10);
-        const struct connection_row wanted = {
-            .inode = (uint32_t)strtoul(link + sizeof socket_link - 1, NULL, 10)};
+        const struct connection_row wanted = {.inode =
+                                                  text_socket_inode(AT_FDCWD, files.gl_pathv[i])};
         struct connection_row *found =
             bsearch(&wanted, connections->row, connections->count, sizeof wanted, by_inode);
-        if (found != NULL && (found->pid == 0 || pid < found->pid)) {
+        if (wanted.inode != 0 && found != NULL && (found->pid == 0 || pid < found->pid)) {
             found->pid = pid;
         }
     }

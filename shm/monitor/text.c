@@ -75,13 +75,18 @@ int text_fit(char *out, size_t size, const char *in, int columns, const char *mo
         if (used + wide > columns || at + bytes + strlen(end) >= size) {
             break;
         }
-        memcpy(out + at, width > 0 ? in : "?", bytes);
+        memmove(out + at, width > 0 ? in : "?", bytes);
         at += bytes;
         used += wide;
         in += length;
     }
     (void)snprintf(out + at, size - at, "%s", end);
     return columns > 0 ? used : 0;
+}
+
+char *text_make_printable(char *text) {
+    (void)text_fit(text, strlen(text) + 1, text, INT_MAX, NULL);
+    return text;
 }
 
 struct short_text text_age(int64_t ms) {
@@ -167,6 +172,15 @@ bool text_of_process(pid_t pid, const char *name, char *out, size_t size) {
     (void)close(fd);
     out[length > 0 ? length : 0] = '\0';
     return length > 0;
+}
+
+uint32_t text_socket_inode(int folder, const char *path) {
+    static const char start[] = "socket:[";
+    char link[64] = "";
+    return readlinkat(folder, path, link, sizeof link - 1) > 0 &&
+                   strncmp(link, start, strlen(start)) == 0
+               ? (uint32_t)strtoul(link + strlen(start), NULL, 10)
+               : 0;
 }
 
 void text_path_beside(const char *segment, const char *ending, char out[PATH_MAX]) {

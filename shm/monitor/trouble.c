@@ -174,9 +174,8 @@ static void write_line(const struct trouble *row, char out[TROUBLE_TEXT_MAX]) {
 }
 
 void trouble_write(const struct trouble *trouble, char out[TROUBLE_TEXT_MAX]) {
-    char line[TROUBLE_TEXT_MAX];
-    write_line(trouble, line);
-    (void)text_fit(out, TROUBLE_TEXT_MAX, line, TROUBLE_TEXT_MAX, NULL);
+    write_line(trouble, out);
+    text_make_printable(out);
 }
 
 const char *trouble_word(enum trouble_level level) {

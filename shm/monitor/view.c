@@ -191,16 +191,15 @@ bool view_matches(const struct view *view, const void *row, const char *text) {
 __attribute__((format(printf, 4, 5))) static void add(struct view_facts *facts, bool bad,
                                                       const char *label, const char *format, ...) {
     struct view_fact *fact = &facts->fact[facts->count++];
-    char text[sizeof fact->text];
     va_list arguments;
 
     va_start(arguments, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
-    (void)vsnprintf(text, sizeof text, format, arguments);
+    (void)vsnprintf(fact->text, sizeof fact->text, format, arguments);
     va_end(arguments);
     fact->label = label;
     fact->bad = bad;
-    (void)text_fit(fact->text, sizeof fact->text, text, (int)sizeof fact->text, NULL);
+    text_make_printable(fact->text);
 }
 
 /* "mta2 0.4s, mta3 silent 12s, mta4 no contact", as far as it fits. Small terminals show only the
@@ -264,10 +263,8 @@ void view_facts(const struct snapshot *snapshot, struct view_facts *out) {
 
 void view_wait(const json_t *wait, char *out, size_t size) {
     const int64_t until_ms = ask_number(wait, "until_ms");
-    char text[1024];
-
-    snprintf(text, sizeof text, "%s%s",
+    snprintf(out, size, "%s%s",
              until_ms > 0 ? text_local(until_ms / 1000, "until %H:%M:%S: ").text : "",
              ask_text(wait, "what"));
-    (void)text_fit(out, size, text, (int)size, NULL);
+    text_make_printable(out);
 }

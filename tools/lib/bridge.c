@@ -93,12 +93,10 @@ static void explain_error(char *error, size_t size, const char *path, int why) {
     json_t *bulletin = bulletin_read(path);
     const json_t *first = json_array_get(json_object_get(bulletin, "trouble"), 0);
     const bool waits = strcmp(ask_text(first, "kind"), "start-waits") == 0;
-    char text[1024];
-    (void)snprintf(text, sizeof text, "slotshare-bridge waits to start: %s",
-                   ask_text(first, "cost"));
+    (void)snprintf(error, size, "slotshare-bridge waits to start: %s", ask_text(first, "cost"));
     json_decref(bulletin);
     if (waits) {
-        (void)text_fit(error, size, text, (int)sizeof text, NULL);
+        text_make_printable(error);
         return;
     }
     if (why == ENOENT) {
@@ -132,4 +130,11 @@ enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms
     json_decref(*answer);
     *answer = NULL;
     return BRIDGE_SILENT;
+}
+
+json_t *bridge_try(const char *path, json_t *question) {
+    char ignored[1];
+    json_t *answer = NULL;
+    (void)bridge_ask(path, question, BRIDGE_ANSWER_MS, &answer, ignored, sizeof ignored);
+    return answer;
 }

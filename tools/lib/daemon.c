@@ -9,14 +9,12 @@
 
 void service_log(const char *format, ...) {
     char line[4096];
-    char safe[sizeof line];
     va_list arguments;
     va_start(arguments, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(line, sizeof line, format, arguments);
     va_end(arguments);
-    (void)text_fit(safe, sizeof safe, line, sizeof line, NULL);
-    fprintf(stderr, "%s: %s\n", service_program, safe);
+    fprintf(stderr, "%s: %s\n", service_program, text_make_printable(line));
 }
 
 uint64_t service_allow_files(void) {

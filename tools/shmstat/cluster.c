@@ -52,14 +52,9 @@ enum bridge_result cluster_ask(const struct settings *settings, unsigned views, 
 
 json_t *cluster_find_without_slot(const char *name, const char *directory) {
     char path[BRIDGE_PATH_MAX];
-    char error[1024];
-    json_t *answer = NULL;
-
     bridge_path(path, name, directory);
-    if (access(path, F_OK) == 0) {
-        (void)bridge_ask(path, json_pack("{s:s}", "command", "status"), BRIDGE_ANSWER_MS, &answer,
-                         error, sizeof error);
-    }
+    json_t *answer =
+        access(path, F_OK) == 0 ? bridge_try(path, json_pack("{s:s}", "command", "status")) : NULL;
     json_t *found = json_incref(json_object_get(answer, "without_slot"));
     json_decref(answer);
     return found != NULL ? found : without_slot_find(name, directory, NULL);

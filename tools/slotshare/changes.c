@@ -25,16 +25,12 @@ static const struct option_row option_rows[] = {
 
 void sign_change(const struct ask *ask, const char *kind, const struct conf_override *of) {
     char section[CONF_SECTION_TEXT];
-    char ignored[1024]; /* a single host need not have a bridge */
-    json_t *answer = NULL;
-
-    (void)bridge_ask(ask->path,
-                     json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
-                               text_json(of != NULL ? conf_override_section(of, section) : ""),
-                               "user", text_json(user_name()), "reason",
-                               text_json(ask->reason != NULL ? ask->reason : "")),
-                     BRIDGE_ANSWER_MS, &answer, ignored, sizeof ignored);
-    json_decref(answer);
+    /* A single host need not have a bridge. */
+    json_decref(bridge_try(
+        ask->path, json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
+                             text_json(of != NULL ? conf_override_section(of, section) : ""),
+                             "user", text_json(user_name()), "reason",
+                             text_json(ask->reason != NULL ? ask->reason : ""))));
 }
 
 /* Return when a day began in the local time zone. days: 0: today; -1: yesterday */
@@ -50,10 +46,8 @@ static int64_t start_of_day(int days) {
 }
 
 static struct short_text time_text(int64_t at) {
-    return text_local(at, at >= start_of_day(2) || at < start_of_day(-1) ? "%Y-%m-%d %H:%M"
-                          : at >= start_of_day(1)                        ? "tomorrow %H:%M"
-                          : at >= start_of_day(0)                        ? "today %H:%M"
-                                                                         : "yesterday %H:%M");
+    return at >= start_of_day(0) && at < start_of_day(1) ? text_local(at, "today %H:%M")
+                                                         : text_when(at);
 }
 
 /* Print who made a change, and where. */

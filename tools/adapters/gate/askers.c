@@ -16,6 +16,7 @@
 #include <unistd.h>
 
 #include "shm/monitor/diag.h"
+#include "shm/monitor/text.h"
 #include "shm/system/syscalls.h"
 #include "tools/adapters/gate/gate.h"
 
@@ -36,13 +37,10 @@ static bool can_have(uid_t user, const struct question *question) {
 /* ---- the child ---- */
 
 /* Return the descriptor of the next socket in /proc/PID/fd, and set its inode. -1: there is none */
-static int next_socket(DIR *files, unsigned long *inode) {
-    static const char start[] = "socket:[";
+static int next_socket(DIR *files, uint32_t *inode) {
     for (const struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
-        char link[PATH_BYTES] = "";
-        if (readlinkat(dirfd(files), file->d_name, link, sizeof link - 1) > 0 &&
-            strncmp(link, start, strlen(start)) == 0) {
-            *inode = strtoul(link + strlen(start), NULL, 10);
+        *inode = text_socket_inode(dirfd(files), file->d_name);
+        if (*inode != 0) {
             return (int)strtol(file->d_name, NULL, 10);
         }
     }
@@ -57,7 +55,7 @@ static DIR *open_files(pid_t pid) {
 
 static bool has_socket(pid_t pid, uint32_t wanted) {
     DIR *files = open_files(pid);
-    unsigned long inode = 0;
+    uint32_t inode = 0;
     while (inode != wanted && next_socket(files, &inode) >= 0) {
     }
     if (files != NULL) {
@@ -78,7 +76,7 @@ static bool is_new(const pid_t *all, size_t count, pid_t pid) {
 static size_t list_clients(const struct question *question, pid_t *all, size_t room) {
     const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
     DIR *files = open_files(question->pid);
-    unsigned long inode;
+    uint32_t inode;
     size_t count = 0;
     for (int fd; count < room && (fd = next_socket(files, &inode)) >= 0;) {
         const int copy = (int)syscall(SYS_pidfd_getfd, service, fd, 0);
