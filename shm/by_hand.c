@@ -6,9 +6,7 @@
 
 #include "conf/name.h"
 #include "shm/back_off.h"
-#include "shm/counter.h"
 #include "shm/find.h"
-#include "shm/limit.h"
 
 enum { TRIES = 3 }; /* another process can change the same lowering just before */
 

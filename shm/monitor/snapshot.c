@@ -2,7 +2,6 @@
 #include "shm/monitor/snapshot.h"
 
 #include <errno.h>
-#include <inttypes.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>

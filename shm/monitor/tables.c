@@ -4,7 +4,6 @@
 #include <limits.h>
 #include <stdlib.h>
 
-#include "shm/monitor/text.h"
 #include "shm/monitor/view.h"
 
 enum { CELL_MAX = 512 };

@@ -5,7 +5,6 @@
 #include <stddef.h>
 #include <string.h>
 #include <sysexits.h>
-#include <time.h>
 #include <unistd.h>
 
 #include "shm/monitor/json.h"

@@ -4,7 +4,6 @@
 #include <poll.h>
 #include <stddef.h>
 #include <sysexits.h>
-#include <time.h>
 
 #include "shm/monitor/text.h"
 #include "tools/shmstat/shmstat.h"

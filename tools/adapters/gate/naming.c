@@ -10,7 +10,6 @@
 #include <resolv.h>
 #include <slotshare/stat.h>
 #include <stdatomic.h>
-#include <stdio.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/mman.h>

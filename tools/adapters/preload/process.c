@@ -2,7 +2,6 @@
 /* The kind of this process, and its settings. */
 #include <inttypes.h>
 #include <pthread.h>
-#include <stdarg.h>
 #include <stddef.h>
 #include <stdio.h>
 #include <stdlib.h>
