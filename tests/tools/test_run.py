@@ -81,7 +81,11 @@ class Status(Case):
 
     def test_signals_of_the_command_are_as_they_were(self):
         """Neither blocked nor ignored, though slotshare run itself blocks some."""
-        out = self.call(*RUN, "grep", "-E", "Sig(Blk|Ign)", "/proc/self/status")[1]
+        def reset() -> None:  # nohup ignores the first, and a shell's & the others
+            for number in (signal.SIGHUP, signal.SIGINT, signal.SIGQUIT):
+                signal.signal(number, signal.SIG_DFL)
+
+        out = self.call(*RUN, "grep", "-E", "Sig(Blk|Ign)", "/proc/self/status", preexec_fn=reset)[1]
         # Python ignores SIGPIPE and SIGXFSZ and gives them back to what it starts.
         self.assertEqual(out.split(), ["SigBlk:", "0" * 16, "SigIgn:", "0" * 16])
 
