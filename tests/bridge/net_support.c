@@ -16,7 +16,7 @@
 
 #include <cmocka.h>
 
-enum { PATIENCE_MS = 30000 };
+enum { PATIENCE_MS = 120000 }; /* a lost dialer takes a probe, and they are 15 s apart */
 
 uint64_t now_ms(void) {
     struct timespec now;
