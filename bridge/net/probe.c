@@ -54,6 +54,8 @@ static bool fail_socket(struct net_probe *probe, int error) {
     case EINPROGRESS:
     case ETIMEDOUT:
         return fail(probe, "no answer: host down, packets filtered, or not a bridge");
+    case EINTR:
+        return fail(probe, "no answer before this bridge was paused");
     case EHOSTUNREACH:
     case ENETUNREACH:
         return fail(probe, "no route to its host");
@@ -72,6 +74,9 @@ static bool fail_transfer(struct net_probe *probe, int code) {
     struct net_probe_result *result = &probe->result;
     if (code == MBEDTLS_ERR_NET_RECV_FAILED || code == MBEDTLS_ERR_NET_SEND_FAILED) {
         return fail_socket(probe, errno);
+    }
+    if (code == MBEDTLS_ERR_SSL_WANT_READ || code == MBEDTLS_ERR_SSL_WANT_WRITE) {
+        return fail_socket(probe, EINTR); /* the socket blocks, so there is no other cause */
     }
     if (code == 0 || code == MBEDTLS_ERR_SSL_CONN_EOF || code == MBEDTLS_ERR_NET_CONN_RESET) {
         return fail_socket(probe, ECONNRESET);

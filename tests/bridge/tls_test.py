@@ -6,10 +6,12 @@ import os
 import re
 import resource
 import shutil
+import signal
 import socket
 import ssl
 import subprocess
 import threading
+import time
 import unittest
 import urllib.error
 import urllib.request
@@ -275,6 +277,23 @@ class Refusals(Case):
             finally:
                 for listener in listeners:
                     listener.close()
+
+    def test_stopped_while_it_dials(self) -> None:
+        """A stop interrupts the wait for the other side. That is no refusal."""
+        with Cluster(scheme="tls+tcp", count=2, start=False) as cluster:
+            node, silent = cluster.nodes
+            with socket.create_server(("127.0.0.1", int(silent.url.rpartition(":")[2]))):
+                node.start()
+
+                def gives_up() -> bool:
+                    node.process.send_signal(signal.SIGSTOP)
+                    time.sleep(0.05)
+                    node.process.send_signal(signal.SIGCONT)
+                    time.sleep(0.2)
+                    return bool(node.says("event=member_unreachable"))
+                wait_for("a reason", gives_up)
+                self.assertNotIn("TLS refused", node.log())
+                self.assertFalse(node.status().get("refused"))
 
     def test_own_certificate(self):
         """A bridge does not start with a certificate that the others would refuse. It waits until the certificate is
