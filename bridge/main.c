@@ -134,7 +134,7 @@ static int block_signals(void) {
     return sigprocmask(SIG_BLOCK, &signals, NULL);
 }
 
-static int run(struct arguments *arguments) {
+static int run_bridge(struct arguments *arguments) {
     struct conf_errors errors = {0};
     struct daemon *daemon = NULL;
     openlog("slotshare-bridge", LOG_PID, LOG_DAEMON);
@@ -181,7 +181,7 @@ int main(int argc, char **argv) {
         return EXIT_START;
     }
     arguments.log.writer = &arguments.writer;
-    status = run(&arguments);
+    status = run_bridge(&arguments);
     writer_flush(&arguments.writer, FLUSH_MS);
     /* Not exit(), because threads of the network library still run. */
     _exit(status);

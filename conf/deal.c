@@ -8,7 +8,7 @@ uint64_t deal_hash(const char *name, size_t length) {
 }
 
 /* Return the index of a member, or count. */
-static uint32_t find(const struct deal_members *members, uint64_t member) {
+static uint32_t find_member(const struct deal_members *members, uint64_t member) {
     uint32_t i = 0;
     while (i < members->count && members->hash[i] != member) {
         i++;
@@ -17,13 +17,13 @@ static uint32_t find(const struct deal_members *members, uint64_t member) {
 }
 
 static bool has_part(const struct deal_members *members, uint64_t member) {
-    const uint32_t i = find(members, member);
+    const uint32_t i = find_member(members, member);
     return i < members->count && !members->vacant[i];
 }
 
 void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
-        const uint32_t at = find(members, hash[i]);
+        const uint32_t at = find_member(members, hash[i]);
         if (at < CONF_MEMBERS_MAX) {
             members->hash[at] = hash[i];
             members->count += at == members->count ? 1 : 0;
@@ -33,7 +33,7 @@ void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t co
 }
 
 void deal_leave_out(struct deal_members *members, uint64_t member) {
-    const uint32_t at = find(members, member);
+    const uint32_t at = find_member(members, member);
     if (at < members->count && members->count > 1) {
         members->count--;
         members->hash[at] = members->hash[members->count];
@@ -44,7 +44,7 @@ void deal_leave_out(struct deal_members *members, uint64_t member) {
 bool deal_same(const struct deal_members *one, const struct deal_members *other) {
     bool same = one->count == other->count && one->reserve_percent == other->reserve_percent;
     for (uint32_t i = 0; same && i < one->count; i++) {
-        const uint32_t at = find(other, one->hash[i]);
+        const uint32_t at = find_member(other, one->hash[i]);
         same = at < other->count && one->vacant[i] == other->vacant[at];
     }
     return same;

@@ -196,8 +196,8 @@ static uint32_t local_minute(uint32_t minute, int32_t east) {
 
 /* Return whether a span has this minute.
  * @param next  lowered to a later minute, up to which the answer is the same */
-static bool look(const struct conf *conf, const struct conf_limit *limit, uint32_t minute,
-                 uint32_t *next, int32_t *east) {
+static bool is_in_span(const struct conf *conf, const struct conf_limit *limit, uint32_t minute,
+                       uint32_t *next, int32_t *east) {
     bool open = false;
     for (uint32_t span = field(conf, limit->hours, LAST_SPAN); span != 0;
          span = before(conf, span)) {
@@ -220,7 +220,7 @@ static bool look(const struct conf *conf, const struct conf_limit *limit, uint32
 bool hours_are_open(const struct conf *conf, const struct conf_limit *limit, uint32_t minute) {
     uint32_t next = 0;
     int32_t east = 0;
-    return look(conf, limit, minute, &next, &east);
+    return is_in_span(conf, limit, minute, &next, &east);
 }
 
 uint32_t hours_next(const struct conf *conf, const struct conf_limit *limit, uint32_t minute,
@@ -228,7 +228,7 @@ uint32_t hours_next(const struct conf *conf, const struct conf_limit *limit, uin
     const bool open = hours_are_open(conf, limit, minute);
     const uint32_t end = minute + WEEK + DAY;
     uint32_t next = end;
-    while (minute < end && look(conf, limit, minute, &next, east) == open) {
+    while (minute < end && is_in_span(conf, limit, minute, &next, east) == open) {
         minute = next;
         next = end;
     }

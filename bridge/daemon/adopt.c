@@ -79,7 +79,8 @@ void daemon_adopt_tick(struct daemon *daemon) {
 
 /* ---- receiving ---- */
 
-static int store(struct daemon *daemon, const struct edition *theirs, char *error, size_t size) {
+static int store_adopted(struct daemon *daemon, const struct edition *theirs, char *error,
+                         size_t size) {
     const struct conf_changes none = {0};
     struct edition plain;
     if (edition_with(&plain, theirs, &none) != 0) {
@@ -100,7 +101,7 @@ void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
         return; /* it was used, or operators have changed or sent another file since */
     }
     const bool good = daemon_files_parse(daemon, member, file, &theirs);
-    const bool stored = good && store(daemon, &theirs, error, sizeof error) == 0;
+    const bool stored = good && store_adopted(daemon, &theirs, error, sizeof error) == 0;
     const bool again = good && !stored; /* the disk can have room when the member repeats this */
     if (!again) {
         set_command(daemon, file->load, 0);

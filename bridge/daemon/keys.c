@@ -97,7 +97,7 @@ static bool define(struct keys *keys, uint32_t key, const char *name, uint64_t h
 }
 
 /* @return NULL: no limit is known, all keys are in use, or out of memory. */
-static struct key *add(struct keys *keys, const char *name, uint64_t hash, int32_t limit) {
+static struct key *add_key(struct keys *keys, const char *name, uint64_t hash, int32_t limit) {
     const uint32_t key = keys->free != 0 ? keys->free - 1 : keys->fresh;
     struct key *entry = &keys->entry[key];
     if (key == keys->max) {
@@ -123,7 +123,7 @@ static struct key *add(struct keys *keys, const char *name, uint64_t hash, int32
 bool keys_find(struct keys *keys, uint64_t now, const char *name, int32_t limit, uint32_t *key) {
     const struct key like = {.hash = deal_hash_text(name)};
     struct key *const *found = tfind(&like, &keys->tree, by_hash);
-    struct key *entry = found != NULL ? *found : add(keys, name, like.hash, limit);
+    struct key *entry = found != NULL ? *found : add_key(keys, name, like.hash, limit);
     if (entry == NULL) {
         return false;
     }
@@ -163,7 +163,7 @@ void keys_show_contended(struct keys *keys, uint32_t key, bool contended) {
     keys->entry[key].contended = contended;
 }
 
-static void forget(struct keys *keys, uint32_t key) {
+static void free_key(struct keys *keys, uint32_t key) {
     struct key *entry = &keys->entry[key];
     keys_show_contended(keys, key, false);
     if (entry->bound) {
@@ -191,7 +191,7 @@ void keys_sweep(struct keys *keys, uint64_t now) {
         keys->hand = keys->hand + 1 < keys->fresh ? keys->hand + 1 : 0;
         if (keys->entry[key].name != NULL && now - keys->entry[key].asked > IDLE_MS &&
             core_counter_forget(keys->core, key)) {
-            forget(keys, key);
+            free_key(keys, key);
         }
     }
 }

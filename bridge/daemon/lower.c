@@ -79,7 +79,7 @@ static void send_lowerings(struct daemon *daemon, struct conf_changes *list) {
 }
 
 /* Log and send the new lowerings, and some of the others in turn. Then pass all to the core. */
-static void look(struct daemon *daemon) {
+static void exchange_lowerings(struct daemon *daemon) {
     struct lowerings *state = &daemon->lowerings;
     const bool clustered = daemon->conf->clustered;
     const bool leads = clustered && core_leading(daemon->core, daemon->now);
@@ -140,7 +140,7 @@ void daemon_lowerings_receive(struct daemon *daemon, const char *text) {
 void daemon_back_off(struct daemon *daemon) {
     struct lowerings *state = &daemon->lowerings;
     if (daemon->serving && daemon->now >= state->look_next) {
-        look(daemon);
+        exchange_lowerings(daemon);
     }
     if (daemon->serving && daemon->conf->clustered && daemon->now >= state->report_next) {
         state->report_next = daemon->now + REPORT_MS;

@@ -105,7 +105,7 @@ static void send_journal(struct daemon *daemon) {
 }
 
 /* Do not use daemon_store(), because a failure here does not stop commits. */
-static bool store(struct daemon *daemon, enum state_file file, const char *text, size_t size) {
+static bool store_text(struct daemon *daemon, enum state_file file, const char *text, size_t size) {
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
                                                     sizeof error) == 0;
@@ -130,7 +130,7 @@ static int64_t next_time_ms(const struct journal *journal) {
 }
 
 /* Add an entry of this moment, and release it. */
-static void add(struct daemon *daemon, json_t *entry) {
+static void add_entry(struct daemon *daemon, json_t *entry) {
     struct recorder *recorder = daemon->recorder;
     if (recorder != NULL) {
         set(entry, "at_ms", json_integer(next_time_ms(&recorder->journal)));
@@ -151,7 +151,7 @@ static void add_new(struct daemon *daemon, const char *kind, const char *of, jso
     json_t *entry = make_entry(kind, of, daemon->conf->node, now);
     (void)json_object_update_missing(entry, fields);
     json_decref(fields);
-    add(daemon, entry);
+    add_entry(daemon, entry);
 }
 
 /* ---- overrides and nodes of a cluster ---- */
@@ -202,12 +202,12 @@ void daemon_record_changes(struct daemon *daemon, const struct conf_changes *new
         const struct conf_override *old = conf_override_find(before, &new->override[i]);
         json_t *entry = record_override(daemon, &new->override[i]);
         set(entry, "from", limit_json(new->override[i].over &&old != NULL ? old->limit : from));
-        add(daemon, entry);
+        add_entry(daemon, entry);
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
         const struct conf_node *node = &new->node[i];
-        add(daemon,
-            record_node(daemon, node, kind_of_node(node, conf_node_find(before, node->name))));
+        add_entry(daemon, record_node(daemon, node,
+                                      kind_of_node(node, conf_node_find(before, node->name))));
     }
 }
 
@@ -218,7 +218,7 @@ void daemon_record_lowering(struct daemon *daemon, const struct conf_override *l
     if (!lowering->over && lowering->last.version + RECENT_S >= (uint64_t)time(NULL)) {
         json_t *entry = record_override(daemon, lowering);
         set(entry, "from", json_integer(lowering->lowered.before));
-        add(daemon, entry);
+        add_entry(daemon, entry);
     }
 }
 
@@ -245,7 +245,7 @@ static void record_lowerings(struct daemon *daemon, const struct signature *sign
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
             note_for(signature, "clear", conf_override_section(&whole, of)) != NULL) {
             found.override.note = signature->note;
-            add(daemon, record_override(daemon, &found.override));
+            add_entry(daemon, record_override(daemon, &found.override));
         }
     }
 }
@@ -349,7 +349,7 @@ static void record_text(struct daemon *daemon, const struct edition *file, json_
         record_difference(daemon, fields, old.conf, new.conf);
     }
     if (!found || !same) {
-        (void)store(daemon, STATE_RECORDED, file->text, file->file_size);
+        (void)store_text(daemon, STATE_RECORDED, file->text, file->file_size);
     }
     edition_free(&old);
     edition_free(&new);
@@ -431,7 +431,7 @@ static void record_set(struct daemon *daemon, const struct conf_override *overri
                match.base >= 0) {
         set(entry, "from", json_integer(match.base));
     }
-    add(daemon, entry);
+    add_entry(daemon, entry);
 }
 
 static void record_cleared(struct daemon *daemon, const struct conf_override *old,
@@ -457,7 +457,8 @@ static bool was_drained(const struct journal *journal) {
 }
 
 /* Record what has changed in the segment since the last look. */
-static void look(struct daemon *daemon, const struct signature *signature, const char *how) {
+static void record_segment(struct daemon *daemon, const struct signature *signature,
+                           const char *how) {
     struct recorder *recorder = daemon->recorder;
     struct conf_changes now;
     daemon_record_file(daemon, note_for(signature, "file", ""), how);
@@ -495,7 +496,7 @@ static void look_if_settled(struct daemon *daemon) {
     }
     if (recorder->looked == 0 ||
         (stat.rules == recorder->rules && stat.rules != recorder->looked)) {
-        look(daemon, NULL, recorder->looked == 0 ? "start" : "");
+        record_segment(daemon, NULL, recorder->looked == 0 ? "start" : "");
         recorder->looked = stat.rules;
     }
     recorder->rules = stat.rules;
@@ -505,7 +506,7 @@ void daemon_record_signed(struct daemon *daemon, const struct signature *signatu
     if (daemon->recorder != NULL) {
         record_lowerings(daemon, signature);
         if (!daemon->conf->clustered) {
-            look(daemon, signature, "");
+            record_segment(daemon, signature, "");
         }
     }
 }
@@ -519,7 +520,7 @@ void daemon_record_receive(struct daemon *daemon, const char *text) {
 }
 
 /* Begin with the stored journal. A damaged one is no reason to fail: the members have copies. */
-static void begin(struct daemon *daemon) {
+static void load_journal(struct daemon *daemon) {
     struct state_saved saved;
     daemon->recorder = calloc(1, sizeof *daemon->recorder);
     if (daemon->recorder == NULL) {
@@ -537,7 +538,7 @@ static void begin(struct daemon *daemon) {
 
 void daemon_record_tick(struct daemon *daemon) {
     if (daemon->recorder == NULL && daemon->serving) {
-        begin(daemon);
+        load_journal(daemon);
     }
     struct recorder *recorder = daemon->recorder;
     if (recorder == NULL) {
@@ -555,7 +556,7 @@ void daemon_record_tick(struct daemon *daemon) {
         (daemon->now >= recorder->store_next || daemon->leave_until != 0)) {
         char *text = journal_text(&recorder->journal);
         recorder->journal.unstored =
-            !store(daemon, STATE_JOURNAL, text, text != NULL ? strlen(text) : 0) &&
+            !store_text(daemon, STATE_JOURNAL, text, text != NULL ? strlen(text) : 0) &&
             daemon->leave_until == 0;
         recorder->store_next = daemon->now + STORE_MS;
         free(text);

@@ -91,7 +91,7 @@ bool watchdog_tick(struct watchdog *dog) {
     return dog->quiet >= dog->ticks_max;
 }
 
-static void *watch(void *arg) {
+static void *run_watchdog_thread(void *arg) {
     struct watchdog *dog = arg;
     do {
         (void)poll(NULL, 0, (int)dog->tick_ms);
@@ -108,7 +108,7 @@ int watchdog_start(struct watchdog *dog, uint32_t ticks_max, uint32_t tick_ms, i
     if (timer_create(CLOCK_MONOTONIC, &abort_us, &dog->timer) != 0) {
         return errno;
     }
-    const int code = pthread_create(&thread, NULL, watch, dog);
+    const int code = pthread_create(&thread, NULL, run_watchdog_thread, dog);
     return code != 0 ? code : pthread_detach(thread);
 }
 

@@ -193,7 +193,7 @@ static void greet(struct net *net, struct connection *c, uint64_t now) {
 /* ---- accepting connections ---- */
 
 /* Make publisher_fd() readable at these events. c: NULL: they are not of a connection */
-static bool watch(const struct net *net, int fd, uint32_t events, struct connection *c) {
+static bool watch_fd(const struct net *net, int fd, uint32_t events, struct connection *c) {
     struct epoll_event event = {.events = events, .data.ptr = c};
     return epoll_ctl(net->epoll, EPOLL_CTL_ADD, fd, &event) == 0;
 }
@@ -234,7 +234,7 @@ static bool accept_one(struct net *net, uint64_t now) {
         return false;
     }
     net->connection[net->connections++] = c;
-    c->ended = !watch(net, fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, c);
+    c->ended = !watch_fd(net, fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, c);
     return true;
 }
 
@@ -304,7 +304,7 @@ static int listen_at(struct net *net, const struct addrinfo *to) {
         !set_option(fd, IPPROTO_TCP, TCP_MAXSEG, SEGMENT_MAX) ||
         bind(fd, to->ai_addr, to->ai_addrlen) != 0 || listen(fd, BACKLOG) != 0 ||
         getsockname(fd, (struct sockaddr *)&bound, &size) != 0 ||
-        !watch(net, fd, EPOLLIN | EPOLLET, NULL)) {
+        !watch_fd(net, fd, EPOLLIN | EPOLLET, NULL)) {
         const int code = errno;
         close(fd);
         errno = code;
@@ -354,7 +354,7 @@ int publisher_open(struct net *net, const char *url, char *error, size_t error_s
     net->greeting = message_new(connection_publisher, NULL, 0);
     net->epoll = epoll_create1(EPOLL_CLOEXEC);
     const int result = listen_on(net, url, error, error_size);
-    if (result != 0 || (net->greeting != NULL && watch(net, net->event_fd, EPOLLIN, NULL))) {
+    if (result != 0 || (net->greeting != NULL && watch_fd(net, net->event_fd, EPOLLIN, NULL))) {
         return result;
     }
     return text_error(error, error_size, "cannot listen on %s: %s", url, strerror(errno));

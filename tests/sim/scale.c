@@ -74,7 +74,7 @@ static void published(struct sim *sim, int from, const struct core_action *actio
 
 /* Run like sim_run(), and measure the time of each event. Ignore events above a millisecond,
  * because another process has interrupted them. */
-static void run(struct sim *sim, double until_s) {
+static void run_until(struct sim *sim, double until_s) {
     struct sim_event event;
 
     while (sim_next_event(sim, (sim_time)(until_s * 1e6), &event)) {
@@ -110,7 +110,7 @@ static bool all_in_session(struct sim *sim, uint64_t term) {
 static double until_sessions(struct sim *sim, uint64_t term) {
     double start = now(sim);
     while (!all_in_session(sim, term) && now(sim) < start + 60) {
-        run(sim, now(sim) + .01);
+        run_until(sim, now(sim) + .01);
     }
     return now(sim) - start;
 }
@@ -121,7 +121,7 @@ static void measure(struct sim *sim, const char *what, double s) {
 
     meter.published = meter.sent = meter.bytes = 0;
     memset(meter.core_s, 0, sizeof meter.core_s);
-    run(sim, now(sim) + s);
+    run_until(sim, now(sim) + s);
     for (int i = 0; i < sim->top; i++) {
         members += i != leader ? meter.core_s[i] : 0;
     }
@@ -145,7 +145,7 @@ static double hand_over(struct sim *sim, int node, int key) {
 
     want(sim, node, key, 2 * had);
     while (sim->node[node].in_use[key] <= had && now(sim) < start + 60) {
-        run(sim, now(sim) + .0005);
+        run_until(sim, now(sim) + .0005);
     }
     return now(sim) - start;
 }
@@ -158,7 +158,7 @@ static double reclaim(struct sim *sim, int victim, int key) {
 
     node_host_crash(sim, victim, 1e6);
     while (sim->total[key] < most && now(sim) < start + 120) {
-        run(sim, now(sim) + .05);
+        run_until(sim, now(sim) + .05);
     }
     return now(sim) - start;
 }
@@ -175,13 +175,13 @@ static void measure_nodes(struct sim *sim, int n) {
     sim->tail = 0;
     sim->on_publish = published;
     double boot = until_sessions(sim, 1);
-    run(sim, now(sim) + 1);
+    run_until(sim, now(sim) + 1);
     measure(sim, "nothing contended", measure_s);
     double one = hand_over(sim, n / 2, 3);
     for (int i = 0; i < n; i++) {
         want(sim, i, 0, 8 * n);
     }
-    run(sim, now(sim) + 2);
+    run_until(sim, now(sim) + 2);
     measure(sim, "one counter, all want it", measure_s);
     if (n <= 200) {
         for (int i = 0; i < n; i++) {
@@ -189,11 +189,11 @@ static void measure_nodes(struct sim *sim, int n) {
                 want(sim, i, key, 8 * n);
             }
         }
-        run(sim, now(sim) + 2);
+        run_until(sim, now(sim) + 2);
         measure(sim, "four counters, all want them", measure_s);
         dead = reclaim(sim, n - 1, 0);
         sim_at(sim, 0, (struct sim_event){.type = EVENT_HOST_UP, .node = n - 1});
-        run(sim, now(sim) + 5);
+        run_until(sim, now(sim) + 5);
     }
     int leader = node_leader(sim);
     uint64_t term = sim->node[leader].memory.term.number + 1;
