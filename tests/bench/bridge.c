@@ -128,7 +128,7 @@ static int measure(struct bridge *bridge, const struct conf *next) {
 
 static int run(struct bridge *bridge, const struct conf *now, const struct conf *next) {
     struct slotshare_options options = SLOTSHARE_OPTIONS_INIT;
-    struct control_memory memory;
+    struct core_memory memory;
     int result =
         control_open(&bridge->control, now, NULL, NULL, bridge->error, sizeof bridge->error);
     if (result != SLOTSHARE_OK) {

@@ -17,7 +17,7 @@ static int create(const struct conf *conf, const char *name, const char *directo
         fprintf(stderr, "slot-bench-cluster: %s\n", *error ? error : slotshare_strerror(result));
         return EXIT_FAILURE;
     }
-    struct control_memory memory;
+    struct core_memory memory;
     control_memory_load(control, &memory);
     memory.session_end = control_now() + SESSION_MS;
     control_memory_store(control, &memory);

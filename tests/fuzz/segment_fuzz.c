@@ -73,7 +73,7 @@ static void begin(void) {
     conf_errors_free(&errors);
     must(control_open(&control, fuzz.conf, NULL, fuzz.directory, text, sizeof text) == SLOTSHARE_OK,
          text);
-    struct control_memory memory;
+    struct core_memory memory;
     control_memory_load(control, &memory);
     memory.session_end = control_now() + UINT64_C(1000) * 3600;
     control_memory_store(control, &memory);
@@ -224,7 +224,7 @@ static void serve(void) {
         must(error[0] != '\0', "a bridge's open that failed without an error");
         return;
     }
-    struct control_memory memory;
+    struct core_memory memory;
     uint32_t index;
     control_memory_load(control, &memory);
     control_each_wanted(control, see_control, control);

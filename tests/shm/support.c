@@ -224,7 +224,7 @@ uint32_t find_counter(struct control *control, const char *name) {
 }
 
 void session_until(struct control *control, uint64_t end) {
-    struct control_memory memory;
+    struct core_memory memory;
     control_memory_load(control, &memory);
     memory.session_end = end;
     control_memory_store(control, &memory);

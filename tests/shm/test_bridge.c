@@ -50,7 +50,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         struct control *control = bridge_open(place);
         uint32_t index;
         struct control_counter counter;
-        struct control_memory memory;
+        struct core_memory memory;
         assert_int_equal(control_counter_look(control, "host:edge", &index), SLOTSHARE_OK);
         assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
         assert_true(counter.record);
@@ -69,14 +69,14 @@ PLACE_TEST(memory_round_trip, clustered) {
     struct control *control = bridge_open(place);
     const uint64_t incarnation = control_incarnation(control);
     const uint64_t created = control_created(control);
-    struct control_memory memory;
+    struct core_memory memory;
     control_memory_load(control, &memory);
-    struct control_memory fresh = {.generation = 1};
+    struct core_memory fresh = {.generation = 1};
     assert_memory_equal(&memory, &fresh, sizeof memory);
     assert_true(created <= control_now());
     uint64_t *word = (uint64_t *)(void *)&memory;
     for (uint64_t round = 1; round <= 5; round++) {
-        struct control_memory again;
+        struct core_memory again;
         for (size_t i = 1; i < sizeof memory / sizeof *word; i++) {
             word[i] = round << 56 | i;
         }

@@ -12,12 +12,12 @@
 enum { SESSION_MS = 3600000, LONG_AGO_MS = 10000, SHARE = 1, IN_CLUSTER = 2, GRANT = 5 };
 
 static int store(struct control *control, const char *counter) {
-    struct control_memory memory;
+    struct core_memory memory;
     uint32_t index = 0;
     uint64_t now = control_now();
 
     control_memory_load(control, &memory);
-    memory.session_number = 1;
+    memory.session.number = 1;
     memory.session_end = now + SESSION_MS;
     control_memory_store(control, &memory);
     if (control_counter_find(control, counter, &index) != SLOTSHARE_OK ||

@@ -70,7 +70,7 @@ const char *world_config(const struct world *world, struct limits limits) {
 
 /* A session that does not end while the harness runs. */
 static void open_session(struct control *control) {
-    struct control_memory memory;
+    struct core_memory memory;
     control_memory_load(control, &memory);
     memory.session_end = control_now() + UINT64_C(24) * 3600 * 1000;
     control_memory_store(control, &memory);

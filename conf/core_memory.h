@@ -1,0 +1,41 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** What the share protocol (bridge/core) keeps in the segment (shm/control). */
+#include <stdint.h>
+
+/** A leadership. Ordered by number, then by candidate. No two leaderships have the same term. */
+struct core_term {
+    uint64_t number;    /**< 0: none */
+    uint64_t candidate; /**< made from name, incarnation and generation of the winner */
+};
+
+/** A session is the right of one member to use its shares. An admission starts it, and
+ * acknowledgements prolong it. */
+struct core_session {
+    struct core_term term;
+    uint64_t number; /**< 0: none */
+};
+
+/**
+ * What a core must remember when its bridge restarts. CORE_STORE_MEMORY stores it. All zero after a
+ * boot of the host. The segment has these numbers in this order, so add fields only at the end.
+ */
+struct core_memory {
+    uint64_t generation;         /**< of the bridge: it grows with each start */
+    uint64_t sequence;           /**< heartbeats sent so far, rounded up */
+    struct core_term term;       /**< the highest seen */
+    struct core_session session; /**< number 0: none */
+    uint64_t session_end; /**< from then on, workers keep to what is not lent of the reserve */
+    uint64_t grant_floor;
+    uint64_t vote_member, vote_boot,
+        vote_generation; /**< candidate that has the vote of this node */
+    uint64_t vote_until;
+    /** Starts that this node's coordinator may not know of were before this time. Until they count
+     * no more, workers use only the reserve of a rate, even in a session. */
+    uint64_t sure_since;
+    /** Nonzero: the coordinator knows all starts of stored rates, so these need not wait. */
+    uint64_t starts_known;
+    uint64_t raised; /**< digest of the pending configuration, if the coordinator already deals its
+                        higher limits; 0: it does not */
+    uint64_t spare;  /**< for a later version; a core keeps it as it is */
+};
