@@ -77,8 +77,7 @@ bool conf_others_take_slots(const struct conf *conf, const char *name) {
     bool others = false;
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
-        others =
-            others || (!member->witness && !member->drained && strcmp(member->name, name) != 0);
+        others = others || (conf_holds_shares(member) && strcmp(member->name, name) != 0);
     }
     return others;
 }
@@ -152,7 +151,7 @@ void section_begin(struct parse *parse, const char *header) {
     if (header != NULL) {
         section_parse(parse, header, &parse->section);
     }
-    parse->object = parse->place ? parse->conf : begin(parse);
+    parse->object = parse->source == SOURCE_PLACE ? parse->conf : begin(parse);
     if (parse->object == NULL) {
         parse->section.kind = SECTION_BROKEN;
     }
@@ -186,11 +185,6 @@ static void default_node(struct parse *parse) {
     }
 }
 
-/* The source of a configuration. KIND_FILE: this node must be a member. KIND_TEXT: it need not.
- * KIND_PLACE: only the place of the segment is read. KIND_STORED: as KIND_TEXT, and the text can
- * contain changes. KIND_CHANGES: it has nothing else. */
-enum kind { KIND_FILE, KIND_TEXT, KIND_PLACE, KIND_STORED, KIND_CHANGES };
-
 /* Check the whole file, and apply its changes. */
 static void finish(struct parse *parse) {
     struct conf *conf = parse->conf;
@@ -211,8 +205,9 @@ static void finish(struct parse *parse) {
     }
 }
 
-static int load(const char *path, const char *text, size_t size, const char *node, enum kind kind,
-                uint32_t defaults, struct conf **out, struct conf_errors *errors) {
+static int load(const char *path, const char *text, size_t size, const char *node,
+                enum parse_source source, uint32_t defaults, struct conf **out,
+                struct conf_errors *errors) {
     struct parse *parse = calloc(1, sizeof *parse);
     struct conf *conf = conf_new(path, defaults);
     *out = NULL;
@@ -225,17 +220,16 @@ static int load(const char *path, const char *text, size_t size, const char *nod
     parse->errors.file = parse->warnings.file = path;
     parse->errors.files = parse->warnings.files = conf->files;
     parse->as_node = node;
-    parse->absent = kind != KIND_FILE;
-    parse->place = parse->errors.quiet = kind == KIND_PLACE;
-    parse->stored = kind >= KIND_STORED;
+    parse->source = source;
+    parse->errors.quiet = source == SOURCE_PLACE;
     parse->conf = conf;
     /* Members agree on the time of a stored configuration. */
-    conf_changes_set_time(&conf->changes, kind == KIND_FILE ? time(NULL) : 0);
+    conf_changes_set_time(&conf->changes, source == SOURCE_FILE ? time(NULL) : 0);
     read_lines(parse, text, size);
     if (*parse->author != '\0') {
         changes_complete(&conf->changes, parse->author);
     }
-    if (kind != KIND_CHANGES && kind != KIND_PLACE) {
+    if (source != SOURCE_CHANGES && source != SOURCE_PLACE) {
         finish(parse);
     }
     parse->errors.no_memory = parse->errors.no_memory || parse->warnings.no_memory;
@@ -257,7 +251,7 @@ int conf_load(const char *path, struct conf **out, struct conf_errors *errors) {
     size_t size = 0;
     *out = NULL;
     const int result = conf_read(path, &text, &size, errors) == 0
-                           ? load(path, text, size, NULL, KIND_FILE, conf_defaults(), out, errors)
+                           ? load(path, text, size, NULL, SOURCE_FILE, conf_defaults(), out, errors)
                            : -1;
     free(text);
     return result;
@@ -267,25 +261,25 @@ int conf_load_place(const char *path, struct conf **out, struct conf_errors *err
     char *text = NULL;
     size_t size = 0;
     (void)conf_read(path, &text, &size, NULL);
-    const int result = load(path, text, size, NULL, KIND_PLACE, conf_defaults(), out, errors);
+    const int result = load(path, text, size, NULL, SOURCE_PLACE, conf_defaults(), out, errors);
     free(text);
     return result;
 }
 
 int conf_load_text(const char *path, const char *text, size_t size, const char *node,
                    struct conf **out, struct conf_errors *errors) {
-    return load(path, text, size, node, KIND_TEXT, conf_defaults(), out, errors);
+    return load(path, text, size, node, SOURCE_TEXT, conf_defaults(), out, errors);
 }
 
 int conf_load_stored(const char *path, const char *text, size_t size, const char *node,
                      uint32_t defaults, struct conf **out, struct conf_errors *errors) {
-    return load(path, text, size, node, KIND_STORED, defaults, out, errors);
+    return load(path, text, size, node, SOURCE_STORED, defaults, out, errors);
 }
 
 int conf_changes_parse(const char *text, size_t size, struct conf_changes *out) {
     struct conf *conf = NULL;
     const int result =
-        load("changes", text, size, NULL, KIND_CHANGES, conf_defaults(), &conf, NULL);
+        load("changes", text, size, NULL, SOURCE_CHANGES, conf_defaults(), &conf, NULL);
     *out = (struct conf_changes){0};
     if (result == 0) {
         *out = conf->changes;

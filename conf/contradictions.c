@@ -43,7 +43,8 @@ static void check_self(struct parse *parse) {
     }
     const struct conf_member *self = conf_member_find(conf, conf->node);
     conf->self = self != NULL ? (uint32_t)(self - conf->member) : CONF_SELF_NONE;
-    if (self != NULL || parse->absent || conf_may_join(conf->join, conf->joins, conf->node, NULL)) {
+    if (self != NULL || parse->source != SOURCE_FILE ||
+        conf_may_join(conf->join, conf->joins, conf->node, NULL)) {
         return;
     }
     const uint32_t line = conf->line.name != 0 ? conf->line.name : parse->once[SECTION_CLUSTER];

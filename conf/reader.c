@@ -108,7 +108,8 @@ static bool sets_place(const struct parse *parse, const char *line) {
 void read_lines(struct parse *parse, const char *text, size_t size) {
     const char *const end = text + size;
     for (parse->line = 1; text < end; parse->line++) {
-        if (parse->place && parse->once[SECTION_NODE] != 0 && parse->section.kind != SECTION_NODE) {
+        if (parse->source == SOURCE_PLACE && parse->once[SECTION_NODE] != 0 &&
+            parse->section.kind != SECTION_NODE) {
             return;
         }
         const char *newline = memchr(text, '\n', (size_t)(end - text));
@@ -126,7 +127,7 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         if (copied > strlen(FILES_MARK) && memcmp(copy, FILES_MARK, strlen(FILES_MARK)) == 0) {
             file_begin(parse, copy + strlen(FILES_MARK));
         }
-        parse->errors.quiet = parse->place && !sets_place(parse, copy);
+        parse->errors.quiet = parse->source == SOURCE_PLACE && !sets_place(parse, copy);
         if (is_plain(parse, copy, copied)) {
             read_line(parse, copy, whole);
         }

@@ -182,10 +182,9 @@ void edition_membership(const struct edition *edition, uint64_t epoch,
                                     .members = conf->members,
                                     .vacant = conf->vacants};
     for (uint32_t i = 0; i < conf->members; i++) {
-        out->member[i] =
-            (struct core_member){.hash = deal_hash_text(conf->member[i].name),
-                                 .witness = conf->member[i].witness || conf->member[i].drained,
-                                 .absent = conf->member[i].absent};
+        out->member[i] = (struct core_member){.hash = deal_hash_text(conf->member[i].name),
+                                              .witness = !conf_holds_shares(&conf->member[i]),
+                                              .absent = conf->member[i].absent};
     }
     for (uint32_t i = 0; i < conf->vacants; i++) {
         out->vacant_hash[i] = deal_hash_text(conf->vacant[i]);

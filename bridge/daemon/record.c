@@ -158,11 +158,9 @@ static void add_new(struct daemon *daemon, const char *kind, const char *of, jso
 
 static int32_t limit_in(const struct conf *conf, struct ruleset rules,
                         const struct conf_override *of) {
-    struct conf_limit like = {.scope = of->scope, .option = of->option};
+    const struct conf_limit like = conf_override_limit(of);
     struct ruleset_match match;
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    memcpy(like.binding, of->binding, sizeof like.binding);
-    memcpy(like.name, of->name, sizeof like.name);
     const struct conf_limit *found = section_find(conf, conf->limits, &like);
     write_counter(of, counter);
     return found != NULL ? found->limit
