@@ -115,7 +115,7 @@ void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
                   NULL);
     }
     edition_free(&theirs);
-    daemon->adopt.load = daemon->adopt.load || stored;
+    daemon->due.adopted = daemon->due.adopted || stored;
 }
 
 bool daemon_adopt_use(struct daemon *daemon, struct edition *file) {

@@ -119,7 +119,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
         files->promised = 0; /* one attempt per request */
         if (daemon_files_parse(daemon, member, file, &theirs)) {
             edition_move(&files->found, &theirs);
-            daemon->proposals.check = true;
+            daemon->due.proposal = true;
             daemon->proposals.check_next = daemon->now;
         }
     }
@@ -139,7 +139,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     }
     if (foreign) { /* it may have lower limits */
         edition_move(&daemon->configs.foreign, &theirs);
-        daemon->configs.brake = true;
+        daemon->due.brake = true;
     }
     edition_free(&theirs);
 }
