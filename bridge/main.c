@@ -123,11 +123,7 @@ static int parse(int argc, char **argv, struct arguments *out) {
 }
 
 static int block_signals(void) {
-    sigset_t signals;
-    sigemptyset(&signals);
-    sigaddset(&signals, SIGTERM);
-    sigaddset(&signals, SIGINT);
-    sigaddset(&signals, SIGHUP);
+    const sigset_t signals = notify_signals(SIGHUP);
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGUSR1, SIG_IGN); /* scripts that rotate logs send these to daemons */
     (void)signal(SIGUSR2, SIG_IGN);

@@ -18,8 +18,7 @@ static bool is_absent(const struct daemon *daemon, const struct conf_member *mem
     const struct conf_changes *now = &daemon->changes.now;
     struct core_member_state state;
     if (!daemon_member_state(daemon, member->name, &state) || state.vouched_dead ||
-        strcmp(member->name, daemon->conf->node) == 0 ||
-        (state.received != 0 && daemon->now <= state.received + daemon->timers.session)) {
+        strcmp(member->name, daemon->conf->node) == 0 || daemon_hears(daemon, &state)) {
         return false;
     }
     return (need && state.gone) ||

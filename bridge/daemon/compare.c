@@ -59,9 +59,9 @@ static void log_difference(struct daemon *daemon, struct member *member, const c
 }
 
 void daemon_files_differ(struct daemon *daemon, uint64_t member, uint64_t epoch, uint64_t digest) {
-    const struct member *of = daemon_member(daemon, member);
+    struct member *of = daemon_member(daemon, member);
     if (of != NULL) {
-        daemon->member[of - daemon->member].differs =
+        of->differs =
             (struct difference){.until = daemon->now + WAIT_MS, .epoch = epoch, .digest = digest};
     }
 }

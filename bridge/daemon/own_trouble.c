@@ -207,7 +207,7 @@ static void add_twin(struct daemon *daemon, struct troubles *out) {
 static void add_member(struct daemon *daemon, struct troubles *out) {
     char error[1024];
     const struct trouble_facts state = {.kind = "state", .level = TROUBLE_CRITICAL, .cost = error};
-    const bool none = daemon->serving && daemon->memory.session_end <= daemon->now &&
+    const bool none = daemon->serving && !daemon_in_session(daemon) &&
                       !conf_is_drained(&daemon->changes.now, daemon->conf->node);
     if (daemon_lasts(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
         trouble_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));

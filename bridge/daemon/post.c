@@ -77,11 +77,11 @@ static void set_report(struct member *member, json_t *report, uint64_t now) {
 
 static void make_report(struct daemon *daemon, struct member *self, const json_t *entries) {
     struct totals_figure sum;
-    (void)totals_sum_of(daemon->totals, (uint32_t)(self - daemon->member), daemon->now, &sum);
+    (void)totals_sum_of(daemon->totals, self->place, daemon->now, &sum);
     set_report(self,
                json_pack("{s:O, s:o, s:b, s:i, s:i}", "trouble", entries, "unheard",
-                         find_unheard(daemon), "session", daemon->memory.session_end > daemon->now,
-                         "connections", sum.in_use, "wants", sum.wants),
+                         find_unheard(daemon), "session", daemon_in_session(daemon), "connections",
+                         sum.in_use, "wants", sum.wants),
                daemon->now);
 }
 
@@ -296,13 +296,12 @@ static void add_cut(const struct daemon *daemon, const struct member *one,
 
 static json_t *node_json(const struct daemon *daemon, const struct members *members,
                          const struct member *member) {
-    const uint32_t place = (uint32_t)(member - daemon->member);
     const json_t *report = member->report;
     const bool down = !is_heard(daemon, member);
     const bool session = report != NULL ? ask_is(report, "session")
-                                        : !totals_state(daemon->totals, place).no_session;
+                                        : !totals_state(daemon->totals, member->place).no_session;
     struct totals_figure sum;
-    (void)totals_sum_of(daemon->totals, place, daemon->now, &sum);
+    (void)totals_sum_of(daemon->totals, member->place, daemon->now, &sum);
     json_t *unheard = json_array();
     for (size_t i = 0; !down && i < members->count; i++) {
         if (silence_of(member, members->of[i]) != NULL) {
@@ -405,15 +404,14 @@ static json_t *add_cluster(const struct daemon *daemon, struct troubles *out) {
 }
 
 void daemon_post(struct daemon *daemon) {
-    const struct member *found = daemon_member(daemon, daemon->self);
+    struct member *self = daemon_member(daemon, daemon->self);
     struct troubles troubles;
     json_t *nodes = NULL;
     daemon_trouble_find(daemon, &troubles);
     date_entries(&troubles, daemon->own_list);
     json_decref(daemon->own_list);
     daemon->own_list = json_pack("{s:o}", "trouble", trouble_list_json(&troubles, false));
-    if (found != NULL && daemon->conf->clustered && daemon->serving) {
-        struct member *self = &daemon->member[found - daemon->member];
+    if (self != NULL && daemon->conf->clustered && daemon->serving) {
         make_report(daemon, self, json_object_get(daemon->own_list, "trouble"));
         expire_reports(daemon, self);
         nodes = self->report != NULL ? add_cluster(daemon, &troubles) : NULL;

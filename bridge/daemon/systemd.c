@@ -4,7 +4,6 @@
 #include <errno.h>
 #include <poll.h>
 #include <pthread.h>
-#include <signal.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <unistd.h>
@@ -21,18 +20,18 @@ uint64_t notify_watchdog_ms(void) {
     return us == 0 ? 0 : us < 4000 ? 1 : us / 2000;
 }
 
-/* The signals for the thread that waits. The last one ends the thread. */
-static sigset_t wait_signals(void) {
+sigset_t notify_signals(int more) {
     sigset_t signals;
     sigemptyset(&signals);
     sigaddset(&signals, SIGTERM);
     sigaddset(&signals, SIGINT);
-    sigaddset(&signals, SIGRTMIN);
+    sigaddset(&signals, more);
     return signals;
 }
 
+/* SIGRTMIN ends this thread. */
 static void *run_wait_thread(void *arg) {
-    const sigset_t signals = wait_signals();
+    const sigset_t signals = notify_signals(SIGRTMIN);
     const uint64_t alive_ms = notify_watchdog_ms();
     const struct timespec alive = {.tv_sec = alive_ms > 0 ? (time_t)(alive_ms / 1000) : INT32_MAX,
                                    .tv_nsec = (long)(alive_ms % 1000) * 1000000};
@@ -48,7 +47,7 @@ static void *run_wait_thread(void *arg) {
 }
 
 int notify_wait_start(pthread_t *thread) {
-    const sigset_t signals = wait_signals();
+    const sigset_t signals = notify_signals(SIGRTMIN);
     (void)pthread_sigmask(SIG_BLOCK, &signals, NULL);
     return pthread_create(thread, NULL, run_wait_thread, NULL);
 }
