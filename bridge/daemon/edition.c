@@ -9,6 +9,9 @@
 void edition_error(struct conf_errors *errors, const char *path, const char *format, ...) {
     char what[1024];
     va_list args;
+    if (errors == NULL) {
+        return;
+    }
     va_start(args, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(what, sizeof what, format, args);

@@ -42,10 +42,8 @@ static const char *or_null(const char *text) {
 /* Log a lowering that was made or ended on this node. */
 static void log_lowering(struct daemon *daemon, const struct conf_override *new) {
     const struct conf_lowered *lowered = &new->lowered;
-    char section[CONF_SECTION_TEXT];
     if (new->over && !conf_is_lowered(new)) {
-        log_event(daemon->log, LOG_LEVEL_NOTICE, "override_ended", "of",
-                  conf_override_section(new, section), NULL);
+        daemon_log_ended(daemon, new);
     } else if (!new->over ||
                log_rate_ok(&daemon->lowerings.observed_rate, daemon->now, COMPLAIN_MS)) {
         log_event(
@@ -57,14 +55,6 @@ static void log_lowering(struct daemon *daemon, const struct conf_override *new)
             or_null(new->note.user), "reason",
             new->over ? "enforce = no" : or_null(new->note.reason), NULL);
     }
-}
-
-/* Add a lowering to a message, with the time that it has left. */
-static void add_to_message(const struct daemon *daemon, struct conf_changes *list,
-                           struct conf_override lowering) {
-    lowering.ms = lowering.ms > daemon->now ? lowering.ms - daemon->now : 0;
-    list->version = 1;
-    (void)conf_override_put(list, &lowering);
 }
 
 static void send_lowerings(struct daemon *daemon, struct conf_changes *list) {
@@ -85,7 +75,7 @@ static void exchange_lowerings(struct daemon *daemon) {
     const bool leads = clustered && core_leading(daemon->core, daemon->now);
     const bool repeats = daemon->now >= state->repeat_next;
     uint32_t left = repeats ? REPEATS : 0;
-    struct conf_changes list = {0};
+    struct conf_changes list = {.version = 1};
     struct lowering_found found;
     struct control_counter counter;
     for (uint32_t next = 0; control_next_lowering(daemon->control, &next, &found);) {
@@ -107,7 +97,8 @@ static void exchange_lowerings(struct daemon *daemon) {
             state->repeat_row = next;
         }
         if (shared && (own || turn)) {
-            add_to_message(daemon, &list, found.override);
+            found.override.ms = daemon_left_ms(daemon, found.override.ms);
+            (void)conf_override_put(&list, &found.override);
         }
     }
     state->repeat_row = left > 0 ? 0 : state->repeat_row;
