@@ -1,15 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* Short stories of slots that a member gets before it wants them, of callers that go first, and of
  * a link that is cut. */
-#include <stdio.h>
 
 #include "tests/sim/stories/stories.h"
-
-static void expect(struct sim *sim, bool good, const char *what) {
-    if (!good && sim->stuck[0] == '\0') {
-        (void)snprintf(sim->stuck, sizeof sim->stuck, "%s at %.1f s", what, seconds(sim));
-    }
-}
 
 /* ---- bursts ---- */
 
@@ -28,15 +21,15 @@ static void burst_story(struct sim *sim, uint64_t what, uint64_t b) {
     if (what >= A_WANTS) {
         demand(sim, A, (int32_t)what - A_WANTS);
     } else if (what == RESERVES) {
-        expect(sim, node_cap(sim, B, 0) == 2 && node_cap(sim, C, 0) == 2,
-               "idle members lack what nobody wants of their reserves");
+        expect_that(sim, node_cap(sim, B, 0) == 2 && node_cap(sim, C, 0) == 2,
+                    "idle members lack what nobody wants of their reserves");
     } else if (what == B_USES_4) {
         demand(sim, B, 4);
     } else if (what == B_KEEPS_4) {
-        expect(sim, node_cap(sim, B, 0) >= 4, "B has lost slots that it uses");
+        expect_that(sim, node_cap(sim, B, 0) >= 4, "B has lost slots that it uses");
     } else {
         int32_t share = what == A_HAS_22 ? 22 : what == A_HAS_26 ? 26 : 30;
-        expect(sim, node_cap(sim, A, 0) == share, "A has another share");
+        expect_that(sim, node_cap(sim, A, 0) == share, "A has another share");
     }
 }
 
@@ -89,16 +82,16 @@ static void first_story(struct sim *sim, uint64_t what, uint64_t b) {
         node_close_all(sim, (int)b, 0);
         node_workers(sim, (int)b);
     } else if (what == SERVED) {
-        expect(sim, n[C].in_use[0] == 1, "the caller that goes first still waits");
+        expect_that(sim, n[C].in_use[0] == 1, "the caller that goes first still waits");
     } else if (what == PARTS) {
-        expect(sim, n[A].in_use[0] == 9 && n[B].in_use[0] == 9 && n[C].in_use[0] == 12,
-               "12 that go first do not leave 9 and 9");
+        expect_that(sim, n[A].in_use[0] == 9 && n[B].in_use[0] == 9 && n[C].in_use[0] == 12,
+                    "12 that go first do not leave 9 and 9");
     } else if (what == QUARTER) {
-        expect(sim, n[A].in_use[0] + n[B].in_use[0] == 7 && n[C].in_use[0] == 23,
-               "the others do not have a quarter");
+        expect_that(sim, n[A].in_use[0] + n[B].in_use[0] == 7 && n[C].in_use[0] == 23,
+                    "the others do not have a quarter");
     } else {
-        expect(sim, n[A].in_use[0] + n[B].in_use[0] == (int32_t)b && sim->total[0] == 2,
-               "the others have a slot in the wrong turn");
+        expect_that(sim, n[A].in_use[0] + n[B].in_use[0] == (int32_t)b && sim->total[0] == 2,
+                    "the others have a slot in the wrong turn");
     }
 }
 
@@ -173,11 +166,11 @@ static void link_story(struct sim *sim, uint64_t what, uint64_t b) {
 
     (void)b;
     if (what == ONE_LEADS) {
-        expect(sim, node_leader(sim) >= 0, "nobody leads");
+        expect_that(sim, node_leader(sim) >= 0, "nobody leads");
         return;
     }
     if (what == HAS_ALL) {
-        expect(sim, sim->node[last].in_use[0] == 30, "the last node does not have the limit");
+        expect_that(sim, sim->node[last].in_use[0] == 30, "the last node does not have the limit");
         return;
     }
     for (int i = A; i < last - 1; i++) {
