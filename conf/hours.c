@@ -37,20 +37,6 @@ static uint32_t before(const struct conf *conf, uint32_t place) {
 
 /* ---- parsing ---- */
 
-/* @return the place of the first number */
-static uint32_t add_numbers(struct parse *parse, const void *numbers, size_t size) {
-    struct conf *conf = parse->conf;
-    const uint32_t place = (uint32_t)conf->plans + 1;
-    for (size_t at = 0; at < size; at += sizeof *conf->plan) {
-        uint32_t *added =
-            parse_add(parse, &conf->plan, &conf->plans, &parse->plan_capacity, sizeof *added);
-        if (added != NULL) {
-            memcpy(added, (const char *)numbers + at, sizeof *added);
-        }
-    }
-    return place;
-}
-
 /* @return the place of a zone; 0: there is no such zone, and this is reported */
 static uint32_t add_zone(struct parse *parse, const char *name) {
     const uint32_t hash = (uint32_t)hash_name(name, strlen(name));
@@ -69,8 +55,8 @@ static uint32_t add_zone(struct parse *parse, const char *name) {
         return 0;
     }
     const uint32_t head[] = {parse->last_zone, hash, zone.steps};
-    parse->last_zone = add_numbers(parse, head, sizeof head);
-    (void)add_numbers(parse, zone.step, zone.steps * sizeof *zone.step);
+    parse->last_zone = parse_add_plan(parse, head, sizeof head);
+    (void)parse_add_plan(parse, zone.step, zone.steps * sizeof *zone.step);
     return parse->last_zone;
 }
 
@@ -158,13 +144,13 @@ void hours_parse(struct parse *parse) {
     for (uint32_t i = 0; zone != 0 && (i == 0 || i < line.spans); i++) {
         const uint32_t span[] = {stanza->hours, line.days != 0 ? line.days : 0x7f, line.from[i],
                                  line.to[i], zone};
-        stanza->hours = add_numbers(parse, span, sizeof span);
+        stanza->hours = parse_add_plan(parse, span, sizeof span);
     }
 }
 
 void hours_give(struct parse *parse, uint32_t lines, struct conf_limit *limit) {
     const uint32_t hours[] = {(uint32_t)limit->limit, lines};
-    limit->hours = add_numbers(parse, hours, sizeof hours);
+    limit->hours = parse_add_plan(parse, hours, sizeof hours);
 }
 
 /* ---- open or closed ---- */
