@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
 """Check the way from a rule to its code: a comment above a function names each numbered rule of
-docs/protocol.md, and no comment names a rule that does not exist.
+docs/protocol.md, each has a mutant, and no comment names a rule that does not exist.
 
 Some headers have numbered rules, too. "Rule 4" means such a header if its name stands next to it, or
 if it is the header of the comment's file. Otherwise it means the protocol.
@@ -14,6 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 PROTOCOL = "protocol.md"
+MUTANTS = "tests/sim/mutants.c"
 FOLDERS = ["include", "conf", "shm", "bridge", "tools"]
 COMMENT = re.compile(r'"(?:\\.|[^"\\\n])*"|(/\*.*?\*/)', re.DOTALL)  # "/*" can be in a string
 FUNCTION = re.compile(r"\n\w[^;{}=]*\) {")
@@ -56,7 +57,11 @@ def main() -> int:
                 kept.add(rule)
     wrong += [f'docs/{PROTOCOL}: no function keeps rule {rule}; write "Rule {rule}." above it'
               for rule in rules if rule not in kept]
-    print("\n".join(wrong) or f"{len(rules)} rules: each is named at a function")
+    rows = re.findall(r'{[A-Z_]+, "([^"]*)",', (source / MUTANTS).read_text(encoding="utf-8"))
+    mutated = {int(rule) for row in rows for rule in re.findall(r"\d+", row)}
+    wrong += [f"{MUTANTS}: no mutant leaves out rule {rule}; add a row, and its change to mutants.diff"
+              for rule in rules if rule not in mutated]
+    print("\n".join(wrong) or f"{len(rules)} rules: each is named at a function, and has a mutant")
     return 1 if wrong else 0
 
 
