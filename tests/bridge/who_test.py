@@ -128,7 +128,8 @@ class InACluster(Case):
                      [(None, "reload --all", ["mta2", "mta3"], "in force"), ("for finn", None, ["mta1"], "in force")])
 
             # All hosts boot. One has lost its journal, and another one has a damaged copy.
-            before = wait_for("the commit", lambda: "note" not in (rows := changes(a))[0] and rows)
+            before = wait_for("the commit, and all entries on all nodes", lambda: (
+                "note" not in (rows := changes(a))[0] and rows == changes(b) == changes(c) and rows))
             for node in nodes:
                 node.kill(15)
                 node.reboot()
