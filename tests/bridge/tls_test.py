@@ -282,7 +282,7 @@ class Refusals(Case):
         """A stop interrupts the wait for the other side. That is no refusal."""
         with Cluster(scheme="tls+tcp", count=2, start=False) as cluster:
             node, silent = cluster.nodes
-            with socket.create_server(("127.0.0.1", int(silent.url.rpartition(":")[2]))):
+            with socket.create_server(("127.0.0.1", port_of(silent))):
                 node.start()
 
                 def gives_up() -> bool:
