@@ -235,10 +235,7 @@ enum {
 };
 
 static void expect_epoch(struct sim *sim, uint64_t epoch) {
-    if (sim->epoch != epoch && sim->stuck[0] == '\0') {
-        (void)snprintf(sim->stuck, sizeof sim->stuck, "epoch %llu at %.1f s",
-                       (unsigned long long)sim->epoch, seconds(sim));
-    }
+    expect_that(sim, sim->epoch == epoch, "epoch %llu", (unsigned long long)sim->epoch);
 }
 
 static void down_story(struct sim *sim, uint64_t what, uint64_t b) {
@@ -252,9 +249,9 @@ static void down_story(struct sim *sim, uint64_t what, uint64_t b) {
         demand(sim, B, 60);
     } else if (what == EPOCH_1 || what == EPOCH_2) {
         expect_epoch(sim, what == EPOCH_1 ? 1 : 2);
-    } else if (what >= EXPECT && sim->total[0] != (int64_t)what - EXPECT && sim->stuck[0] == '\0') {
-        (void)snprintf(sim->stuck, sizeof sim->stuck, "%lld of %d at %.1f s",
-                       (long long)sim->total[0], (int)what - EXPECT, seconds(sim));
+    } else if (what >= EXPECT) {
+        expect_that(sim, sim->total[0] == (int64_t)what - EXPECT, "%lld of %d",
+                    (long long)sim->total[0], (int)what - EXPECT);
     }
     for (int i = A; i <= C && what >= AB_LIMIT_9 && what <= ALL_COMMIT_12; i++) {
         int file = what == AB_LIMIT_9 ? 1 : what == ALL_COMMIT_12 ? 4 : 3;
