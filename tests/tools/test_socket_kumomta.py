@@ -14,6 +14,7 @@ import sys
 import threading
 import time
 import unittest
+import uuid
 from collections.abc import Iterator
 from typing import Any
 
@@ -329,6 +330,37 @@ class LimitTest(KumoCase):
         counter = eventually("a lower limit", lambda: (found := self.counter(COUNTER)) and found["lowered"] and found)
         self.assertIn("421 4.7.0 Too many concurrent", counter["source"])
 
+    def open_and_close(self, source: str, count: int, refusals: int = 0) -> None:
+        """Acquire so many leases, and release them. The receiver refuses some of their connections."""
+        name, leases = f"slotshare binding={source} domain=one.example host={HOST}", [uuid.uuid4() for _ in range(count)]
+        for lease in leases:
+            self.assertEqual(self.pool.ask("EVALSHA", self.pool.script, 1, name, 0, 1200, 1000, lease), "OK")
+        for _ in range(refusals):
+            self.pool.ask("REPORT", f"{source}->{HOST}@smtp_client", "one.example", "", "421 4.7.0 Too many concurrent connections")
+        for lease in leases:
+            self.pool.ask("ZREM", name, lease)
+
+    def test_a_refused_queue_gets_connections_slowly(self) -> None:
+        """The lowered limit can still be too high, and each refusal puts a message off. Other sources do not wait,
+        also if the receiver refuses one of their messages."""
+        def waits() -> bool:
+            self.open_and_close("a", 0, refusals=1)
+            self.pool.ask("REPORT", f"b->{HOST}@smtp_client", "one.example", HOST, "451 4.7.1 Too many messages, slow down")
+            self.open_and_close("b", 7)
+            self.open_and_close("a", 7)
+            return "begin slowly" in self.log()
+        self.serve(limit(1000))
+        self.open_and_close("a", 400, refusals=3)
+        eventually("the queue waits", waits)
+        self.assertEqual(re.findall(r'waits for "slotshare binding=(\w)', self.log()), ["a"])
+
+    def test_no_queue_is_slowed_without_back_off(self) -> None:
+        for number, option in enumerate(("back_off = no", "enforce = no")):
+            self.serve(f"{limit(1000)}{option}\n", "--name", f"n{number}", name=str(number))
+            self.open_and_close("a", 400, refusals=3)
+            self.open_and_close("a", 7)
+            self.assertNotIn("waits for", self.log())
+
     def test_records(self) -> None:
         self.serve(limit(2))
         quoted = 'Command rejected Response { code: 421, enhanced_code: None, content: "a \\"b\\"", command: None }'
@@ -521,8 +553,10 @@ for _, handler in ipairs(handlers.pre_init) do handler() end
 local path = handlers.get_egress_path_config[1]('d.example', 's', '(a|b).(c|d)')
 print(path.connection_limit, path.idle_timeout, (next(path.additional_connection_limits)))
 handlers.throttle_insert_ready_queue[1] { queue_name = function() return 'campaign:tenant@e.example' end }
-handlers.should_enqueue_log_record[1]({ get_meta = function() return { site = 'S', queue = 'Q', peer_address = { name = 'P' },
-  response = { code = 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = 'later' } } end }, 'slotshare')
+for _, content in ipairs { 'later', 'bulk delay of ready queue', 'KumoMTA internal: no', 'KumoMTA internal: Response {' } do
+  handlers.should_enqueue_log_record[1]({ get_meta = function() return { site = 'S', queue = 'Q', peer_address = { name = 'P' },
+    response = { code = 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = content } } end }, 'slotshare')
+end
 """
 
 
@@ -539,7 +573,8 @@ class StartTest(Case):
             self.assertRegex(out, r"\Awaiting for slotshare-socket at unix:///run/slotshare/redis.*group slotshare")
             self.assertEqual(out.splitlines()[1:], [
                 f"{own}\t2s\tslotshare binding=s domain=d.example host=(a|b).(c|d) mx=a.c.,b.d.",
-                "DOMAIN\t(a|b).(c|d)\te.example", "REPORT\tS\tQ\tP\t421 4.7.0 later"])
+                "DOMAIN\t(a|b).(c|d)\te.example", "REPORT\tS\tQ\tP\t421 4.7.0 later",
+                "REPORT\tS\tQ\tP\t421 4.7.0 KumoMTA internal: Response {"])
 
     def test_the_drop_in(self) -> None:
         """It starts kumod after the service, and with the group that can use the socket."""

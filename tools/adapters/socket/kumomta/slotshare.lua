@@ -43,6 +43,12 @@ local function make_sender(server)
   end
 end
 
+-- Is this KumoMTA's own text, without a reply in it? It can write one for each message of a queue at once.
+local function lacks_reply(content)
+  local own = content:find('KumoMTA internal', 1, true) or content:find('bulk delay of ready queue', 1, true)
+  return own and not content:find('Response {', 1, true)
+end
+
 -- Pass the replies of receivers on, for `auto` and `back_off`.
 local function report_replies(send)
   kumo.on('pre_init', function()
@@ -57,6 +63,9 @@ local function report_replies(send)
     end
     local record = message:get_meta 'log_record'
     local response, peer = record.response, record.peer_address
+    if lacks_reply(response.content) then
+      return false
+    end
     local status = response.enhanced_code
     status = type(status) == 'table' and string.format('%d.%d.%d ', status.class, status.subject, status.detail) or ''
     local reply = string.format('%d %s%s', response.code, status, response.content:sub(1, 2000))
