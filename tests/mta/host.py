@@ -59,9 +59,13 @@ class Host:
         return found
 
     def delivering(self):
-        """Find processes with an open connection to port 25."""
+        """Find the mail server's processes with an open connection to port 25."""
+        return self.connected(self.pids(self.programs[0]))
+
+    def connected(self, pids: list[int]) -> list[int]:
+        """Return those of these processes that have an open connection to port 25."""
         sockets = {f"socket:[{inode}]" for inode in world.port_25()}
-        return [pid for pid in self.pids(self.programs[0]) if sockets & self.files(pid)]
+        return [pid for pid in pids if sockets & self.files(pid)]
 
     @staticmethod
     def files(pid):
