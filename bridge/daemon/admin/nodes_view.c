@@ -1,0 +1,250 @@
+/* SPDX-License-Identifier: MIT */
+/* The replies to the commands "nodes" and "from", and /nodes.json of the status page: what each
+ * node has in use, and what the cluster waits for. */
+#include <stdarg.h>
+
+#include "bridge/daemon/admin/reply.h"
+
+enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
+
+/* ---- nodes, from: what each node has in use ---- */
+
+/* A node and its figure for one counter, or the sum of all. */
+struct node {
+    const struct member *member;
+    struct totals_figure figure;
+    bool said;         /* figure is known */
+    bool witness;      /* has no share */
+    bool no_session;   /* as it reported */
+    uint64_t received; /* time of its last message; 0: never */
+};
+
+/* counter: NULL: sum of all, without a share. */
+static void read_node(const struct daemon *daemon, const struct member *member, const char *counter,
+                      struct node *out) {
+    struct core_member_state state = {0};
+    *out = (struct node){.member = member, .figure.share = -1};
+    if (counter != NULL) {
+        out->said =
+            totals_figure(daemon->totals, counter, member->place, daemon->now, &out->figure);
+    } else {
+        out->said = totals_sum_of(daemon->totals, member->place, daemon->now, &out->figure);
+    }
+    (void)core_member_state(daemon->core, member->hash, &state);
+    out->received = state.received;
+    out->witness = daemon_is_witness(daemon, member);
+    out->no_session = member->self ? !daemon_in_session(daemon)
+                                   : totals_state(daemon->totals, member->place).no_session;
+}
+
+static bool is_silent(const struct daemon *daemon, const struct node *node) {
+    return !node->member->self && node->received + SILENT_MS < daemon->now;
+}
+
+static const char *state_of(const struct daemon *daemon, const struct node *node) {
+    return node->member->self        ? NODE_STATE_SELF
+           : node->received == 0     ? NODE_STATE_NO_CONTACT
+           : is_silent(daemon, node) ? NODE_STATE_SILENT
+                                     : NODE_STATE_CONNECTED;
+}
+
+static void add_figures(json_t *out, const struct totals_figure *figure) {
+    set(out, "in_use", json_integer(figure->in_use));
+    set(out, "share", json_integer(figure->share));
+    set(out, "wants", json_integer(figure->wants));
+    set(out, "oldest_ms", json_integer((json_int_t)figure->oldest_ms));
+}
+
+static json_t *node_json(const struct daemon *daemon, const struct node *node) {
+    const bool contact = node->received != 0 && !node->member->self;
+    json_t *out = json_object();
+    set(out, "name", text_json(node->member->name));
+    set(out, "state", json_string(state_of(daemon, node)));
+    set(out, "role", json_string(daemon_member_role(daemon, node->member)));
+    set(out, "silent_ms", json_integer(contact ? (json_int_t)(daemon->now - node->received) : -1));
+    set(out, "session", json_boolean(!node->no_session));
+    add_figures(out, &node->figure);
+    return out;
+}
+
+/* ---- nodes: what the cluster waits for ---- */
+
+/* until: on control_now()'s clock; 0: unknown. */
+__attribute__((format(printf, 4, 5))) static void
+add_wait(const struct daemon *daemon, json_t *list, uint64_t until, const char *format, ...) {
+    char what[1600];
+    va_list args;
+    va_start(args, format);
+    /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
+    (void)vsnprintf(what, sizeof what, format, args);
+    va_end(args);
+    const int64_t left = (int64_t)daemon_left_ms(daemon, until);
+    const json_int_t at = left > 0 ? clock_of(CLOCK_REALTIME) + left : 0;
+    (void)json_array_append_new(list,
+                                json_pack("{s:o, s:I}", "what", text_json(what), "until_ms", at));
+}
+
+static void add_drain_wait(const struct daemon *daemon, const struct node *node, json_t *list) {
+    const struct core_timers *timers = &daemon->timers;
+    const uint64_t end = node->figure.drain_end;
+    const int above = (int)(node->figure.in_use - node->figure.share);
+    if (!node->figure.drains) { /* bridges of older versions do not send it */
+        add_wait(daemon, list, 0,
+                 "%s drains: it holds %d above its share, and its workers end these within %u s of "
+                 "when it became smaller",
+                 node->member->name, above, (timers->drain + timers->grace) / 1000);
+        return;
+    }
+    add_wait(daemon, list, end, "%s drains: it holds %d above its share, and its workers %s",
+             node->member->name, above,
+             end > daemon->now ? "are to end the first of these by then"
+                               : "should have ended these by now");
+}
+
+static void add_silent_wait(const struct daemon *daemon, const struct node *node, json_t *list) {
+    const char *name = node->member->name;
+    const uint64_t gone = node->received + daemon_gone_ms(daemon);
+    const json_t *posted = bulletin_node(daemon->posted, name);
+    if (posted != NULL && !ask_says(posted, "state", "down")) {
+        add_wait(daemon, list, 0,
+                 "%s runs, but this node does not hear it: what it holds is not shown here", name);
+    } else if (node->received == 0) {
+        add_wait(daemon, list, 0,
+                 "%s has never been connected: what it may hold is not given to others", name);
+    } else if (daemon->now < gone) {
+        add_wait(daemon, list, gone,
+                 "%s is silent: what it may hold above its reserve is released then", name);
+    } else {
+        add_wait(daemon, list, 0,
+                 "%s is lost: only its reserve is kept for it, until it is back or removed", name);
+    }
+}
+
+static void add_node_waits(const struct daemon *daemon, const struct node *node, bool rate,
+                           json_t *list) {
+    if (is_silent(daemon, node) && !node->witness) {
+        add_silent_wait(daemon, node, list);
+        return;
+    }
+    if (node->no_session && !node->witness && (node->said || node->member->self)) {
+        add_wait(daemon, list, 0,
+                 "%s has no session: it keeps to its reserve until a coordinator admits it",
+                 node->member->name);
+    }
+    /* What has begun of a rate cannot be ended. */
+    if (!rate && node->figure.share >= 0 && node->figure.in_use > node->figure.share) {
+        add_drain_wait(daemon, node, list);
+    }
+}
+
+/* limit: -1: none, or unknown. wanting: nodes that use or request slots; asking: nodes that request
+ * more than they have. */
+static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wanting,
+                              uint32_t asking, json_t *list) {
+    const struct configs *configs = &daemon->configs;
+    char who[1024];
+    char difference[300];
+    if (daemon_coordinator(daemon) == 0) {
+        add_wait(daemon, list, 0,
+                 "there is no coordinator: shares do not change until a majority of the members is "
+                 "connected");
+    }
+    if (configs->pending.conf != NULL) {
+        daemon_describe_waits(daemon, who, sizeof who);
+        conf_difference(configs->committed.conf, configs->pending.conf, difference,
+                        sizeof difference);
+        add_wait(daemon, list, 0,
+                 "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
+                 "%s",
+                 core_raises(daemon->core) ? "higher" : "lower",
+                 who[0] != '\0' ? who : "the coordinator", difference);
+    }
+    if (limit > 0 && asking > 0 && wanting > (uint32_t)limit) {
+        add_wait(
+            daemon, list, 0,
+            "%u nodes want slots and there are %d: they take turns of at most %u s, and a slot "
+            "moves when its connection ends",
+            wanting, (int)limit, daemon->timers.rotation / 1000);
+    }
+}
+
+/* counter: NULL: the sum of all. */
+static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply) {
+    json_t *nodes = json_array();
+    json_t *waits = json_array();
+    uint32_t wanting = 0;
+    uint32_t asking = 0;
+    struct ruleset_match match = {.limit = -1};
+    if (counter != NULL && daemon->serving) {
+        const struct ruleset rules = control_rules(daemon->control);
+        const bool known = ruleset_counter(&rules, counter, &match) == SLOTSHARE_OK;
+        match = known ? match : (struct ruleset_match){.limit = -1};
+    }
+    daemon_each_member(daemon, member) {
+        struct node node;
+        read_node(daemon, member, counter, &node);
+        wanting += node.figure.wants > 0;
+        asking += node.figure.wants > node.figure.in_use;
+        (void)json_array_append_new(nodes, node_json(daemon, &node));
+        add_node_waits(daemon, &node, match.seconds != 0, waits);
+    }
+    if (daemon->conf->clustered) {
+        add_cluster_waits(daemon, match.seconds == 0 ? match.limit : -1, wanting, asking, waits);
+    }
+    set(reply, "nodes", nodes);
+    set(reply, "waits", waits);
+}
+
+void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply) {
+    list_nodes(daemon, json_string_value(json_object_get(request, "counter")), reply);
+}
+
+json_t *daemon_nodes(void *daemon, const char *counter) {
+    json_t *reply = json_object();
+    list_nodes(daemon, *counter != '\0' ? counter : NULL, reply);
+    return reply;
+}
+
+struct listing {
+    json_t *list;
+    size_t left_out;
+};
+
+static void list_counter(const char *name, const struct totals_figure *figure, void *arg) {
+    struct listing *listing = arg;
+    if (json_array_size(listing->list) >= COUNTERS_MAX) {
+        listing->left_out++;
+        return;
+    }
+    json_t *item = json_pack("{s:o}", "name", text_json(name));
+    add_figures(item, figure);
+    (void)json_array_append_new(listing->list, item);
+}
+
+static void refuse_node(const struct daemon *daemon, const char *name, json_t *reply) {
+    char text[1800] = "";
+    int length = 0;
+    daemon_each_member(daemon, member) {
+        if (length < (int)sizeof text) {
+            length += snprintf(text + length, sizeof text - (size_t)length, "%s %s",
+                               length > 0 ? "," : "", member->name);
+        }
+    }
+    admin_refuse(reply, "%.200s: no such member; there are%s", name, text);
+}
+
+void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *reply) {
+    const char *name = json_string_value(json_object_get(request, "node"));
+    const struct member *member = name != NULL ? daemon_member(daemon, deal_hash_text(name)) : NULL;
+    if (member == NULL) {
+        refuse_node(daemon, name != NULL ? name : "(none)", reply);
+        return;
+    }
+    struct listing listing = {.list = json_array()};
+    struct node node;
+    read_node(daemon, member, NULL, &node);
+    totals_each_of(daemon->totals, member->place, daemon->now, list_counter, &listing);
+    set(reply, "node", node_json(daemon, &node));
+    set(reply, "counters", listing.list);
+    set(reply, "left_out", json_integer((json_int_t)listing.left_out));
+}

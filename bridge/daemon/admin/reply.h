@@ -1,0 +1,23 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The JSON replies of the admin socket that show the state of the bridge. */
+#include "bridge/daemon/internal.h"
+
+/** Set a field, and take ownership of the value. value: NULL: set nothing */
+static inline void set(json_t *object, const char *key, json_t *value) {
+    (void)json_object_set_new(object, key, value);
+}
+
+static inline json_t *hex(uint64_t number) {
+    return json_string(text_hex(number).text);
+}
+
+/** Add the configurations, members and overrides of this bridge to a reply. */
+void admin_add_status(struct daemon *daemon, json_t *reply);
+
+/** Answer "nodes" {"counter": NAME, optional}: what each node has in use of that counter, or in
+ * total, and what the cluster waits for. */
+void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply);
+
+/** Answer "from" {"node": NAME}: all counters of a node. */
+void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *reply);

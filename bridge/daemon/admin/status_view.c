@@ -1,0 +1,151 @@
+/* SPDX-License-Identifier: MIT */
+/* The reply to the command "status": this bridge, its configurations, members and overrides. */
+#include "bridge/daemon/admin/reply.h"
+#include "shm/monitor/format/override_json.h"
+
+enum { DRAINS_MAX = 20 /* draining counters in one reply */ };
+
+static int add_drain(const struct control_counter *counter, void *arg) {
+    json_t *list = arg;
+    (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter", text_json(counter->name),
+                                                "in_use", counter->in_use));
+    return json_array_size(list) >= DRAINS_MAX;
+}
+
+static json_t *pending_of(struct daemon *daemon, const struct core_config_state *state) {
+    const struct configs *configs = &daemon->configs;
+    char changes[1024] = "";
+    char waits[1024];
+    json_t *drains = json_array();
+    if (configs->pending.conf != NULL) {
+        conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
+    }
+    daemon_describe_waits(daemon, waits, sizeof waits);
+    if (daemon->serving && !state->fits) {
+        control_each_unfit(daemon->control, add_drain, drains);
+    }
+    return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest", hex(state->pending_digest),
+                     "promised", (json_int_t)state->promised, "fits", state->fits, "raised",
+                     core_raises(daemon->core), "changes", text_json(changes), "waits_for",
+                     text_json(waits), "drains", drains);
+}
+
+static json_t *member_of(struct daemon *daemon, const struct member *member) {
+    struct core_member_state state = {0};
+    const bool known = core_member_state(daemon->core, member->hash, &state);
+    json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_json(member->name), "url",
+                            text_json(member->url), "self", member->self, "member_now",
+                            known && state.committed, "member_then", known && state.pending);
+    if (!member->self) {
+        set(out, "connected", json_boolean(net_connected(daemon->net, member->net)));
+        set(out, "vouched_dead", json_boolean(state.vouched_dead));
+    }
+    if (!member->self && state.received != 0) {
+        set(out, "silent_ms", json_integer((json_int_t)(daemon->now - state.received)));
+        set(out, "epoch", json_integer((json_int_t)state.epoch));
+        set(out, "digest", hex(state.epoch_digest));
+        set(out, "proposed", state.proposed != 0 ? hex(state.proposed) : NULL);
+        set(out, "ready", state.ready != 0 ? json_integer((json_int_t)state.ready) : NULL);
+    }
+    return out;
+}
+
+static json_t *members_of(struct daemon *daemon) {
+    json_t *list = json_array();
+    daemon_each_member(daemon, member) {
+        (void)json_array_append_new(list, member_of(daemon, member));
+    }
+    return list;
+}
+
+static json_t *override_of(const struct daemon *daemon, const struct conf_override *override) {
+    const struct conf *committed = daemon->configs.committed.conf;
+    json_t *item = override_json(override);
+    const char *problem = committed != NULL && override->counter[0] == '\0'
+                              ? conf_override_problem(committed, override)
+                              : NULL;
+    set(item, "without_effect", problem != NULL ? text_json(problem) : NULL);
+    set(item, "left_ms", json_integer((json_int_t)daemon_left_ms(daemon, override->ms)));
+    set(item, "by",
+        text_json(override->counter[0] != '\0' ? override->lowered.node : override->last.author));
+    return item;
+}
+
+static json_t *changes_of(const struct daemon *daemon) {
+    const struct conf *committed = daemon->configs.committed.conf;
+    const struct conf_changes *now = &daemon->changes.now;
+    json_t *overrides = json_array();
+    json_t *drained = json_array();
+    json_t *drained_by = json_object();
+    for (uint32_t i = 0; i < now->overrides; i++) {
+        if (!now->override[i].over) {
+            (void)json_array_append_new(overrides, override_of(daemon, &now->override[i]));
+        }
+    }
+    struct lowering_found found;
+    for (uint32_t next = 0;
+         daemon->serving && control_next_lowering(daemon->control, &next, &found);) {
+        if (lowering_lowers(&found.override,
+                            control_limit(daemon->control, found.override.counter))) {
+            (void)json_array_append_new(overrides, override_of(daemon, &found.override));
+        }
+    }
+    for (uint32_t i = 0; i < now->nodes; i++) {
+        const struct conf_node *node = &now->node[i];
+        if (node->drained) {
+            (void)json_array_append_new(drained, text_json(node->name));
+            json_t *note = override_note_json(&node->note);
+            set(note, "node", text_json(node->last.author));
+            set(drained_by, node->name, note);
+        }
+    }
+    return json_pack("{s:I, s:I, s:o, s:o, s:o, s:O*}", "version", (json_int_t)now->version,
+                     "committed", (json_int_t)(committed != NULL ? committed->changes.version : 0),
+                     "overrides", overrides, "drained", drained, "drained_by", drained_by, "lost",
+                     daemon->changes.lost);
+}
+
+/* Return only the reasons for which connections were refused. */
+static json_t *refusals_of(const struct daemon *daemon) {
+    json_t *all = net_refusals(daemon->net);
+    for (enum refusal why = 0; why < REFUSALS; why++) {
+        if (json_integer_value(json_object_get(all, refusal_code(why))) == 0) {
+            (void)json_object_del(all, refusal_code(why));
+        }
+    }
+    return all;
+}
+
+void admin_add_status(struct daemon *daemon, json_t *reply) {
+    struct core_config_state state = core_config_state(daemon->core);
+    uint64_t coordinator = daemon_coordinator(daemon);
+    char error[1024];
+    set(reply, "node", text_json(daemon->conf->node));
+    set(reply, "cluster", text_json(daemon->conf->cluster));
+    daemon_state_error(daemon, error, sizeof error);
+    set(reply, "state_error", text_json_given(error));
+    set(reply, "segment", json_boolean(daemon->serving));
+    set(reply, "epoch", json_integer((json_int_t)state.committed));
+    set(reply, "digest", hex(state.committed_digest));
+    if (state.pending_digest != 0) {
+        set(reply, "pending", pending_of(daemon, &state));
+    }
+    if (state.foreign != 0) {
+        const struct configs *configs = &daemon->configs;
+        const bool same = configs->pending.conf == NULL && configs->foreign.conf != NULL &&
+                          configs->foreign.digest == configs->committed.digest;
+        set(reply, "foreign",
+            json_pack("{s:I, s:o, s:b}", "epoch", (json_int_t)state.foreign, "digest",
+                      hex(state.foreign_digest), "same_file", same));
+    }
+    set(reply, "changes", changes_of(daemon));
+    set(reply, "file_later", json_boolean(daemon->configs.later.conf != NULL));
+    set(reply, "coordinator",
+        coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
+    set(reply, "minority", json_boolean(core_minority(daemon->core, daemon->now)));
+    set(reply, "session", json_boolean(daemon_in_session(daemon)));
+    set(reply, "certificates_end", json_integer(net_certificates_end(daemon->net)));
+    set(reply, "refused", refusals_of(daemon));
+    set(reply, "without_slot", lookout_read(daemon->lookout));
+    set(reply, "members", members_of(daemon));
+}
