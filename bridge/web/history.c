@@ -9,14 +9,9 @@
 #include <string.h>
 #include <time.h>
 
-#include "shm/monitor/bridge_reply.h"
-#include "shm/monitor/health/list.h"
-#include "shm/monitor/snapshot.h"
-#include "shm/util/periodic.h"
 #include "shm/util/text.h"
 
 enum {
-    READ_MS = 5000,
     STEP_MAX_S = 600, /* between two readings; more is a clock that was set */
     HOUR_S = 3600,
     RECENT = 60,         /* readings */
@@ -46,8 +41,6 @@ struct series {
 };
 
 struct week {
-    struct source source; /* of the thread */
-    struct repeat repeat;
     struct week_storage storage;
     pthread_mutex_t storing; /* held while the text is made and stored, so the latest one stays */
     pthread_mutex_t lock;    /* guards what follows */
@@ -55,6 +48,11 @@ struct week {
         step;             /* of the first and the latest reading, and seconds between the last */
     struct series *least; /* the one to replace next; NULL: not known */
     uint32_t readings;
+    struct cluster_wait {
+        char counter[SLOTSHARE_COUNTER_MAX + 1];
+        int64_t longest_ms;
+    } wait[TROUBLES_MAX]; /* on any node, for counters that the present sample has not reached */
+    size_t waits;
     size_t count;
     struct series *series[WEEK_COUNTERS]; /* sorted by name */
     struct series room[WEEK_COUNTERS];    /* the system provides only the memory that is used */
@@ -330,91 +328,62 @@ void week_store(struct week *week) {
     free(text);
 }
 
-/* ---- the thread ---- */
-
-struct reading {
-    struct week *week;
-    json_t *waits; /* by counter: the longest wait on any node, for those not visited yet */
-};
-
-static int visit(const struct slotshare_counter_stat *stat, void *arg) {
-    struct reading *reading = arg;
-    const json_t *wait = json_object_get(reading->waits, stat->name);
-    if (wait == NULL) {
-        week_add(reading->week, stat);
-        return 0;
+struct week *week_open(struct week_storage storage) {
+    struct week *week = week_create();
+    if (week != NULL) {
+        week->storage = storage;
+        week_restore(week, storage.text != NULL ? storage.text : "");
     }
-    struct slotshare_counter_stat held = *stat;
-    held.waiting = 1;
-    held.longest_wait_ms = json_integer_value(wait);
-    (void)json_object_del(reading->waits, stat->name);
-    week_add(reading->week, &held);
-    return 0;
+    return week;
 }
 
-/* Find the counters for which mail waits on any node. */
-static json_t *read_waits(const char *segment) {
-    json_t *bulletin = bulletin_read(segment);
-    json_t *waits = json_object();
-    size_t i;
-    json_t *entry;
-    json_array_foreach(json_object_get(bulletin, "trouble"), i, entry) {
-        if (ask_says(entry, "kind", TROUBLE_WAITS)) {
-            (void)json_object_set_new(waits, ask_text(entry, "about"),
-                                      json_integer(ask_number(entry, "wait_ms")));
+/* ---- samples ---- */
+
+void week_sample_begin(struct week *week, const struct troubles *cluster) {
+    (void)pthread_mutex_lock(&week->lock);
+    week_begin(week, (uint64_t)time(NULL));
+    week->waits = 0;
+    for (const struct trouble *row = cluster->row; row < cluster->row + cluster->count; row++) {
+        if (strcmp(row->kind, TROUBLE_WAITS) == 0) {
+            struct cluster_wait *wait = &week->wait[week->waits++];
+            memcpy(wait->counter, row->about, sizeof wait->counter);
+            wait->longest_ms = row->wait_ms;
         }
     }
-    json_decref(bulletin);
-    return waits;
 }
 
-/* Add the counters that only other nodes have. */
-static void add_others(struct week *week, json_t *waits) {
+void week_sample_counter(struct week *week, const struct slotshare_counter_stat *stat) {
+    for (struct cluster_wait *wait = week->wait; wait < week->wait + week->waits; wait++) {
+        if (strcmp(wait->counter, stat->name) == 0) {
+            struct slotshare_counter_stat held = *stat;
+            held.waiting = 1;
+            held.longest_wait_ms = wait->longest_ms;
+            *wait = week->wait[--week->waits];
+            week_add(week, &held);
+            return;
+        }
+    }
+    week_add(week, stat);
+}
+
+void week_sample_end(struct week *week, slotshare *segment) {
     struct slotshare_explanation found;
-    const char *name;
-    json_t *wait;
-    json_object_foreach(waits, name, wait) {
-        if (slotshare_explain_counter(week->source.handle, name, &found) == SLOTSHARE_OK) {
+    /* Add the counters that only other nodes have. */
+    for (size_t i = 0; segment != NULL && i < week->waits; i++) {
+        if (slotshare_explain_counter(segment, week->wait[i].counter, &found) == SLOTSHARE_OK) {
             struct slotshare_counter_stat stat = {.limit = found.counter[0].limit,
                                                   .cluster_in_use = -1,
                                                   .waiting = 1,
-                                                  .longest_wait_ms = json_integer_value(wait)};
+                                                  .longest_wait_ms = week->wait[i].longest_ms};
             memcpy(stat.name, found.counter[0].counter, sizeof stat.name);
             week_add(week, &stat);
         }
     }
-}
-
-static void read_segment(void *arg) {
-    struct week *week = arg;
-    struct slotshare_segment_stat stat;
-    if (source_stat(&week->source, &stat) == SLOTSHARE_OK) {
-        struct reading reading = {week, read_waits(stat.path)};
-        (void)pthread_mutex_lock(&week->lock);
-        week_begin(week, (uint64_t)time(NULL));
-        (void)slotshare_stat_counters(week->source.handle, visit, &reading);
-        add_others(week, reading.waits);
-        (void)pthread_mutex_unlock(&week->lock);
-        json_decref(reading.waits);
-        if (week->readings % STORE_READINGS == 0) { /* only this thread changes that */
-            week_store(week);
-        }
+    const bool store = week->readings % STORE_READINGS == 0;
+    (void)pthread_mutex_unlock(&week->lock);
+    if (store) {
+        week_store(week);
     }
-}
-
-struct week *week_start(const char *name, const char *directory, struct week_storage storage) {
-    struct week *week = week_create();
-    if (week == NULL) {
-        return NULL;
-    }
-    week->source = (struct source){.name = name, .directory = directory};
-    week->storage = storage;
-    week_restore(week, storage.text != NULL ? storage.text : "");
-    if (!repeat_start(&week->repeat, read_segment, week, READ_MS)) {
-        free(week);
-        return NULL;
-    }
-    return week;
 }
 
 /* ---- as JSON ---- */
@@ -532,5 +501,5 @@ json_t *week_recent(struct week *week, const struct snapshot *snapshot, const ch
         add_recent(week, counter, counters);
         (void)pthread_mutex_unlock(&week->lock);
     }
-    return json_pack("{s:i, s:o}", "interval_ms", (int)READ_MS, "counters", counters);
+    return json_pack("{s:i, s:o}", "interval_ms", (int)WEEK_SAMPLE_MS, "counters", counters);
 }

@@ -4,7 +4,7 @@
  * What each limit did in every hour of a week: this host's connections that got a slot, and refused
  * ones; the longest wait, and how long the limit was full or held mail back, on any node that the
  * list of what is wrong names. Also the last minutes of each counter,
- * for small charts. A thread reads the segment every few seconds, with at most 1% of a processor.
+ * for small charts. The bridge's sampler adds a sample every few seconds.
  * Memory is bounded: of more than WEEK_COUNTERS limits, those are kept that held back the most mail
  * in the week, and then those with the most connections. Counters without a limit get the places
  * that are left. The hours are stored every five minutes, and when the bridge ends. Nothing depends
@@ -13,24 +13,30 @@
 #include <jansson.h>
 #include <stdint.h>
 
+#include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 
-enum { WEEK_HOURS = 168, WEEK_COUNTERS = 1000 };
+enum { WEEK_HOURS = 168, WEEK_COUNTERS = 1000, WEEK_SAMPLE_MS = 5000 };
 
 struct week;
 
 /** How the hours outlast the bridge. */
 struct week_storage {
     const char
-        *text; /**< what was stored last, not trusted; NULL: nothing. Only week_start() reads it */
+        *text; /**< what was stored last, not trusted; NULL: nothing. Only week_open() reads it */
     void (*store)(void *arg, const char *text); /**< called on any thread, but on one at a time */
     void *arg;
 };
 
-/** Start the thread, which runs until the process ends.
- * @param name, directory  of the segment, which need not exist yet; must exist from then on
- * @return NULL: no memory, or no thread */
-struct week *week_start(const char *name, const char *directory, struct week_storage storage);
+/** Continue the stored history. @return NULL: out of memory */
+struct week *week_open(struct week_storage storage);
+
+/** Add a sample: begin it, pass each counter of the segment, and end it. Readers wait meanwhile.
+ * @param cluster  the problems of all nodes, which say for which limits mail waits elsewhere
+ * @param segment  for the limits of these; NULL: it is not open */
+void week_sample_begin(struct week *week, const struct troubles *cluster);
+void week_sample_counter(struct week *week, const struct slotshare_counter_stat *stat);
+void week_sample_end(struct week *week, slotshare *segment);
 
 /** Store the hours now. NULL: do nothing */
 void week_store(struct week *week);
@@ -55,7 +61,7 @@ json_t *week_json(struct week *week, unsigned hours, const char *counter);
  */
 json_t *week_recent(struct week *week, const struct snapshot *snapshot, const char *counter);
 
-/* For tests, without a thread. Then free() it. */
+/* For tests, with a clock of their own. Then free() it. */
 
 struct week *week_create(void);
 

@@ -128,6 +128,9 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     bool busy = compare(reading, stat, &compared) || stat->in_use > 0 || stat->waiting > 0 ||
                 stat->cluster_in_use > 0;
 
+    if (choice->visit != NULL) {
+        choice->visit(stat, choice->arg);
+    }
     out->lowered += stat->lowered != 0;
     compared.overridden = stat->lowered || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->trouble) {

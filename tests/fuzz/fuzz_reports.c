@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The JSON that a member sends for displays: reports of what is wrong (health_cluster.c), and its
+/* The JSON that a member sends for displays: reports of what is wrong (health_reports.c), and its
  * journal. A real bridge without its main loop receives each input as both, and makes all lists of
  * it. */
 #include <netinet/in.h>
@@ -10,6 +10,7 @@
 #include <unistd.h>
 
 #include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/status/health_reports.h"
 #include "shm/monitor/bridge_reply.h"
 #include "tests/fuzz/input.h"
 #include "tests/fuzz/place.h"
@@ -50,7 +51,7 @@ static void start(void) {
                          &errors) == 0,
          "the bridge does not start");
     daemon_record_tick(bridge);
-    daemon_post(bridge);
+    status_publish(bridge);
 }
 
 /* Check that the list is as displays expect it, and safe for a terminal. */
@@ -77,10 +78,10 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     char *text = strndup((const char *)data, size);
     must(text != NULL, "out of memory");
 
-    daemon_reports_receive(bridge, daemon_member(bridge, deal_hash("b", 1)), text);
-    daemon_post(bridge);
+    reports_receive(bridge, daemon_member(bridge, deal_hash("b", 1)), text);
+    status_publish(bridge);
     check_posted();
-    free(daemon_reports_text(bridge));
+    free(reports_text(bridge));
 
     daemon_record_receive(bridge, text);
     json_t *changes = daemon_recorded(bridge, 0, "");

@@ -211,7 +211,7 @@ void daemon_admin(struct daemon *daemon) {
     } else {
         commands[i].answer(daemon, request, reply);
     }
-    daemon_post(daemon); /* so that the next command shows what this one has changed */
+    status_publish(daemon); /* so that the next command shows what this one has changed */
     admin_reply(daemon->admin, reply);
     json_decref(request);
 }

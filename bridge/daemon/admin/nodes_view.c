@@ -2,6 +2,7 @@
 /* The replies to the commands "nodes" and "from", and /nodes.json of the status page: what each
  * node has in use, and what the cluster waits for. */
 #include <stdarg.h>
+#include <string.h>
 
 #include "bridge/daemon/admin/reply.h"
 
@@ -9,43 +10,23 @@ enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
 
 /* ---- nodes, from: what each node has in use ---- */
 
-/* A node and its figure for one counter, or the sum of all. */
+/* A node and its usage of one counter, or the sum of all. */
 struct node {
-    const struct member *member;
+    const struct member_status *status;
     struct totals_figure figure;
-    bool said;         /* figure is known */
-    bool witness;      /* has no share */
-    bool no_session;   /* as it reported */
-    uint64_t received; /* time of its last message; 0: never */
+    bool said; /* figure is known */
 };
 
 /* counter: NULL: sum of all, without a share. */
-static void read_node(const struct daemon *daemon, const struct member *member, const char *counter,
-                      struct node *out) {
-    struct core_member_state state = {0};
-    *out = (struct node){.member = member, .figure.share = -1};
+static struct node read_node(const struct daemon *daemon, const struct member_status *status,
+                             const char *counter) {
+    struct node node = {.status = status, .figure = status->usage, .said = status->usage_known};
     if (counter != NULL) {
-        out->said =
-            totals_figure(daemon->totals, counter, member->place, daemon->now, &out->figure);
-    } else {
-        out->said = totals_sum_of(daemon->totals, member->place, daemon->now, &out->figure);
+        node.figure = (struct totals_figure){.share = -1};
+        node.said = totals_figure(daemon->totals, counter, status->member->place, daemon->now,
+                                  &node.figure);
     }
-    (void)core_member_state(daemon->core, member->hash, &state);
-    out->received = state.received;
-    out->witness = daemon_is_witness(daemon, member);
-    out->no_session = member->self ? !daemon_in_session(daemon)
-                                   : totals_state(daemon->totals, member->place).no_session;
-}
-
-static bool is_silent(const struct daemon *daemon, const struct node *node) {
-    return !node->member->self && node->received + SILENT_MS < daemon->now;
-}
-
-static const char *state_of(const struct daemon *daemon, const struct node *node) {
-    return node->member->self        ? NODE_STATE_SELF
-           : node->received == 0     ? NODE_STATE_NO_CONTACT
-           : is_silent(daemon, node) ? NODE_STATE_SILENT
-                                     : NODE_STATE_CONNECTED;
+    return node;
 }
 
 static void add_figures(json_t *out, const struct totals_figure *figure) {
@@ -56,13 +37,19 @@ static void add_figures(json_t *out, const struct totals_figure *figure) {
 }
 
 static json_t *node_json(const struct daemon *daemon, const struct node *node) {
-    const bool contact = node->received != 0 && !node->member->self;
+    static const char *const states[] = {[CONTACT_SELF] = NODE_STATE_SELF,
+                                         [CONTACT_CONNECTED] = NODE_STATE_CONNECTED,
+                                         [CONTACT_SILENT] = NODE_STATE_SILENT,
+                                         [CONTACT_NEVER] = NODE_STATE_NO_CONTACT};
+    const struct member_status *status = node->status;
+    const bool received = status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT;
     json_t *out = json_object();
-    set(out, "name", text_json(node->member->name));
-    set(out, "state", json_string(state_of(daemon, node)));
-    set(out, "role", json_string(daemon_member_role(daemon, node->member)));
-    set(out, "silent_ms", json_integer(contact ? (json_int_t)(daemon->now - node->received) : -1));
-    set(out, "session", json_boolean(!node->no_session));
+    set(out, "name", text_json(status->member->name));
+    set(out, "state", json_string(states[status->contact]));
+    set(out, "role", json_string(status->role));
+    set(out, "silent_ms",
+        json_integer(received ? (json_int_t)(daemon->now - status->protocol.received) : -1));
+    set(out, "session", json_boolean(status->session));
     add_figures(out, &node->figure);
     return out;
 }
@@ -92,23 +79,23 @@ static void add_drain_wait(const struct daemon *daemon, const struct node *node,
         add_wait(daemon, list, 0,
                  "%s drains: it holds %d above its share, and its workers end these within %u s of "
                  "when it became smaller",
-                 node->member->name, above, (timers->drain + timers->grace) / 1000);
+                 node->status->member->name, above, (timers->drain + timers->grace) / 1000);
         return;
     }
     add_wait(daemon, list, end, "%s drains: it holds %d above its share, and its workers %s",
-             node->member->name, above,
+             node->status->member->name, above,
              end > daemon->now ? "are to end the first of these by then"
                                : "should have ended these by now");
 }
 
-static void add_silent_wait(const struct daemon *daemon, const struct node *node, json_t *list) {
-    const char *name = node->member->name;
-    const uint64_t gone = node->received + daemon_gone_ms(daemon);
-    const json_t *posted = bulletin_node(daemon->posted, name);
-    if (posted != NULL && !ask_says(posted, "state", "down")) {
+static void add_silent_wait(const struct daemon *daemon, const struct member_status *status,
+                            json_t *list) {
+    const char *name = status->member->name;
+    const uint64_t gone = status->protocol.received + daemon_gone_ms(daemon);
+    if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
         add_wait(daemon, list, 0,
                  "%s runs, but this node does not hear it: what it holds is not shown here", name);
-    } else if (node->received == 0) {
+    } else if (status->contact == CONTACT_NEVER) {
         add_wait(daemon, list, 0,
                  "%s has never been connected: what it may hold is not given to others", name);
     } else if (daemon->now < gone) {
@@ -122,14 +109,15 @@ static void add_silent_wait(const struct daemon *daemon, const struct node *node
 
 static void add_node_waits(const struct daemon *daemon, const struct node *node, bool rate,
                            json_t *list) {
-    if (is_silent(daemon, node) && !node->witness) {
-        add_silent_wait(daemon, node, list);
+    const struct member_status *status = node->status;
+    if (status_is_silent(status) && !status->witness) {
+        add_silent_wait(daemon, status, list);
         return;
     }
-    if (node->no_session && !node->witness && (node->said || node->member->self)) {
+    if (!status->session && !status->witness && (node->said || status->member->self)) {
         add_wait(daemon, list, 0,
                  "%s has no session: it keeps to its reserve until a coordinator admits it",
-                 node->member->name);
+                 node->status->member->name);
     }
     /* What has begun of a rate cannot be ended. */
     if (!rate && node->figure.share >= 0 && node->figure.in_use > node->figure.share) {
@@ -142,7 +130,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
 static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wanting,
                               uint32_t asking, json_t *list) {
     const struct configs *configs = &daemon->configs;
-    char who[1024];
+    const char *who = daemon->status.waits_for;
     char difference[300];
     if (daemon_coordinator(daemon) == 0) {
         add_wait(daemon, list, 0,
@@ -150,13 +138,12 @@ static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wan
                  "connected");
     }
     if (configs->pending.conf != NULL) {
-        daemon_describe_waits(daemon, who, sizeof who);
         conf_difference(configs->committed.conf, configs->pending.conf, difference,
                         sizeof difference);
         add_wait(daemon, list, 0,
                  "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
                  "%s",
-                 core_raises(daemon->core) ? "higher" : "lower",
+                 daemon->status.raises ? "higher" : "lower",
                  who[0] != '\0' ? who : "the coordinator", difference);
     }
     if (limit > 0 && asking > 0 && wanting > (uint32_t)limit) {
@@ -180,9 +167,9 @@ static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply
         const bool known = ruleset_counter(&rules, counter, &match) == SLOTSHARE_OK;
         match = known ? match : (struct ruleset_match){.limit = -1};
     }
-    daemon_each_member(daemon, member) {
-        struct node node;
-        read_node(daemon, member, counter, &node);
+    status_refresh(daemon);
+    status_each_member(&daemon->status, each) {
+        const struct node node = read_node(daemon, each, counter);
         wanting += node.figure.wants > 0;
         asking += node.figure.wants > node.figure.in_use;
         (void)json_array_append_new(nodes, node_json(daemon, &node));
@@ -235,15 +222,18 @@ static void refuse_node(const struct daemon *daemon, const char *name, json_t *r
 
 void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *name = json_string_value(json_object_get(request, "node"));
-    const struct member *member = name != NULL ? daemon_member(daemon, deal_hash_text(name)) : NULL;
-    if (member == NULL) {
+    const struct member_status *found = NULL;
+    status_refresh(daemon);
+    status_each_member(&daemon->status, each) {
+        found = name != NULL && strcmp(each->member->name, name) == 0 ? each : found;
+    }
+    if (found == NULL) {
         refuse_node(daemon, name != NULL ? name : "(none)", reply);
         return;
     }
     struct listing listing = {.list = json_array()};
-    struct node node;
-    read_node(daemon, member, NULL, &node);
-    totals_each_of(daemon->totals, member->place, daemon->now, list_counter, &listing);
+    const struct node node = read_node(daemon, found, NULL);
+    totals_each_of(daemon->totals, found->member->place, daemon->now, list_counter, &listing);
     set(reply, "node", node_json(daemon, &node));
     set(reply, "counters", listing.list);
     set(reply, "left_out", json_integer((json_int_t)listing.left_out));

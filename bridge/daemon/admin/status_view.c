@@ -15,59 +15,53 @@ static int add_drain(const struct control_counter *counter, void *arg) {
 static json_t *pending_of(struct daemon *daemon, const struct core_config_state *state) {
     const struct configs *configs = &daemon->configs;
     char changes[1024] = "";
-    char waits[1024];
     json_t *drains = json_array();
     if (configs->pending.conf != NULL) {
         conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
     }
-    daemon_describe_waits(daemon, waits, sizeof waits);
     if (daemon->serving && !state->fits) {
         control_each_unfit(daemon->control, add_drain, drains);
     }
     return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest", hex(state->pending_digest),
                      "promised", (json_int_t)state->promised, "fits", state->fits, "raised",
-                     core_raises(daemon->core), "changes", text_json(changes), "waits_for",
-                     text_json(waits), "drains", drains);
+                     daemon->status.raises, "changes", text_json(changes), "waits_for",
+                     text_json(daemon->status.waits_for), "drains", drains);
 }
 
-static json_t *member_of(struct daemon *daemon, const struct member *member) {
-    struct core_member_state state = {0};
-    const bool known = core_member_state(daemon->core, member->hash, &state);
+static json_t *member_of(const struct daemon *daemon, const struct member_status *status) {
+    const struct member *member = status->member;
+    const struct core_member_state *state = &status->protocol;
     json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_json(member->name), "url",
                             text_json(member->url), "self", member->self, "member_now",
-                            known && state.committed, "member_then", known && state.pending);
+                            state->committed, "member_then", state->pending);
     if (!member->self) {
         set(out, "connected", json_boolean(net_connected(daemon->net, member->net)));
-        set(out, "vouched_dead", json_boolean(state.vouched_dead));
+        set(out, "vouched_dead", json_boolean(state->vouched_dead));
     }
-    if (!member->self && state.received != 0) {
-        set(out, "silent_ms", json_integer((json_int_t)(daemon->now - state.received)));
-        set(out, "epoch", json_integer((json_int_t)state.epoch));
-        set(out, "digest", hex(state.epoch_digest));
-        set(out, "proposed", state.proposed != 0 ? hex(state.proposed) : NULL);
-        set(out, "ready", state.ready != 0 ? json_integer((json_int_t)state.ready) : NULL);
+    if (status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT) {
+        set(out, "silent_ms", json_integer((json_int_t)(daemon->now - state->received)));
+        set(out, "epoch", json_integer((json_int_t)state->epoch));
+        set(out, "digest", hex(state->epoch_digest));
+        set(out, "proposed", state->proposed != 0 ? hex(state->proposed) : NULL);
+        set(out, "ready", state->ready != 0 ? json_integer((json_int_t)state->ready) : NULL);
     }
     return out;
 }
 
-static json_t *members_of(struct daemon *daemon) {
+static json_t *members_of(const struct daemon *daemon) {
     json_t *list = json_array();
-    daemon_each_member(daemon, member) {
-        (void)json_array_append_new(list, member_of(daemon, member));
+    status_each_member(&daemon->status, each) {
+        (void)json_array_append_new(list, member_of(daemon, each));
     }
     return list;
 }
 
-static json_t *override_of(const struct daemon *daemon, const struct conf_override *override) {
-    const struct conf *committed = daemon->configs.committed.conf;
-    json_t *item = override_json(override);
-    const char *problem = committed != NULL && override->counter[0] == '\0'
-                              ? conf_override_problem(committed, override)
-                              : NULL;
-    set(item, "without_effect", problem != NULL ? text_json(problem) : NULL);
-    set(item, "left_ms", json_integer((json_int_t)daemon_left_ms(daemon, override->ms)));
-    set(item, "by",
-        text_json(override->counter[0] != '\0' ? override->lowered.node : override->last.author));
+static json_t *override_of(const struct daemon *daemon, const struct override_status *status) {
+    json_t *item = override_json(status->override);
+    set(item, "without_effect",
+        status->without_effect != NULL ? text_json(status->without_effect) : NULL);
+    set(item, "left_ms", json_integer((json_int_t)daemon_left_ms(daemon, status->override->ms)));
+    set(item, "by", text_json(status->author));
     return item;
 }
 
@@ -77,18 +71,8 @@ static json_t *changes_of(const struct daemon *daemon) {
     json_t *overrides = json_array();
     json_t *drained = json_array();
     json_t *drained_by = json_object();
-    for (uint32_t i = 0; i < now->overrides; i++) {
-        if (!now->override[i].over) {
-            (void)json_array_append_new(overrides, override_of(daemon, &now->override[i]));
-        }
-    }
-    struct lowering_found found;
-    for (uint32_t next = 0;
-         daemon->serving && control_next_lowering(daemon->control, &next, &found);) {
-        if (lowering_lowers(&found.override,
-                            control_limit(daemon->control, found.override.counter))) {
-            (void)json_array_append_new(overrides, override_of(daemon, &found.override));
-        }
+    for (size_t i = 0; i < daemon->status.overrides; i++) {
+        (void)json_array_append_new(overrides, override_of(daemon, &daemon->status.override[i]));
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_node *node = &now->node[i];
@@ -120,6 +104,7 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     struct core_config_state state = core_config_state(daemon->core);
     uint64_t coordinator = daemon_coordinator(daemon);
     char error[1024];
+    status_refresh(daemon);
     set(reply, "node", text_json(daemon->conf->node));
     set(reply, "cluster", text_json(daemon->conf->cluster));
     daemon_state_error(daemon, error, sizeof error);

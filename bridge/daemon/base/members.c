@@ -51,18 +51,6 @@ bool daemon_member_digest(const struct daemon *daemon, const struct member *memb
     return member->self || daemon_hears(daemon, &state);
 }
 
-bool daemon_is_witness(const struct daemon *daemon, const struct member *member) {
-    const struct conf_member *entry =
-        conf_member_find(daemon->configs.committed.conf, member->name);
-    return entry != NULL && entry->witness;
-}
-
-const char *daemon_member_role(const struct daemon *daemon, const struct member *member) {
-    return daemon_is_witness(daemon, member)            ? "witness"
-           : member->hash == daemon_coordinator(daemon) ? "coordinator"
-                                                        : "";
-}
-
 /* @return the member's current entry, from the pending configuration if it is there, because that
  * may have a newer address. NULL: no member. */
 static const struct conf_member *entry_of(const struct daemon *daemon, const char *name) {

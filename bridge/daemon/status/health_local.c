@@ -1,71 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Find what is wrong on this node: shm/monitor/health/list.h. A thread reads the segment, because a
- * million counters take a third of a second. */
-#include <stdlib.h>
-
+/* Health checks of this node: shm/monitor/health/list.h. The sampler checks the segment, and this
+ * file adds what only the bridge knows. */
 #include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/sampler.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/format/override_json.h"
-#include "shm/util/periodic.h"
 
-enum {
-    READ_MS = 1000,
-    COUNTERS_MAX = 1000,  /* that hold mail back, to choose from */
-    NO_SESSION_MS = 5000, /* an election takes less */
-};
-
-struct reader {
-    struct source source;
-    struct snapshot snapshot;
-    struct troubles found;
-    struct lookout *lookout;
-    struct repeat repeat;
-    pthread_mutex_t lock; /* guards what follows. What is above is of the thread */
-    json_t *latest;
-};
-
-static void read_segment(void *arg) {
-    static const struct snapshot_choice choice = {.trouble = true, .most = COUNTERS_MAX};
-    struct reader *reader = arg;
-    struct snapshot *snapshot = &reader->snapshot;
-    json_t *found = NULL;
-    if (snapshot_read(&reader->source, &choice, snapshot) == SLOTSHARE_OK) {
-        const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-        snapshot->without_slot = lookout_read(reader->lookout);
-        trouble_begin(&reader->found, stat->clustered ? stat->node : "");
-        trouble_add_segment(snapshot, TROUBLE_WAIT_MS, &reader->found);
-        found = trouble_list_json(&reader->found, false);
-    }
-    (void)pthread_mutex_lock(&reader->lock);
-    json_decref(reader->latest);
-    reader->latest = found;
-    (void)pthread_mutex_unlock(&reader->lock);
-}
-
-void daemon_trouble_start(struct daemon *daemon) {
-    struct reader *reader = calloc(1, sizeof *reader);
-    if (reader == NULL) {
-        return;
-    }
-    reader->source = (struct source){.name = daemon->own.name, .directory = daemon->own.directory};
-    reader->lookout = daemon->lookout;
-    (void)pthread_mutex_init(&reader->lock, NULL);
-    if (repeat_start(&reader->repeat, read_segment, reader, READ_MS)) {
-        daemon->reader = reader;
-    } else {
-        free(reader);
-    }
-}
-
-static void add_segment(struct reader *reader, struct troubles *out) {
-    size_t i;
-    json_t *entry;
-    (void)pthread_mutex_lock(&reader->lock);
-    json_array_foreach(reader->latest, i, entry) {
-        trouble_add_json(out, entry, TROUBLE_WAIT_MS);
-    }
-    (void)pthread_mutex_unlock(&reader->lock);
-}
+enum { NO_SESSION_MS = 5000 /* an election takes less */ };
 
 /* ---- files ---- */
 
@@ -125,38 +66,32 @@ static void add_other_files(struct daemon *daemon, struct troubles *out) {
 /* Add a configuration that is not committed. */
 static void add_pending(struct daemon *daemon, struct troubles *out) {
     const struct configs *configs = &daemon->configs;
-    char who[200];
+    const char *who = daemon->status.waits_for;
     char changes[200];
     char cost[TROUBLE_PART_MAX];
     struct trouble_facts facts = {.kind = "pending", .node = "", .cost = cost};
     const bool lasts = daemon_lasts(daemon, configs->pending.conf != NULL,
                                     &daemon->shown.pending_since, 2 * daemon->timers.session);
-    daemon_describe_waits(daemon, who, sizeof who);
     if (!daemon->serving) {
-        (void)snprintf(cost, sizeof cost, "it waits for %s",
+        (void)snprintf(cost, sizeof cost, "it waits for %.200s",
                        *who != '\0' ? who : "the coordinator");
         facts =
             (struct trouble_facts){.kind = "no-limits", .level = TROUBLE_CRITICAL, .cost = cost};
         trouble_add(out, &facts, "mail is held back, because this new node has no limits yet");
     } else if (lasts) {
         conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
-        (void)snprintf(cost, sizeof cost, "%s; the %s of both limits applies; it waits for %s",
-                       changes, core_raises(daemon->core) ? "higher" : "lower",
+        (void)snprintf(cost, sizeof cost, "%s; the %s of both limits applies; it waits for %.200s",
+                       changes, daemon->status.raises ? "higher" : "lower",
                        *who != '\0' ? who : "the coordinator");
         facts.since = daemon_wall_time(daemon->shown.pending_since);
         trouble_add(out, &facts, "a change is not committed");
     }
 }
 
-static void add_overrides(const struct daemon *daemon, struct troubles *out) {
-    const struct conf *committed = daemon->configs.committed.conf;
-    const struct conf_changes *now = &daemon->changes.now;
-    for (uint32_t i = 0; committed != NULL && i < now->overrides; i++) {
-        const struct conf_override *override = &now->override[i];
-        const char *problem = !override->over && override->counter[0] == '\0'
-                                  ? conf_override_problem(committed, override)
-                                  : NULL;
-        json_t *named = problem != NULL ? override_json(override) : NULL;
+static void add_overrides(const struct status *status, struct troubles *out) {
+    for (size_t i = 0; i < status->overrides; i++) {
+        const char *problem = status->override[i].without_effect;
+        json_t *named = problem != NULL ? override_json(status->override[i].override) : NULL;
         const struct trouble_facts facts = {.kind = "override-without-effect",
                                             .level = TROUBLE_WARNING,
                                             .node = "",
@@ -246,22 +181,20 @@ static void add_member(struct daemon *daemon, struct troubles *out) {
     }
     add_other_files(daemon, out);
     add_pending(daemon, out);
-    add_overrides(daemon, out);
+    add_overrides(&daemon->status, out);
     add_tables(daemon, out);
     add_twin(daemon, out);
     trouble_add_certificates(out, net_certificates_end(daemon->net));
 }
 
-void daemon_trouble_find(struct daemon *daemon, struct troubles *out) {
+void health_check_local(struct daemon *daemon, struct troubles *out) {
     const struct trouble_facts refused = {.kind = "file-refused",
                                           .level = TROUBLE_WARNING,
                                           .cost = daemon->own_file.refused,
                                           .advice = "the last good one applies; when it is right",
                                           .command = "slotshare reload"};
     trouble_begin(out, daemon->conf->clustered ? daemon->conf->node : "");
-    if (daemon->reader != NULL) {
-        add_segment(daemon->reader, out);
-    }
+    sampler_get_problems(daemon->sampler, out);
     daemon_trouble_add_quotas(daemon, out);
     if (daemon->own_file.refused[0] != '\0') {
         trouble_add(out, &refused, "the file is not loaded");

@@ -66,6 +66,9 @@ struct troubles {
 /** Make the list empty. node: as in struct troubles */
 void trouble_begin(struct troubles *out, const char *node);
 
+/** Replace the entries of a list by those of another one. Its node stays. */
+void trouble_copy(struct troubles *out, const struct troubles *from);
+
 /**
  * Add an entry in its place. If the list has it already, its texts stay, and it gets the worse
  * level and the earlier time. If there are too many, the last one makes room.

@@ -1,0 +1,144 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/status/health_reports.h"
+
+#include <string.h>
+
+#include "bridge/daemon/internal.h"
+#include "shm/monitor/bridge_reply.h"
+
+enum {
+    STALE_MS = 10000,         /* drop a report after this time */
+    MESSAGE_MAX = 256 * 1024, /* bytes */
+};
+
+/* ---- reading a report ---- */
+
+struct silence reports_silence(const struct member *listener, const struct member *member) {
+    const json_t *found =
+        json_object_get(json_object_get(listener->report, "unheard"), member->name);
+    return (struct silence){.lasts = found != NULL,
+                            .never = ask_is(found, "never"),
+                            .ms = ask_number(found, "ms"),
+                            .since = ask_number(found, "since"),
+                            .url = ask_text(found, "url")};
+}
+
+void reports_usage(const struct member *member, struct reported_usage *out) {
+    if (member->report != NULL) {
+        *out = (struct reported_usage){.session = ask_is(member->report, "session"),
+                                       .connections = ask_number(member->report, "connections"),
+                                       .wants = ask_number(member->report, "wants")};
+    }
+}
+
+/* If several nodes report a problem, its text is that of the one that receives from most members,
+ * because its sums are complete. */
+void reports_add_problems(const struct status *status, struct troubles *out) {
+    for (size_t unheard = 0; unheard < CORE_MEMBERS_MAX; unheard++) {
+        for (size_t i = 0; i < status->listed_count; i++) {
+            const json_t *report = status->listed[i]->member->report;
+            const bool next = json_object_size(json_object_get(report, "unheard")) == unheard;
+            size_t j;
+            json_t *entry;
+            json_array_foreach(next ? json_object_get(report, "trouble") : NULL, j, entry) {
+                trouble_add_json(out, entry, TROUBLE_WAIT_MS);
+            }
+        }
+    }
+}
+
+/* ---- this node's report ---- */
+
+static void set_report(struct member *member, json_t *report, uint64_t now) {
+    json_decref(member->report);
+    member->report = report;
+    member->reported = now;
+}
+
+static json_t *silent_members_json(const struct daemon *daemon) {
+    json_t *out = json_object();
+    status_each_member(&daemon->status, each) {
+        const bool never = each->contact == CONTACT_NEVER;
+        const uint64_t last = never ? each->member->added : each->protocol.received;
+        if (status_is_silent(each)) {
+            (void)json_object_set_new(out, each->member->name,
+                                      json_pack("{s:s, s:I, s:I, s:b}", "url", each->member->url,
+                                                "ms", (json_int_t)(daemon->now - last), "since",
+                                                (json_int_t)daemon_wall_time(last), "never",
+                                                never));
+        }
+    }
+    return out;
+}
+
+static json_t *own_report(const struct daemon *daemon) {
+    const struct status *status = &daemon->status;
+    status_each_member(status, each) {
+        if (each->contact == CONTACT_SELF) {
+            return json_pack("{s:o, s:o, s:b, s:i, s:i}", "trouble",
+                             trouble_list_json(&status->local, false), "unheard",
+                             silent_members_json(daemon), "session", each->session, "connections",
+                             each->usage.in_use, "wants", each->usage.wants);
+        }
+    }
+    return NULL;
+}
+
+void reports_update(struct daemon *daemon, struct member *self) {
+    set_report(self, own_report(daemon), daemon->now);
+    daemon_each_member(daemon, member) {
+        /* If a silent member still runs, others relay its report each second. */
+        const uint64_t most =
+            reports_silence(self, member).lasts ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
+        if (member->report != NULL && daemon->now > member->reported + most) {
+            set_report(member, NULL, 0);
+        }
+    }
+}
+
+/* ---- gossip ---- */
+
+/* Return whether a member that hears this node needs the report of another one from here. */
+static bool is_missed(const struct daemon *daemon, const struct member *self,
+                      const struct member *member) {
+    bool missed = false;
+    daemon_each_member(daemon, other) {
+        missed =
+            missed || (reports_silence(other, member).lasts && !reports_silence(other, self).lasts);
+    }
+    return missed && !reports_silence(self, member).lasts;
+}
+
+char *reports_text(const struct daemon *daemon) {
+    const struct member *self = daemon_member(daemon, daemon->self);
+    json_t *all = json_object();
+    size_t size = 0;
+
+    daemon_each_member(daemon, member) {
+        if (self == NULL || member->report == NULL ||
+            (member != self && !is_missed(daemon, self, member))) {
+            continue;
+        }
+        size += member != self ? json_dumpb(member->report, NULL, 0, JSON_COMPACT) : 0;
+        if (member == self || size < MESSAGE_MAX / 2) {
+            (void)json_object_set(all, member->name, member->report);
+        }
+    }
+    char *text = json_dumps(all, JSON_COMPACT);
+    json_decref(all);
+    return text;
+}
+
+void reports_receive(struct daemon *daemon, const struct member *from, const char *text) {
+    const struct member *self = daemon_member(daemon, daemon->self);
+    json_t *all = self != NULL && strlen(text) <= MESSAGE_MAX ? json_loads(text, 0, NULL) : NULL;
+    daemon_each_member(daemon, member) {
+        json_t *report = json_object_get(all, member->name);
+        if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
+            json_array_size(json_object_get(report, "trouble")) <= TROUBLES_MAX &&
+            (member == from || reports_silence(self, member).lasts)) {
+            set_report(member, json_incref(report), daemon->now);
+        }
+    }
+    json_decref(all);
+}

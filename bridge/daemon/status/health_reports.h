@@ -1,0 +1,38 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Health reports, which the bridges gossip so that each can show the problems of the whole cluster.
+ *
+ * A report is a JSON object: "trouble", the problems of the node; "unheard", the members from which
+ * it receives nothing, each with "url", "ms" of silence, "since", and "never"; "session",
+ * "connections" and "wants". A message has reports by the names of their nodes: that of the sender,
+ * and those that a member misses because a link is cut. So all nodes judge from the same reports.
+ * Their contents are not trusted, and only this file reads them.
+ */
+#include "bridge/daemon/status/model.h"
+
+/** Make this node's report from daemon->status, and drop reports of others that are too old. */
+void reports_update(struct daemon *daemon, struct member *self);
+
+/** Return the reports to send. free() it. NULL: out of memory */
+char *reports_text(const struct daemon *daemon);
+
+/** Store the reports that a member has sent. The text is hostile. */
+void reports_receive(struct daemon *daemon, const struct member *from, const char *text);
+
+/** Return for how long `listener` has reported that it receives nothing from `member`. */
+struct silence reports_silence(const struct member *listener, const struct member *member);
+
+struct reported_usage {
+    bool session;
+    int64_t connections, wants;
+};
+
+/** Get the usage in the report of a member. Without a report, *out stays as it is. */
+void reports_usage(const struct member *member, struct reported_usage *out);
+
+/** Add the problems that the listed members report. */
+void reports_add_problems(const struct status *status, struct troubles *out);
+
+/** After a node has stopped, all others report its silence within this time. */
+enum { REPORTS_DELAY_MS = 5000 };

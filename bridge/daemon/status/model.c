@@ -1,0 +1,156 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/status/model.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/health_reports.h"
+
+/* ---- members, as this node sees them ---- */
+
+static void observe_member(const struct daemon *daemon, struct member *member,
+                           struct member_status *out) {
+    const struct conf_member *entry =
+        conf_member_find(daemon->configs.committed.conf, member->name);
+    *out = (struct member_status){
+        .member = member, .witness = entry != NULL && entry->witness, .usage.share = -1};
+    out->role = out->witness                                 ? "witness"
+                : member->hash == daemon_coordinator(daemon) ? "coordinator"
+                                                             : "";
+    (void)core_member_state(daemon->core, member->hash, &out->protocol);
+    out->contact = member->self                                       ? CONTACT_SELF
+                   : out->protocol.received == 0                      ? CONTACT_NEVER
+                   : daemon->now > out->protocol.received + SILENT_MS ? CONTACT_SILENT
+                                                                      : CONTACT_CONNECTED;
+    out->session = member->self ? daemon_in_session(daemon)
+                                : !totals_state(daemon->totals, member->place).no_session;
+    out->usage_known = totals_sum_of(daemon->totals, member->place, daemon->now, &out->usage);
+}
+
+/* ---- members, as the cluster sees them ---- */
+
+/* Return whether this node receives from a member, or knows of a node that does. */
+static bool is_reachable(const struct status *status, const struct member *member) {
+    bool reachable = member->self;
+    status_each_member(status, other) {
+        reachable = reachable || (other->member != member && other->member->report != NULL &&
+                                  !reports_silence(other->member, member).lasts);
+    }
+    return reachable;
+}
+
+/* Return the shortest silence of a member that any node reports. A node that has once received
+ * from it knows more than one that has started later. */
+static struct silence shortest_silence(const struct status *status, const struct member *member) {
+    struct silence best = {.url = ""};
+    for (size_t i = 0; i < status->listed_count; i++) {
+        const struct silence one = reports_silence(status->listed[i]->member, member);
+        const bool later = one.since > best.since;
+        if (one.lasts &&
+            (!best.lasts || (one.never != best.never ? !one.never : later != one.never))) {
+            best = one;
+        }
+    }
+    return best;
+}
+
+static void judge_member(const struct daemon *daemon, struct member_status *out) {
+    const struct member *member = out->member;
+    struct reported_usage usage = {out->session, out->usage.in_use, out->usage.wants};
+    if (!is_reachable(&daemon->status, member)) {
+        out->condition = CONDITION_DOWN;
+        out->silence = shortest_silence(&daemon->status, member);
+        out->connections = out->wants = -1;
+        return;
+    }
+    reports_usage(member, &usage);
+    out->condition = conf_is_drained(&daemon->changes.now, member->name) ? CONDITION_DRAINED
+                     : usage.session || out->witness                     ? CONDITION_WORKS
+                                                                         : CONDITION_NO_SESSION;
+    out->silence = (struct silence){.url = ""};
+    out->connections = usage.connections;
+    out->wants = usage.wants;
+}
+
+static int by_name(const void *one, const void *other) {
+    return strcmp((*(const struct member_status *const *)one)->member->name,
+                  (*(const struct member_status *const *)other)->member->name);
+}
+
+void status_judge_members(struct daemon *daemon) {
+    struct status *status = &daemon->status;
+    const struct member *self = daemon_member(daemon, daemon->self);
+    size_t up = 0;
+    status->listed_count = 0;
+    if (self == NULL || self->report == NULL) {
+        return;
+    }
+    status_each_member(status, each) {
+        if (each->member->position >= 0 || each->member->self) {
+            status->listed[status->listed_count++] = each;
+        }
+    }
+    qsort(status->listed, status->listed_count, sizeof(struct member_status *), by_name);
+    for (size_t i = 0; i < status->listed_count; i++) {
+        struct member_status *each = &status->member[status->listed[i] - status->member];
+        judge_member(daemon, each);
+        up += each->condition != CONDITION_DOWN;
+    }
+    status->majority = 2 * up > status->listed_count;
+}
+
+/* ---- overrides ---- */
+
+static void list_overrides(struct daemon *daemon) {
+    struct status *status = &daemon->status;
+    const struct conf *committed = daemon->configs.committed.conf;
+    const struct conf_changes *now = &daemon->changes.now;
+    for (uint32_t i = 0; i < now->overrides && i < CONF_OVERRIDES_ROOM; i++) {
+        const struct conf_override *override = &now->override[i];
+        const bool throttle = override->counter[0] != '\0';
+        if (!override->over) {
+            status->override[status->overrides++] = (struct override_status){
+                .override = override,
+                .throttle = throttle,
+                .author = throttle ? override->lowered.node : override->last.author,
+                .without_effect = committed != NULL && !throttle
+                                      ? conf_override_problem(committed, override)
+                                      : NULL};
+        }
+    }
+}
+
+static void list_throttles(struct daemon *daemon) {
+    struct status *status = &daemon->status;
+    struct conf_override *copy = status->throttle;
+    struct lowering_found found;
+    for (uint32_t next = 0; copy < status->throttle + LOWERINGS &&
+                            control_next_lowering(daemon->control, &next, &found);) {
+        if (lowering_lowers(&found.override,
+                            control_limit(daemon->control, found.override.counter))) {
+            *copy = found.override;
+            status->override[status->overrides++] = (struct override_status){
+                .override = copy, .throttle = true, .author = copy->lowered.node};
+            copy++;
+        }
+    }
+}
+
+void status_refresh(struct daemon *daemon) {
+    struct status *status = &daemon->status;
+    if (!daemon->conf->clustered) {
+        return; /* a single host has no members, and its overrides are only in the segment */
+    }
+    status->members = status->overrides = 0;
+    daemon_each_member(daemon, member) {
+        observe_member(daemon, member, &status->member[status->members++]);
+    }
+    status_judge_members(daemon);
+    list_overrides(daemon);
+    if (daemon->serving) {
+        list_throttles(daemon);
+    }
+    status->raises = daemon->configs.pending.conf != NULL && core_raises(daemon->core);
+    daemon_describe_waits(daemon, status->waits_for, sizeof status->waits_for);
+}

@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: MIT */
+/* Run the health checks, and publish the status model: to the members as a report, to the sampler
+ * for the history, and to other processes as the status file (shm/monitor/status_file.h). */
+#include <string.h>
+
+#include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/health_reports.h"
+#include "bridge/daemon/status/sampler.h"
+
+/* ---- the status file ---- */
+
+static json_t *node_json(const struct status *status, const struct member_status *node) {
+    static const char *const states[] = {[CONDITION_WORKS] = "works",
+                                         [CONDITION_NO_SESSION] = "no session",
+                                         [CONDITION_DRAINED] = "drained",
+                                         [CONDITION_DOWN] = "down"};
+    json_t *unheard = json_array();
+    for (size_t i = 0; node->condition != CONDITION_DOWN && i < status->listed_count; i++) {
+        const struct member *other = status->listed[i]->member;
+        if (reports_silence(node->member, other).lasts) {
+            (void)json_array_append_new(unheard, text_json(other->name));
+        }
+    }
+    return json_pack("{s:o, s:s, s:I, s:s, s:I, s:I, s:o}", "name", text_json(node->member->name),
+                     "state", states[node->condition], "since", (json_int_t)node->silence.since,
+                     "role", node->role, "connections", (json_int_t)node->connections, "wants",
+                     (json_int_t)node->wants, "unheard", unheard);
+}
+
+/* Replace the file if its contents have changed. */
+static void write_status_file(struct daemon *daemon) {
+    const struct status *status = &daemon->status;
+    json_t *nodes = status->listed_count > 0 ? json_array() : NULL;
+    for (size_t i = 0; i < status->listed_count; i++) {
+        (void)json_array_append_new(nodes, node_json(status, status->listed[i]));
+    }
+    json_t *file = json_pack("{s:o, s:o*}", "trouble", trouble_list_json(&status->problems, false),
+                             "cluster", nodes);
+    if (!json_equal(file, daemon->posted)) {
+        const bool written =
+            bulletin_post(control_path(daemon->control), file, &daemon->posted_fd) == 0;
+        json_decref(daemon->posted);
+        daemon->posted = written ? json_incref(file) : NULL;
+    }
+    json_decref(file);
+}
+
+/* ---- problems ---- */
+
+/* Give each new problem the present time, and each old one the time that it had. */
+static void date_problems(struct troubles *found, const struct troubles *before) {
+    for (struct trouble *row = found->row; row < found->row + found->count; row++) {
+        if (row->since == 0 && row->level > TROUBLE_NOTE && strcmp(row->kind, "certificate") != 0) {
+            const struct trouble *old = trouble_get(before, row->kind, row->node, row->about);
+            row->since = old != NULL && old->since != 0 ? old->since : time(NULL);
+        }
+    }
+}
+
+void status_publish(struct daemon *daemon) {
+    struct status *status = &daemon->status;
+    struct member *self = daemon_member(daemon, daemon->self);
+    struct troubles found;
+    status_refresh(daemon);
+    health_check_local(daemon, &found);
+    date_problems(&found, &status->local);
+    trouble_copy(&status->local, &found);
+    if (self != NULL && daemon->conf->clustered && daemon->serving) {
+        reports_update(daemon, self);
+        status_judge_members(daemon);
+    }
+    if (status->listed_count > 0) {
+        health_check_cluster(daemon, &status->problems);
+    } else {
+        trouble_copy(&status->problems, &status->local);
+    }
+    sampler_set_cluster_problems(daemon->sampler, &status->problems);
+    write_status_file(daemon);
+}

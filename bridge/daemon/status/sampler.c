@@ -1,0 +1,103 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/status/sampler.h"
+
+#include <pthread.h>
+#include <stdlib.h>
+
+#include "bridge/web/history.h"
+#include "bridge/web/web.h"
+#include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/system/clock.h"
+#include "shm/util/periodic.h"
+
+enum {
+    PAUSE_MS = 1000,
+    COUNTERS_MAX = 1000, /* that hold mail back, to choose from */
+};
+
+struct sampler {
+    struct sampler_options of;
+    struct repeat repeat;
+    struct source source;
+    struct snapshot snapshot;
+    struct troubles found;
+    int64_t history_due;
+    pthread_mutex_t lock; /* guards what follows. What is above belongs to the thread */
+    struct troubles latest, cluster;
+};
+
+static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
+    week_sample_counter(history, stat);
+}
+
+/* Read the segment. history: NULL: it gets no sample this time. @return as snapshot_read() */
+static int scan(struct sampler *sampler, struct week *history) {
+    struct snapshot_choice choice = {.trouble = true, .most = COUNTERS_MAX};
+    struct slotshare_segment_stat stat;
+    if (history == NULL || source_stat(&sampler->source, &stat) != SLOTSHARE_OK) {
+        return snapshot_read(&sampler->source, &choice, &sampler->snapshot);
+    }
+    choice.visit = add_to_history;
+    choice.arg = history;
+    (void)pthread_mutex_lock(&sampler->lock);
+    trouble_copy(&sampler->found, &sampler->cluster);
+    (void)pthread_mutex_unlock(&sampler->lock);
+    week_sample_begin(history, &sampler->found);
+    const int result = snapshot_read(&sampler->source, &choice, &sampler->snapshot);
+    week_sample_end(history, sampler->source.handle);
+    return result;
+}
+
+static void sample(void *arg) {
+    struct sampler *sampler = arg;
+    struct snapshot *snapshot = &sampler->snapshot;
+    const bool due = clock_ms() >= sampler->history_due;
+    if (due) {
+        sampler->history_due = clock_ms() + WEEK_SAMPLE_MS;
+    }
+    if (scan(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
+        const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
+        snapshot->without_slot = lookout_read(sampler->of.lookout);
+        trouble_begin(&sampler->found, stat->clustered ? stat->node : "");
+        trouble_add_segment(snapshot, TROUBLE_WAIT_MS, &sampler->found);
+    } else {
+        trouble_begin(&sampler->found, "");
+    }
+    (void)pthread_mutex_lock(&sampler->lock);
+    trouble_copy(&sampler->latest, &sampler->found);
+    (void)pthread_mutex_unlock(&sampler->lock);
+    if (due) {
+        web_sample(sampler->of.web);
+    }
+}
+
+struct sampler *sampler_start(const struct sampler_options *options) {
+    struct sampler *sampler = calloc(1, sizeof *sampler);
+    if (sampler == NULL) {
+        return NULL;
+    }
+    sampler->of = *options;
+    sampler->source = (struct source){.name = options->name, .directory = options->directory};
+    (void)pthread_mutex_init(&sampler->lock, NULL);
+    if (!repeat_start(&sampler->repeat, sample, sampler, PAUSE_MS)) {
+        free(sampler);
+        return NULL;
+    }
+    return sampler;
+}
+
+void sampler_get_problems(struct sampler *sampler, struct troubles *out) {
+    if (sampler != NULL) {
+        (void)pthread_mutex_lock(&sampler->lock);
+        trouble_copy(out, &sampler->latest);
+        (void)pthread_mutex_unlock(&sampler->lock);
+    }
+}
+
+void sampler_set_cluster_problems(struct sampler *sampler, const struct troubles *problems) {
+    if (sampler != NULL) {
+        (void)pthread_mutex_lock(&sampler->lock);
+        trouble_copy(&sampler->cluster, problems);
+        (void)pthread_mutex_unlock(&sampler->lock);
+    }
+}

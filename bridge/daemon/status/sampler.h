@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * The one thread that scans the segment at regular times. A million counters take a third of a
+ * second, which the main loop cannot spare. One pass finds the problems for the status model, and
+ * every few seconds also feeds the history. The thread pauses for longer if a pass is expensive.
+ * Thread-safe.
+ */
+#include "shm/monitor/health/list.h"
+
+struct lookout;
+struct sampler;
+struct web;
+struct week;
+
+/** All of this must exist until the process ends. */
+struct sampler_options {
+    const char *name, *directory; /**< of the segment, which need not exist yet */
+    struct lookout *lookout;      /**< NULL: none */
+    struct week *history;         /**< NULL: none */
+    struct web *web;              /**< NULL: none */
+};
+
+/** Start the thread, which runs until the process ends. @return NULL: no memory, or no thread */
+struct sampler *sampler_start(const struct sampler_options *options);
+
+/** Replace the entries of a list by the problems that the last pass has found. sampler: NULL: do
+ * nothing */
+void sampler_get_problems(struct sampler *sampler, struct troubles *out);
+
+/** Tell the history for which limits mail waits on any node. sampler: NULL: do nothing */
+void sampler_set_cluster_problems(struct sampler *sampler, const struct troubles *problems);
