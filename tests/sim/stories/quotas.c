@@ -2,7 +2,7 @@
 /* Short stories of a quota: 30 starts in any 100 seconds, which hosts store. */
 #include "tests/sim/stories/stories.h"
 
-enum { SEND, OFF, ON, REBOOT, RESTART, STOP, REINSTALL, CUT, HEAL, LOAD, SENT };
+enum { SEND, OFF, ON, REBOOT, RESTART, STOP, REINSTALL, CUT, HEAL, LOAD, COMMITTED, SENT };
 
 /* @param which  a node, and a number above its lowest three bits */
 static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
@@ -35,6 +35,9 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
         for (int i = A; i <= C; i++) {
             node_load_file(sim, i, number);
         }
+        break;
+    case COMMITTED:
+        expect_that(sim, sim->committed == number, "configuration %d is not committed", number);
         break;
     default:
         expect_that(sim, sim->total[0] >= number, "only %lld of %d sent", (long long)sim->total[0],
@@ -143,4 +146,34 @@ void vacant_unreported_begin(struct sim *sim, uint64_t seed) {
     step(sim, 8, SEND, A, 15);
     step(sim, 10, LOAD, A, 1);
     step(sim, 13, SEND, B, 60);
+}
+
+/* The coordinator refuses the joins of C for a minute. */
+static double unadmitted_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)to;
+    if (from == C && message->type == CORE_SEND_HEARTBEAT && seconds(sim) < 60) {
+        message->heartbeat.incomplete = true;
+    }
+    return 0;
+}
+
+/* C has been drained for longer than the window, and A has sent the whole quota. C is resumed, and
+ * its part is filled before it has a session. It must not get a reserve on top of what A has sent.
+ */
+void reserve_rises_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = sim->no_vacancy = true;
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 20);
+    sim->intercept = unadmitted_intercept;
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    sim_fill_vacant(sim);
+    step(sim, 50, SEND, A, 30);
+    step(sim, 52, SENT, A, 30);
+    step(sim, 53, LOAD, A, 1);
+    step(sim, 54, SEND, C, 10);
+    step(sim, 56, LOAD, A, 2);
+    step(sim, 64, COMMITTED, A, 2);
 }

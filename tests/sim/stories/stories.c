@@ -358,6 +358,7 @@ const struct sim_scenario sim_directed[] = {
     {"lost-home", 42, false, lost_home_begin},
     {"vacant-unreported", 18, false, vacant_unreported_begin},
     {"vacant-age", 53, false, vacant_age_begin},
+    {"reserve-rises", 66, false, reserve_rises_begin},
     {"raise-dropped", 25, false, raise_dropped_begin},
     {"raise-elsewhere", 25, false, raise_elsewhere_begin},
     {"raise-down", 37, false, raise_down_begin},
