@@ -1,7 +1,7 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
 """Check the way from a rule to its code: a comment above a function names each numbered rule of
-docs/internals/protocol.md, each has a mutant, and no comment names a rule that does not exist.
+docs/internals/protocol-rules.md, each has a mutant, and no comment names a rule that does not exist.
 
 Some headers have numbered rules, too. "Rule 4" means such a header if its name stands next to it, or
 if it is the header of the comment's file. Otherwise it means the protocol.
@@ -13,7 +13,7 @@ import sys
 from collections.abc import Iterator
 from pathlib import Path
 
-PROTOCOL = "protocol.md"
+PROTOCOL = "protocol-rules.md"
 MUTANTS = "tests/sim/mutants.c"
 FOLDERS = ["include", "conf", "shm", "bridge", "tools"]
 COMMENT = re.compile(r'"(?:\\.|[^"\\\n])*"|(/\*.*?\*/)', re.DOTALL)  # "/*" can be in a string
@@ -32,7 +32,7 @@ def references(path: Path, lists: dict[str, list[int]]) -> Iterator[tuple[int, s
         words = re.sub(r"\s*\n\s*\* ?", " ", comment[1] or "")
         for found in RULES.finditer(words):
             near = words[max(0, found.start() - 12):found.end() + 20]
-            names = re.findall(r"\w+\.(?:h|md)\b", near) + [path.stem + ".h", PROTOCOL]
+            names = re.findall(r"\w+\.h\b", near) + [PROTOCOL if "protocol" in near else path.stem + ".h", PROTOCOL]
             name = next(name for name in names if name in lists)
             for rule in re.findall(r"\d+", found[1]):
                 yield (text.count("\n", 0, comment.start()) + 1, name, int(rule),
