@@ -142,7 +142,7 @@ class Docs(unittest.TestCase):
             self.assertEqual(min(number for number in limits if number not in (None, -1)), limit, host)
 
     def test_messages_are_those_of_the_programs(self):
-        """Every message in the first column of troubleshooting.md must be in a program."""
+        """Every message in the first column of reference/messages.md must be in a program."""
         said = []
         for folder in ("bridge", "conf", "shm", "tools"):
             for place, _, files in os.walk(os.path.join(SOURCE, folder)):
@@ -151,7 +151,7 @@ class Docs(unittest.TestCase):
                         with open(os.path.join(place, file), encoding="utf-8") as text:
                             said.append(re.sub(r'"\s*"', "", text.read()))
         said = "\n".join(said)
-        symptoms = "\n".join(line.split("|")[1] for line in read("troubleshooting.md").splitlines()
+        symptoms = "\n".join(line.split("|")[1] for line in read("reference/messages.md").splitlines()
                              if line.startswith("|"))
         quoted = re.findall(r'"([^"]+)"', symptoms)
         self.assertGreater(len(quoted), 20)

@@ -571,7 +571,7 @@ class StartTest(Case):
 
     @unittest.skipUnless(shutil.which("lua5.4"), "lua5.4 is not installed")
     def test_the_policy(self) -> None:
-        with open(os.path.join(HERE, "../../docs/reference/socket-protocol.md"), encoding="utf-8") as page:
+        with open(os.path.join(HERE, "../../docs/mta/kumomta.md"), encoding="utf-8") as page:
             policy = re.findall(r"^```lua\n(.*?)^```", page.read(), re.MULTILINE | re.DOTALL)[0].replace("/usr/share/slotshare", ADAPTER)
         for shaper, own in (("shape", "local:7"), ("{ get_egress_path_config = shape }", "local:7"), ("nil", "nil")):
             status, out, errors = self.call("lua5.4", "-e", MOCK.replace("SHAPER", shaper).replace("POLICY", policy))
