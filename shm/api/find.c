@@ -3,8 +3,8 @@
 
 #include <string.h>
 
-#include "shm/api/acquire.h"
 #include "shm/api/handle.h"
+#include "shm/api/take.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
 #include "shm/table/capacity.h"

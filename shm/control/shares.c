@@ -460,7 +460,7 @@ void control_each_record(struct control *control, control_visitor visit, void *a
     visit_set(control, control->handle->segment.known, has_record, visit, arg);
 }
 
-/* Workers read the exact clock once per tick (acquire.c). So some can use a session that has ended
+/* Workers read the exact clock once per tick (take.h). So some can use a session that has ended
  * until the next tick. Those that take later see the end, and those that took before are counted.
  */
 static void await_tick(void) {

@@ -1,0 +1,232 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/attempt.h"
+
+#include "shm/api/demand.h"
+#include "shm/api/reload.h"
+#include "shm/limits/caps.h"
+#include "shm/limits/recount.h"
+#include "shm/table/rate_window.h"
+#include "shm/table/throttle.h"
+#include "shm/wait/fairness.h"
+#include "shm/wait/priority.h"
+#include "shm/wait/wait.h"
+
+uint32_t take_find_first(const slotshare *handle, const slotshare_counters *counters) {
+    uint32_t first = 0;
+    for (uint32_t i = 0; i < counters->count; i++) {
+        const uint32_t index = counters->counter[i].index;
+        first |= (uint32_t)first_lists(&handle->segment, index, earlier_binding(counters)) << i;
+    }
+    return first;
+}
+
+bool waiter_goes_first(const slotshare *handle, const slotshare_counters *counters,
+                       struct waiter *waiter, uint32_t at) {
+    if (!waiter->knows_first) {
+        waiter->first = take_find_first(handle, counters);
+        waiter->knows_first = true;
+    }
+    return (waiter->first >> at & 1) != 0;
+}
+
+/* Must the caller leave counter number `at` to callers that go first, or to the others? If it was
+ * woken for a slot, it passes that on. */
+static bool is_behind(const slotshare *handle, const slotshare_counters *counters,
+                      struct waiter *waiter, uint32_t at) {
+    struct counter *entry = entry_of(handle, counters, at);
+    if (first_word(entry) == 0 || at < waiter->taking.count ||
+        !first_yields(first_turn(entry), waiter_goes_first(handle, counters, waiter, at))) {
+        return false;
+    }
+    if (waiter->woken && at == waiter->at && at < slots_of(counters) && wait_is_claimed(entry)) {
+        wait_leave(&handle->segment, entry, waiter->seen, take_may_have_room(handle, entry));
+    }
+    waiter->woken = false;
+    return true;
+}
+
+/* Note that a caller has its slots. If that ends the turn of its kind, wake the next waiter. */
+static void note_served(const slotshare *handle, const slotshare_counters *counters,
+                        struct waiter *waiter) {
+    for (uint32_t i = 0; i < counters->count; i++) {
+        struct counter *entry = entry_of(handle, counters, i);
+        if (waiter->claim->counter == entry &&
+            waiter->claim->count <= take_weight(handle, counters, i, waiter->recipients)) {
+            rate_claim_end(waiter->claim);
+        }
+        if (first_word(entry) == 0) {
+            continue;
+        }
+        const enum first_turn turn = first_turn(entry);
+        const bool listed = waiter_goes_first(handle, counters, waiter, i);
+        first_served(entry, listed,
+                     listed && turns_count_first(&handle->segment, counters->counter[i].index) > 0);
+        if (turn != first_turn(entry) && take_may_have_room(handle, entry)) {
+            wait_wake_one(&handle->segment, entry);
+        }
+    }
+}
+
+/* Is the free slot of this counter claimed for another caller? A limit that is only observed has no
+ * waiters, so an old claim does not matter there. */
+static bool must_yield(const slotshare *handle, struct thread *self, const struct waiter *waiter,
+                       struct counter *entry) {
+    /* relaxed: affects only the order of callers, not how many slots they take */
+    return !waiter->woken && wait_is_claimed(entry) &&
+           !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
+           (waiter->patient || !take_may_have_room(handle, entry) ||
+            !wait_pass(entry, &self->pass));
+}
+
+/* Try under the limits that are in the segment. */
+static int try_as_it_is(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                        struct waiter *waiter, slotshare_slot *out) {
+    int result = take_gate_reason(handle, counters);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    for (uint32_t i = 0; i < counters->count; i++) {
+        if (is_behind(handle, counters, waiter, i) ||
+            (i < slots_of(counters)
+                 ? i >= waiter->taking.count &&
+                       must_yield(handle, self, waiter, entry_of(handle, counters, i))
+                 : take_claim_pause(handle, self, counters, waiter, i) > 0)) {
+            waiter->refused = i;
+            return SLOTSHARE_FULL;
+        }
+    }
+    if (!take_have_records(handle, self, slots_of(counters) - waiter->taking.count)) {
+        return SLOTSHARE_ESLOTS;
+    }
+    result = take_each(handle, self, counters, waiter, out);
+    return result == SLOTSHARE_FULL && take_reap(handle)
+               ? take_each(handle, self, counters, waiter, out)
+               : result;
+}
+
+/* After a refusal, return the counter that really holds the caller back. That is where it waits,
+ * while that has no room; else the rate limit that is exhausted for the longest time; else the
+ * lowest limit that is full. Only if all have room is it the one where other callers come first. */
+static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
+                              const slotshare_counters *counters, const struct waiter *waiter) {
+    uint32_t found = counters->count;
+    uint64_t longest = 0;
+    if (counters->rates > 0) {
+        take_read_clock(self, clock_tick());
+    }
+    if (waiter->slept && waiter->at >= waiter->taking.count &&
+        !take_has_room(handle, self, counters, waiter->at, waiter->recipients)) {
+        return waiter->at;
+    }
+    for (uint32_t i = slots_of(counters); i < counters->count; i++) {
+        const uint64_t pause = take_own_pause(handle, self, counters, waiter, i);
+        found = pause > longest ? i : found;
+        longest = pause > longest ? pause : longest;
+    }
+    for (uint32_t i = waiter->taking.count; found == counters->count && i < slots_of(counters);
+         i++) {
+        found = take_has_room(handle, self, counters, i, waiter->recipients) ? found : i;
+    }
+    return found < counters->count ? found : waiter->refused;
+}
+
+/* A message that is too large for now has no priority over those that fit. */
+static void note_first(const slotshare *handle, const struct thread *self,
+                       const slotshare_counters *counters, uint32_t at, uint32_t recipients,
+                       bool listed) {
+    if (at < slots_of(counters) || recipients <= 1 ||
+        take_has_room(handle, self, counters, at, recipients) ||
+        !take_has_room(handle, self, counters, at, 1)) {
+        first_refused(entry_of(handle, counters, at), listed);
+    } else {
+        first_withdraw(entry_of(handle, counters, at), listed, false);
+    }
+}
+
+void waiter_note_first(const slotshare *handle, const struct thread *self,
+                       const slotshare_counters *counters, const struct waiter *waiter,
+                       bool listed) {
+    note_first(handle, self, counters, waiter->at, waiter->recipients, listed);
+}
+
+/* A caller that only tries does not come back to withdraw its priority. So it has none while
+ * another limit is full at which it has no priority either. */
+static bool is_stuck_elsewhere(const slotshare *handle, const struct thread *self,
+                               const slotshare_counters *counters, struct waiter *waiter) {
+    for (uint32_t i = 0; !waiter->patient && i < counters->count; i++) {
+        if (i != waiter->refused && !waiter_goes_first(handle, counters, waiter, i) &&
+            !take_has_room(handle, self, counters, i, waiter->recipients)) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Follow a large message that a rate limit has refused. A thread that only tries can do so for
+ * many messages in turn, and follows the largest one. */
+static void note_large(const slotshare *handle, const struct thread *self,
+                       const slotshare_counters *counters, const struct waiter *waiter) {
+    const uint32_t at = waiter->refused;
+    const uint32_t weight = take_weight(handle, counters, at, waiter->recipients);
+    struct rate_claim *claim = waiter->claim;
+    struct counter *entry = entry_of(handle, counters, at);
+    const bool follows_other = !waiter->patient && claim->counter != NULL &&
+                               self->known < claim->expires &&
+                               (claim->counter != entry || claim->count > weight);
+    if (weight > 1 && !follows_other) {
+        const uint64_t span = rate_span(&handle->segment, counters->counter[at].index);
+        rate_claim_refused(claim, entry, weight,
+                           take_rate_pause(handle, self, counters, at, waiter->recipients),
+                           conf_rate_ms((uint32_t)span));
+    }
+}
+
+/* Choose the counter that has refused the caller, and tell the other callers what it waits for. */
+static void note_refusal(const slotshare *handle, struct thread *self,
+                         const slotshare_counters *counters, struct waiter *waiter) {
+    for (uint32_t i = 0; i < counters->count; i++) {
+        const uint32_t weight = take_weight(handle, counters, i, waiter->recipients);
+        if (weight > 1) {
+            lowering_admit(&handle->segment, counters->counter[i].index, weight);
+        }
+        limit_follow_lowering(&handle->segment, counters->counter[i].index);
+    }
+    if (counters->count > 1) {
+        waiter->refused = find_obstacle(handle, self, counters, waiter);
+    }
+    note_large(handle, self, counters, waiter);
+    take_note_demand(handle, counters, waiter);
+    const bool listed = waiter_goes_first(handle, counters, waiter, waiter->refused);
+    if (listed ? !is_stuck_elsewhere(handle, self, counters, waiter)
+               : first_word(entry_of(handle, counters, waiter->refused)) != 0) {
+        note_first(handle, self, counters, waiter->refused, waiter->recipients, listed);
+    }
+}
+
+int take_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+             struct waiter *waiter, slotshare_slot *out) {
+    const uint64_t tick = clock_tick();
+    int result;
+    if (tick != self->session_tick) {
+        take_read_clock(self, tick); /* this host may have regained its whole reserve */
+    }
+    do {
+        waiter->refused = 0;
+        result = try_as_it_is(handle, self, counters, waiter, out);
+        /* Remove overrides that have ended. */
+    } while (result == SLOTSHARE_FULL && reload_is_due(&handle->segment) && reload_expire(handle));
+    if (result == SLOTSHARE_FULL) {
+        note_refusal(handle, self, counters, waiter);
+    } else if (result == SLOTSHARE_OK) {
+        note_served(handle, counters, waiter);
+    }
+    /* If limits were replaced during the try, the refusal is not valid. */
+    if (result == SLOTSHARE_FULL && !gate_open(handle, counters)) {
+        result = take_gate_reason(handle, counters);
+    }
+    if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
+        take_give_back(handle, self, &waiter->taking, 0);
+    }
+    return result == SLOTSHARE_OK && !gate_open(handle, counters) ? take_withdraw(handle, *out)
+                                                                  : result;
+}

@@ -1,0 +1,26 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * One attempt to acquire. Before the take (take.h), the caller yields to those that come before it:
+ * by priority, by turn, or by a claim on a rate limit. After a refusal, it finds the counter that
+ * holds it back, and notes its own priority or claim there.
+ */
+#include "shm/api/take.h"
+
+/** Return whether `first` lists the binding of the waiter for counter number `at`. */
+bool waiter_goes_first(const slotshare *handle, const slotshare_counters *counters,
+                       struct waiter *waiter, uint32_t at);
+
+/** Try to acquire, and try again if something has changed that can admit the caller.
+ * @return as slotshare_counters_acquire(); on SLOTSHARE_FULL, waiter->refused is the counter that
+ *         refused. */
+int take_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+             struct waiter *waiter, slotshare_slot *out);
+
+/** Return the counters for which `first` lists the binding of a connection, as waiter.first. */
+uint32_t take_find_first(const slotshare *handle, const slotshare_counters *counters);
+
+/** Note that the waiter wants the next slot of the counter where it waits (priority.h). */
+void waiter_note_first(const slotshare *handle, const struct thread *self,
+                       const slotshare_counters *counters, const struct waiter *waiter,
+                       bool listed);

@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: MIT */
+/* Count a message, or further recipients, on a connection that has its slot. */
+#include "shm/api/attempt.h"
+#include "shm/api/demand.h"
+#include "shm/api/find.h"
+#include "shm/limits/recount.h"
+#include "shm/table/rate_window.h"
+
+/* Leave out the rates that count messages. */
+static void keep_recipients(const slotshare *handle, slotshare_counters *counters) {
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < counters->count; i++) {
+        if (take_weight(handle, counters, i, 2) > 1) {
+            counters->counter[kept++] = counters->counter[i];
+        }
+    }
+    counters->count = kept;
+    counters->rates = (uint16_t)kept;
+}
+
+/* A message needs no slots, so its counters are all rates.
+ * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
+static int send_one(slotshare *handle, const struct slotshare_connection *connection,
+                    uint32_t recipients, bool is_new, uint64_t *retry_ms) {
+    slotshare_counters counters;
+    slotshare_slot none = {0};
+    struct waiter waiter = {.recipients = recipients};
+    struct thread *self;
+    int result = handle_thread(handle, &self);
+    if (result == SLOTSHARE_OK) {
+        result = find_message(handle, connection, recipients, &counters);
+    }
+    if (result == SLOTSHARE_OK && !is_new) {
+        keep_recipients(handle, &counters);
+    }
+    if (result != SLOTSHARE_OK || counters.count == 0) {
+        return result;
+    }
+    waiter.claim = &self->claim;
+    result = take_try(handle, self, &counters, &waiter, &none);
+    if (result == SLOTSHARE_FULL) {
+        take_refused(handle, self, &counters, waiter.refused, recipients);
+        *retry_ms = take_own_pause(handle, self, &counters, &waiter, waiter.refused);
+        if (self->claim.word != 0 && self->claim.count == recipients &&
+            *retry_ms > RATE_CLAIM_MS / 2) {
+            *retry_ms = RATE_CLAIM_MS / 2; /* to renew the claim */
+        }
+    }
+    return result;
+}
+
+static int count_mail(slotshare *handle, slotshare_slot slot, unsigned recipients, bool is_new,
+                      uint64_t *retry_ms) {
+    char text[SLOTSHARE_NAMES_MAX + 3];
+    struct slotshare_connection connection;
+    uint64_t retry = 0;
+    int result = SLOTSHARE_ESTALE;
+    if (handle == NULL || !rate_is_count(recipients)) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (!earlier_names(&handle->segment, slot, text, &connection)) {
+        return SLOTSHARE_ESTALE;
+    }
+    for (int i = 0; result == SLOTSHARE_ESTALE && i < TAKE_TRIES; i++) {
+        result = send_one(handle, &connection, recipients, is_new, &retry);
+    }
+    if (result == SLOTSHARE_FULL && retry_ms != NULL) {
+        *retry_ms = retry;
+    }
+    return result == SLOTSHARE_ESTALE ? SLOTSHARE_EDAMAGED : result;
+}
+
+int slotshare_message_for(slotshare *handle, slotshare_slot slot, unsigned recipients,
+                          uint64_t *retry_ms) {
+    return count_mail(handle, slot, recipients, true, retry_ms);
+}
+
+int slotshare_recipients(slotshare *handle, slotshare_slot slot, unsigned recipients,
+                         uint64_t *retry_ms) {
+    return count_mail(handle, slot, recipients, false, retry_ms);
+}
+
+int slotshare_message(slotshare *handle, slotshare_slot slot, uint64_t *retry_ms) {
+    return slotshare_message_for(handle, slot, 1, retry_ms);
+}

@@ -1,0 +1,294 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/take.h"
+
+#include "conf/base/name.h"
+#include "shm/api/demand.h"
+#include "shm/limits/recount.h"
+#include "shm/table/capacity.h"
+#include "shm/table/counter.h"
+#include "shm/table/rate_window.h"
+#include "shm/wait/wait.h"
+
+COLD void take_read_clock(struct thread *self, uint64_t tick) {
+    self->known = clock_boot();
+    self->session_tick = tick;
+}
+
+/* If the entry gets another name meanwhile, the take fails because of its generation. */
+uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
+                     uint32_t recipients) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    struct name_parts parts;
+    if (recipients <= 1 || at < slots_of(counters)) {
+        return 1;
+    }
+    const bool known = counter_name(&handle->segment, counters->counter[at].index, name) > 0 &&
+                       name_split(name, &parts);
+    return known && !conf_is_recipients(parts.option) ? 1 : recipients;
+}
+
+bool take_reap(slotshare *handle) {
+    /* relaxed: only avoids a call */
+    uint64_t last = atomic_load_explicit(&handle->segment.header->reaped, memory_order_relaxed);
+    return clock_coarse() - last >= REAP_EVERY_MS && handle_reap(handle, REAP_EVERY_MS) > 0;
+}
+
+/* After a take above a limit that is only observed: count it. Look for dead processes first, as
+ * before a refusal, because their slots do not count. If there were some, assume that one of them
+ * was in the way. */
+COLD static void observe(slotshare *handle, uint32_t index) {
+    const struct segment *segment = &handle->segment;
+    struct counter *counter = &segment->counters[index];
+    if (take_reap(handle)) {
+        return;
+    }
+    count_one(&counter->would_refuse);
+    /* Request slots as if it had been refused. */
+    if (segment_is_clustered(segment) &&
+        !(atomic_load_explicit(&counter->cap, memory_order_relaxed) & CAP_NODE)) {
+        take_request_slots(segment, index);
+    }
+}
+
+void take_give_back(slotshare *handle, struct thread *self, struct taking *taking, uint32_t keep) {
+    while (taking->count > keep) {
+        uint32_t i = --taking->count;
+        struct counter *counter;
+        int result =
+            slot_give(&handle->segment, self->owner, taking->record[i], taking->tag[i], &counter);
+        if (result == SLOTSHARE_OK) {
+            wait_wake_one(&handle->segment, counter); /* a caller may have been refused meanwhile */
+        }
+        if (result != SLOTSHARE_ESTALE) { /* in a damaged segment, another owner can have it */
+            handle_slot_free(handle, self, taking->record[i]);
+        }
+    }
+}
+
+/* Does the take of counter number `at` stay valid? Call it after the take, see slot_try(). */
+static bool stays_covered(const slotshare *handle, struct thread *self,
+                          const slotshare_counters *counters, uint32_t at, uint64_t tick,
+                          enum slot_cover *cover) {
+    if (*cover == COVER_REGAINED) {
+        /* These slots belong to this host only without a session. The bridge starts a session and
+         * then counts. So either its count includes this take, or this thread sees the session. */
+        atomic_thread_fence(memory_order_seq_cst);
+    }
+    if ((*cover != COVER_LENT && *cover != COVER_REGAINED) ||
+        session_valid(handle, self, tick) == (*cover == COVER_LENT)) {
+        return true;
+    }
+    /* acquire: as in slot_try(). The cap can be newer than the take. If it refuses, the slot can
+     * always be released. If it only observes, the slot can always be kept. */
+    *cover = COVER_NOTHING;
+    return atomic_load_explicit(&entry_of(handle, counters, at)->cap, memory_order_acquire) &
+           CAP_OBSERVE;
+}
+
+/* After all takes: link the slots. The caller gets the last one. Its word has the number of the
+ * others. */
+static void link_slots(const struct segment *segment, const struct taking *taking,
+                       slotshare_slot *out) {
+    uint32_t last = taking->count - 1;
+    for (uint32_t i = 1; i <= last; i++) {
+        /* relaxed: read by the thread that releases the slot, which has the tag from here */
+        atomic_store_explicit(&segment->slots[taking->record[i]].link, taking->record[i - 1] + 1,
+                              memory_order_relaxed);
+    }
+    out->record = taking->record[last];
+    out->tag = taking->tag[last] | (uint64_t)last << SLOT_MORE_SHIFT;
+    /* release: after the links. Only this thread writes here, because the record is held and its
+     * tag is unknown to others. */
+    atomic_store_explicit(&segment->slots[out->record].word, out->tag, memory_order_release);
+}
+
+/* Count the takes for displays. */
+static void count_takes(slotshare *handle, const slotshare_counters *counters,
+                        const struct taking *taking) {
+    for (uint32_t i = 0; i < counters->count; i++) {
+        struct counter *entry = entry_of(handle, counters, i);
+        uint32_t count = word_count(atomic_load_explicit(&entry->word, memory_order_relaxed));
+        if (i < slots_of(counters) &&
+            count > atomic_load_explicit(&entry->peak, memory_order_relaxed)) {
+            atomic_store_explicit(&entry->peak, count, memory_order_relaxed);
+        }
+        count_one(&entry->takes);
+        if (UNLIKELY(taking->cover[i] == COVER_NOTHING)) {
+            observe(handle, counters->counter[i].index);
+        }
+    }
+}
+
+uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
+                         const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
+    return rate_wait_ms(&handle->segment, self->owner, counters->counter[at].index,
+                        take_weight(handle, counters, at, recipients), self->known);
+}
+
+bool take_has_room(const slotshare *handle, const struct thread *self,
+                   const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
+    return at < slots_of(counters) ? slot_has_room(&handle->segment, counters->counter[at].index,
+                                                   counters->counter[at].generation, self->known)
+                                   : take_rate_pause(handle, self, counters, at, recipients) == 0;
+}
+
+uint64_t take_claim_pause(const slotshare *handle, const struct thread *self,
+                          const slotshare_counters *counters, const struct waiter *waiter,
+                          uint32_t at) {
+    const struct segment *segment = &handle->segment;
+    const uint32_t index = counters->counter[at].index;
+    const uint32_t claimed = rate_claim_of_others(&segment->counters[index], waiter->claim);
+    if (claimed == 0) {
+        return 0;
+    }
+    const uint64_t now = clock_boot();
+    const uint32_t weight = take_weight(handle, counters, at, waiter->recipients);
+    const uint64_t theirs = rate_wait_ms(segment, self->owner, index, claimed, now);
+    const uint64_t both = rate_wait_ms(segment, self->owner, index, claimed + weight, now);
+    return theirs == UINT64_MAX ? 0 : both < theirs + REAP_EVERY_MS ? both : theirs + REAP_EVERY_MS;
+}
+
+uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
+                        const slotshare_counters *counters, const struct waiter *waiter,
+                        uint32_t at) {
+    const uint64_t room = take_rate_pause(handle, self, counters, at, waiter->recipients);
+    const uint64_t claim = take_claim_pause(handle, self, counters, waiter, at);
+    return room > claim ? room : claim;
+}
+
+/* Take a slot of counter number `at`. If it is a rate, count `weight` starts. */
+static int take_one(const struct segment *segment, struct thread *self,
+                    const slotshare_counters *counters, uint32_t at, uint32_t weight, uint64_t now,
+                    struct taking *taking, struct rate_start *start) {
+    const uint32_t index = counters->counter[at].index;
+    const uint32_t generation = counters->counter[at].generation;
+    if (at >= slots_of(counters)) {
+        const int result = rate_take(segment, self->owner, index, generation, weight, now, start);
+        taking->cover[at] = start->cover;
+        return result;
+    }
+    uint32_t record = self->stash[self->stashed - 1];
+    struct taken taken;
+    if (at + 1 == slots_of(counters)) {
+        earlier_note(segment, counters, record);
+    } else {
+        atomic_store_explicit(&segment->slots[record].gate, GATE_NONE, memory_order_relaxed);
+    }
+    int result = slot_try(segment, self->owner, index, generation, record, self->known, &taken);
+    if (result == SLOTSHARE_OK) {
+        self->stashed--;
+        taking->record[at] = record;
+        taking->tag[at] = taken.tag;
+        taking->cover[at] = taken.cover;
+        taking->count++;
+    }
+    return result;
+}
+
+int take_each(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+              struct waiter *waiter, slotshare_slot *out) {
+    const struct segment *segment = &handle->segment;
+    struct taking *taking = &waiter->taking;
+    struct rate_start start[SLOTSHARE_LIMITS_MAX];
+    const uint32_t slots = slots_of(counters);
+    const bool keeps = waiter->keeps > 0;
+    const uint32_t first = taking->count;
+    if (counters->rates > 0) {
+        take_read_clock(self, clock_tick());
+    }
+    const uint64_t asked = self->known;
+    /* Check all counters first, so that a refused caller rarely takes slots that others need. */
+    for (uint32_t i = first; !keeps && i < counters->count; i++) {
+        if (!take_has_room(handle, self, counters, i, waiter->recipients)) {
+            waiter->refused = i;
+            return SLOTSHARE_FULL;
+        }
+    }
+    int result = SLOTSHARE_OK;
+    uint32_t taken = first;
+    while (result == SLOTSHARE_OK && taken < counters->count) {
+        const uint32_t weight = take_weight(handle, counters, taken, waiter->recipients);
+        result = take_one(segment, self, counters, taken, weight, asked, taking, &start[taken]);
+        taken += result == SLOTSHARE_OK;
+    }
+    const uint64_t tick = clock_tick();
+    uint32_t good = first;
+    while (good < taken &&
+           stays_covered(handle, self, counters, good, tick, &taking->cover[good])) {
+        if (good < slots) {
+            atomic_store_explicit(&segment->slots[taking->record[good]].since, tick,
+                                  memory_order_relaxed);
+        }
+        good++;
+    }
+    waiter->refused = good;
+    result = good < taken ? SLOTSHARE_FULL : result;
+    const uint64_t now = counters->rates > 0 ? clock_boot() : asked;
+    const bool late = now - asked > CONF_RATE_DELAY_MS;
+    if (result == SLOTSHARE_OK && !late) {
+        for (uint32_t i = slots; i < taken; i++) {
+            rate_begin(segment, counters->counter[i].index, &start[i], now);
+            if (start[i].count > 1) {
+                rate_set_demand(entry_of(handle, counters, i), 0);
+            }
+        }
+        if (slots > 0) {
+            link_slots(segment, taking, out);
+        }
+        count_takes(handle, counters, taking);
+        taking->count = 0;
+        return SLOTSHARE_OK;
+    }
+    while (taken > slots) {
+        taken--;
+        rate_undo(segment, self->owner, counters->counter[taken].index, &start[taken]);
+    }
+    if (result == SLOTSHARE_OK || result == SLOTSHARE_FULL) { /* take_try() undoes the rest */
+        take_give_back(handle, self, taking, good < waiter->keeps ? good : waiter->keeps);
+    }
+    return result == SLOTSHARE_OK ? take_each(handle, self, counters, waiter, out) : result;
+}
+
+int take_gate_reason(const slotshare *handle, const slotshare_counters *counters) {
+    if (segment_is_closed(&handle->segment)) {
+        return SLOTSHARE_EGONE;
+    }
+    for (uint32_t i = 0; i < counters->count; i++) {
+        if (counters->counter[i].index >= handle->segment.counter_max) {
+            return SLOTSHARE_EINVAL;
+        }
+    }
+    return gate_open(handle, counters) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
+}
+
+COLD int take_withdraw(slotshare *handle, slotshare_slot slot) {
+    int result = slotshare_release(handle, slot);
+    return result == SLOTSHARE_OK ? SLOTSHARE_ESTALE : result;
+}
+
+bool take_have_records(slotshare *handle, struct thread *self, uint32_t count) {
+    for (bool reaped = false; self->stashed < count;) {
+        const uint32_t chunks = chunk_count(&handle->segment);
+        const uint32_t slot = handle_slot_slow(handle, self);
+        if (slot != UINT32_MAX) {
+            handle_slot_free(handle, self, slot);
+        } else if (!reaped) {
+            capacity_why = 0;
+            (void)handle_reap(handle, 0);
+            reaped = true;
+        } else if (!capacity_add_chunks(&handle->segment, chunks)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+bool take_may_have_room(const slotshare *handle, const struct counter *counter) {
+    if (counter_is_rate(&handle->segment, counter)) {
+        return false;
+    }
+    uint64_t word = atomic_load_explicit(&counter->word, memory_order_relaxed);
+    return word_count(word) <
+           counter_enforced_share(counter,
+                                  atomic_load_explicit(&counter->cap, memory_order_relaxed));
+}

@@ -1,0 +1,139 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Take a slot of each counter of a connection, or none. This layer knows only whether there is
+ * room. attempt.h adds the order among callers.
+ *
+ * A connection with several counters has an ordinary slot of each, so recovery needs nothing
+ * special for it. The slots are linked, and the caller gets the last one (slot_more()). Rates come
+ * last, and have no slots (rate_window.h).
+ */
+#include "shm/api/handle.h"
+#include "shm/table/hot.h"
+#include "shm/table/slot.h"
+
+enum { TAKE_TRIES = 1000 };   /* to find counters that do not change meanwhile */
+enum { REAP_EVERY_MS = 100 }; /* for all processes of the host together */
+
+/** Slots taken of the first `count` counters of a connection. */
+struct taking {
+    uint32_t count;
+    uint32_t record[SLOTSHARE_COUNTERS_MAX];
+    uint64_t tag[SLOTSHARE_COUNTERS_MAX];
+    enum slot_cover cover[SLOTSHARE_LIMITS_MAX]; /* also of rates */
+};
+
+/** A caller that tries until it gets a slot. Counters are given by their index in a
+ * slotshare_counters. */
+struct waiter {
+    uint32_t recipients;   /* of its message; 0: one */
+    uint32_t refused;      /* the counter that refused the last try */
+    uint32_t at;           /* the counter where it waits */
+    bool patient;          /* it will wait if it is refused */
+    bool woken;            /* a free slot is claimed for it */
+    bool slept;            /* at this counter */
+    uint32_t seen;         /* there, from wait_ask() */
+    struct wait_turn turn; /* there */
+    uint32_t in_vain;
+    bool knows_first;         /* the next one is set */
+    uint32_t first;           /* bit i: `first` lists its binding for counter number i */
+    uint64_t keeps_until;     /* CLOCK_BOOTTIME, ms; 0: it reserves nothing */
+    uint32_t keeps;           /* the number of leading counters of which it keeps a slot */
+    uint32_t keeps_rate;      /* the rate limit whose room it claims until then, + 1; 0: none */
+    uint32_t lapsed;          /* reservations that have run out */
+    struct rate_claim *claim; /* of its thread, or of its requests in a queue */
+    struct taking taking;
+};
+
+/** Return how many of the counters have slots. The others, at the end, are rates. */
+static inline uint32_t slots_of(const slotshare_counters *counters) {
+    return counters->count - counters->rates;
+}
+
+/** Count in a statistic. relaxed load and store, not an atomic add: this thread has the cache line
+ * already, and a statistic that can miss a few is not worth a locked instruction. */
+static inline void count_one(_Atomic uint64_t *statistic) {
+    atomic_store_explicit(statistic, atomic_load_explicit(statistic, memory_order_relaxed) + 1,
+                          memory_order_relaxed);
+}
+
+/** Return the entry of counter number `at`. */
+static inline struct counter *entry_of(const slotshare *handle, const slotshare_counters *counters,
+                                       uint32_t at) {
+    return &handle->segment.counters[counters->counter[at].index];
+}
+
+/** Read CLOCK_BOOTTIME into self->known, at this tick of the coarse clock. */
+COLD void take_read_clock(struct thread *self, uint64_t tick);
+
+/** Is this host's session valid? Call it after the take, see slot_try(). It reads CLOCK_BOOTTIME
+ * only when the coarse clock, which is five times cheaper, has changed. So it notices within a tick
+ * that the host was suspended. */
+static inline bool session_valid(const slotshare *handle, struct thread *self, uint64_t tick) {
+    /* acquire: as in slot_try() */
+    uint64_t end = atomic_load_explicit(&handle->segment.header->session_end, memory_order_acquire);
+    if (UNLIKELY(tick != self->session_tick)) {
+        take_read_clock(self, tick);
+    }
+    return self->known < end;
+}
+
+/** Are the counters those of the present limits? seq_cst: after a take, see caps.h */
+static inline bool gate_open(const slotshare *handle, const slotshare_counters *counters) {
+    return counters->rules ==
+               atomic_load_explicit(&handle->segment.header->gate, memory_order_seq_cst) &&
+           counters->counter[0].index < handle->segment.counter_max;
+}
+
+/** Return how many starts of counter number `at` a message needs.
+ * @param recipients  as in struct waiter */
+uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
+                     uint32_t recipients);
+
+/** Reclaim slots of dead processes, at most once per REAP_EVERY_MS on this host.
+ * @return true: try again. */
+bool take_reap(slotshare *handle);
+
+/** Release all but the first `keep` slots, the last one first. */
+void take_give_back(slotshare *handle, struct thread *self, struct taking *taking, uint32_t keep);
+
+/** Return the milliseconds until a rate has room, as seen from the last try: rate_wait_ms(). */
+uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
+                         const slotshare_counters *counters, uint32_t at, uint32_t recipients);
+
+/** Return whether the counter has room for one more connection or message. */
+bool take_has_room(const slotshare *handle, const struct thread *self,
+                   const slotshare_counters *counters, uint32_t at, uint32_t recipients);
+
+/** Return the milliseconds for which the caller must leave the room of a rate limit to a message
+ * that has claimed it. A claim above this node's share blocks nobody. */
+uint64_t take_claim_pause(const slotshare *handle, const struct thread *self,
+                          const slotshare_counters *counters, const struct waiter *waiter,
+                          uint32_t at);
+
+/** Return the milliseconds until rate limit number `at` admits the caller. */
+uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
+                        const slotshare_counters *counters, const struct waiter *waiter,
+                        uint32_t at);
+
+/** Return a reason to try again, not to take, so its reads are relaxed. No process releases the
+ * slots of a rate. */
+bool take_may_have_room(const slotshare *handle, const struct counter *counter);
+
+/** Are there this many free slot records on the stash? Otherwise get more. If processes have all,
+ * reclaim those of dead ones. If that is not enough, let the table grow. */
+bool take_have_records(slotshare *handle, struct thread *self, uint32_t count);
+
+/** Take one slot of each counter, in an order that is the same for all processes. After a refusal,
+ * hold nothing but what a waiter keeps. So callers do not wait for each other: if several are
+ * refused at once, the one that came farthest was refused because of a slot that is really in use,
+ * or by a caller that succeeds. */
+int take_each(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+              struct waiter *waiter, slotshare_slot *out);
+
+/** Return why the gate is not open. */
+int take_gate_reason(const slotshare *handle, const slotshare_counters *counters);
+
+/** Undo a take, because the limits have changed since the check of the gate, and other counters may
+ * count this connection now. */
+COLD int take_withdraw(slotshare *handle, slotshare_slot slot);

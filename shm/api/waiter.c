@@ -1,0 +1,174 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/waiter.h"
+
+#include <poll.h>
+
+#include "shm/api/demand.h"
+#include "shm/api/holders.h"
+#include "shm/limits/recount.h"
+#include "shm/wait/fairness.h"
+#include "shm/wait/priority.h"
+#include "shm/wait/wait.h"
+
+enum {
+    IN_VAIN = 2,    /* after so many wake-ups in vain, a waiter keeps the slots that it gets ... */
+    KEEP_MS = 1000, /* ... for this time, ... */
+    DOUBLINGS = 4,  /* ... which doubles so often if it was too short */
+};
+
+/* End the wait at this counter. */
+static void leave_counter(slotshare *handle, const slotshare_counters *counters,
+                          struct waiter *waiter) {
+    struct counter *entry = entry_of(handle, counters, waiter->at);
+    if (waiter->at < slots_of(counters)) { /* no release wakes the waiters of a rate limit */
+        wait_leave(&handle->segment, entry, waiter->seen, take_may_have_room(handle, entry));
+    }
+    waiter->turn = (struct wait_turn){0};
+    waiter->slept = false;
+}
+
+void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                  struct waiter *waiter) {
+    leave_counter(handle, counters, waiter);
+    take_give_back(handle, self, &waiter->taking, 0);
+    if (waiter->patient && counters->rates > 0) {
+        rate_claim_withdraw(waiter->claim);
+    }
+    *waiter = (struct waiter){0};
+}
+
+/* Leave the counter that has room now for the one that has refused. */
+static void move_on(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    struct waiter *waiter) {
+    const struct segment *segment = &handle->segment;
+    const uint32_t from = counters->counter[waiter->at].index;
+    struct counter *entry = entry_of(handle, counters, waiter->at);
+    const enum first_turn turn = first_turn(entry);
+    const bool claims = waiter->claim->counter == entry && waiter->claim->word != 0;
+    waiter->in_vain += waiter->slept;
+    if (waiter->keeps_until == 0 &&
+        (waiter->in_vain >= IN_VAIN || claims ||
+         waiter_goes_first(handle, counters, waiter, waiter->refused))) {
+        waiter->keeps_until = clock_boot() + ((uint64_t)KEEP_MS << waiter->lapsed);
+    }
+    const bool keeps_rate =
+        waiter->keeps_until != 0 && waiter->at >= slots_of(counters) &&
+        waiter->refused < slots_of(counters) &&
+        (claims || holders_justify_rate(segment, counters->counter[waiter->refused].index, from));
+    if (claims && !keeps_rate) {
+        rate_claim_withdraw(waiter->claim);
+    }
+    waiter->keeps_rate = keeps_rate ? waiter->at + 1 : 0;
+    if (first_word(entry) != 0) {
+        first_withdraw(entry, waiter_goes_first(handle, counters, waiter, waiter->at),
+                       turns_count_first(segment, from) > 0);
+    }
+    leave_counter(handle, counters, waiter);
+    if (turn != first_turn(entry) && take_may_have_room(handle, entry)) {
+        wait_wake_all(segment, entry); /* the others were passed over for this caller */
+    }
+    waiter->at = waiter->refused;
+    take_refused(handle, self, counters, waiter->at, waiter->recipients);
+}
+
+/* Decide what the waiter reserves from now on, and release the rest. */
+static void review_reserved(slotshare *handle, struct thread *self,
+                            const slotshare_counters *counters, struct waiter *waiter) {
+    if (waiter->keeps_until != 0 && ms_until(waiter->keeps_until) == 0) {
+        waiter->lapsed += waiter->lapsed < DOUBLINGS && (waiter->keeps | waiter->keeps_rate) != 0;
+        if (waiter->keeps_rate != 0) {
+            rate_claim_withdraw(waiter->claim);
+        }
+        waiter->keeps_until = 0;
+        waiter->keeps_rate = 0;
+        waiter->in_vain = 0;
+    }
+    if (waiter->keeps_rate != 0) {
+        const uint32_t rate = waiter->keeps_rate - 1;
+        rate_claim_now(waiter->claim, entry_of(handle, counters, rate),
+                       take_weight(handle, counters, rate, waiter->recipients));
+    }
+    const bool keeps =
+        waiter->keeps_until != 0 && waiter->at > 0 && waiter->at < slots_of(counters) &&
+        holders_justify_slots(&handle->segment, counters, waiter->at, waiter->taking.count);
+    waiter->keeps = keeps ? waiter->at : 0;
+    take_give_back(handle, self, &waiter->taking, waiter->keeps);
+}
+
+int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+               struct waiter *waiter, slotshare_slot *out, bool *moved) {
+    *moved = false;
+    int result = take_try(handle, self, counters, waiter, out);
+    if (result != SLOTSHARE_FULL) {
+        return result;
+    }
+    *moved = waiter->refused != waiter->at;
+    if (*moved) {
+        move_on(handle, self, counters, waiter);
+    }
+    review_reserved(handle, self, counters, waiter);
+    return result;
+}
+
+uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
+                      const slotshare_counters *counters, const struct waiter *waiter) {
+    const uint64_t comes = waiter->at < slots_of(counters)
+                               ? REAP_EVERY_MS
+                               : take_own_pause(handle, self, counters, waiter, waiter->at);
+    return comes == 0 ? 1 : comes < REAP_EVERY_MS ? comes : REAP_EVERY_MS;
+}
+
+/* Do not wait long in a segment that others want to replace. */
+static bool called_off(const slotshare *handle, int fd, uint64_t since) {
+    enum { END_MS = 2000 };
+    struct pollfd look = {.fd = fd, .events = POLLIN | POLLRDHUP};
+    return fd >= 0 && (poll(&look, 1, 0) > 0 ||
+                       (segment_is_unwanted(&handle->segment) && clock_boot() - since >= END_MS));
+}
+
+COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                     struct waiter *waiter, slotshare_slot *out, int timeout_ms, int fd) {
+    uint64_t deadline = timeout_ms < 0 ? UINT64_MAX : clock_boot() + (uint64_t)timeout_ms;
+    struct owner *owner = &handle->segment.owners[self->owner];
+    bool clustered = segment_is_clustered(&handle->segment);
+    int result;
+    waiter->at = waiter->refused;
+    self->pass.owner = owner;
+    const uint32_t binding = turns_binding(earlier_binding(counters));
+    /* relaxed: for the bridge, which counts waiters, for displays, and for a reaper */
+    const uint64_t since = clock_boot();
+    atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);
+    for (;;) {
+        struct counter *entry = entry_of(handle, counters, waiter->at);
+        atomic_store_explicit(&owner->waiting, counters->counter[waiter->at].index + 1,
+                              memory_order_relaxed);
+        uint32_t value = wait_ask(entry, WAIT_SLEEPERS);
+        bool woken = waiter->woken && waiter->slept; /* at this counter */
+        waiter->seen = woken ? waiter->seen : value;
+        bool moved;
+        result = waiter_try(handle, self, counters, waiter, out, &moved);
+        uint64_t left = ms_until(deadline);
+        if (result != SLOTSHARE_FULL || left == 0 || called_off(handle, fd, since)) {
+            break;
+        }
+        if (moved) {
+            continue; /* check the other counter again before sleeping there */
+        }
+        if (counters->count > 1 && clustered) {
+            take_request_needed(handle, counters, waiter->at, waiter->recipients);
+        }
+        const uint64_t pause = waiter_pause(handle, self, counters, waiter);
+        self->pass.binding =
+            binding + (waiter_goes_first(handle, counters, waiter, waiter->at) ? TURNS_FIRST : 0);
+        waiter->woken =
+            wait_sleep(entry, &value, &self->pass, &waiter->turn, left < pause ? left : pause);
+        waiter->seen = value;
+        waiter->slept = true;
+    }
+    atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
+    if (result == SLOTSHARE_OK) {
+        wait_served(entry_of(handle, counters, waiter->at), &self->pass);
+    }
+    waiter_leave(handle, self, counters, waiter);
+    return result;
+}
