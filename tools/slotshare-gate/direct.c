@@ -316,7 +316,7 @@ static void stop(bool is_off) {
         }
     }
     if (is_off) {
-        supply_close();
+        supervisor_close(&supply);
     } else {
         supply_leave();
     }

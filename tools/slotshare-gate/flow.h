@@ -96,7 +96,7 @@ struct flow {
     int doubts;              /**< looks in a row at which `asker` had too few slots */
     int reports;             /**< of replies, since the program has sent */
     uint32_t turns;          /**< of the conversation, since it is opaque */
-    uint64_t rules;          /**< supply.rules when its limits were last read */
+    uint64_t rules;          /**< segment_facts.rules when its limits were last read */
     bool has_fast_clock;     /**< its TCP timestamps advance by at least 1 per ms */
     bool is_syn_spent;       /**< its first SYN was dropped on purpose, or need not be */
     bool awaits_syn;         /**< it got its slot between that SYN and the next one */

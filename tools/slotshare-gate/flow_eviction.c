@@ -72,7 +72,7 @@ static bool leave(struct flow *flow) {
 static int64_t time_left(struct flow *flow, int64_t now) {
     uint64_t deadline = UINT64_MAX;
     if (supply.result != SLOTSHARE_OK) {
-        return supply.is_clustered ? supply.failed_at + LOST_MS - now : INT64_MAX;
+        return segment_facts.is_clustered ? supply.failed_at + LOST_MS - now : INT64_MAX;
     }
     const bool is_excess =
         slotshare_excess(supply.handle, flow->state.slot, &deadline) == SLOTSHARE_EXCESS;

@@ -21,7 +21,7 @@ struct inspection {
 void messages_note_limits(struct flow *flow, const struct slotshare_explanation *limits) {
     flow->has_message_limit = limits != NULL && limits_count(limits, conf_is_message);
     flow->has_recipient_limit = limits != NULL && limits_count(limits, conf_is_recipients);
-    flow->rules = supply.rules;
+    flow->rules = segment_facts.rules;
 }
 
 void messages_note_opaque(const struct flow *flow, bool is_likely_over) {
@@ -164,7 +164,7 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
 }
 
 void messages_sweep(struct flow *flow) {
-    if (flow->rules != supply.rules && flow->state.claim == CLAIM_HELD &&
+    if (flow->rules != segment_facts.rules && flow->state.claim == CLAIM_HELD &&
         supply.result == SLOTSHARE_OK) {
         messages_note_limits(flow, flow_limits(flow));
         messages_begin(flow, false);

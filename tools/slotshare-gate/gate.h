@@ -21,6 +21,7 @@
 #include "tools/lib/dns_cache.h"
 #include "tools/lib/safe_call.h"
 #include "tools/lib/service.h"
+#include "tools/lib/supervisor.h"
 #include "tools/slotshare-gate/packet.h"
 
 enum {
@@ -218,17 +219,14 @@ uint32_t askers_count_slots(slotshare *handle, pid_t pid);
 
 /* ---- the segment (segment.c) ---- */
 
-struct supply {
-    slotshare *handle; /**< NULL: it is not open */
-    slotshare_queue *queue;
-    int result;        /**< SLOTSHARE_OK: it gives slots */
-    char reason[512];  /**< otherwise, why not */
-    int64_t failed_at; /**< when it stopped giving slots, in ms */
-    uint64_t rules;    /**< changes when the limits do */
+/** Its `uses` are the slots that the gate holds, and its requests in the queue. */
+extern struct supervisor supply;
+
+struct segment_facts {
+    uint64_t rules; /**< changes when the limits do */
     bool is_clustered;
-    uint32_t uses; /**< slots that the gate holds, and its requests in the queue */
 };
-extern struct supply supply;
+extern struct segment_facts segment_facts;
 
 /** Note the result of a call, which can mean that the segment is lost. */
 void supply_note(int result);
@@ -238,9 +236,6 @@ void supply_note(int result);
  * @return false: another version needs a new segment, so start again
  */
 bool supply_tend(const struct mode *mode);
-
-/** Close the segment, and release all slots. */
-void supply_close(void);
 
 /** Close the segment, and leave the slots to the next gate. */
 void supply_leave(void);

@@ -409,7 +409,7 @@ int main(int argc, char **argv) {
     if (!switch_on(choose_mode(&previous))) {
         status_withdraw();
         if (previous.state == GATE_OFF && firewall_is_loaded()) {
-            supply_close();
+            supervisor_close(&supply);
             (void)remove_all();
         }
         return was_holding ? await_stop(EX_OSERR) : EX_OSERR;

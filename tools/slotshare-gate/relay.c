@@ -846,7 +846,7 @@ static void stop(bool is_off) {
     finish(FINISH_MS);
     links_end();
     finish(CLOSE_MS + SWEEP_MS);
-    supply_close();
+    supervisor_close(&supply);
 }
 
 const struct mode relay_mode = {

@@ -1,8 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Keep the segment open, and open its successor. */
+/* The gate's policy for its segment (tools/lib/supervisor.h). An obsolete segment stays open until
+ * its last connection has ended, because the next one knows nothing of these. */
 #include <slotshare/stat.h>
-#include <stdio.h>
-#include <string.h>
 #include <sys/epoll.h>
 #include <unistd.h>
 
@@ -11,117 +10,97 @@
 #include "tools/slotshare-gate/gate.h"
 #include "tools/slotshare-gate/keeper.h"
 
-struct supply supply = {.result = SLOTSHARE_EGONE};
+struct segment_facts segment_facts;
+static const struct mode *mode;
 
-static void close_queue(void) {
-    gate_unwatch(slotshare_queue_fd(supply.queue));
-    slotshare_queue_close(supply.queue);
-    supply.queue = NULL;
-}
-
-void supply_close(void) {
-    keeper_stop();
-    close_queue();
-    slotshare_close(supply.handle);
-    supply.handle = NULL;
-}
-
-/* The keeper has a descriptor already. But after an exec() this process has the same pid, so the
- * segment must know that it no longer has the slots. */
-void supply_leave(void) {
-    close_queue();
-    (void)close(slotshare_leave(supply.handle));
-    supply.handle = NULL;
-}
-
-/* Log the reason when it changes. error: of the library; "": none */
-static void set_result(int result, const char *error) {
-    char reason[sizeof supply.reason] = "";
+static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
+    struct place place = settings.place;
+    int result = open_place(&place, out, error, size);
+    (void)self;
+    if (result == SLOTSHARE_EGONE && place.config == NULL) {
+        place.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */
+        result = open_place(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+    }
     if (result != SLOTSHARE_OK) {
-        (void)snprintf(reason, sizeof reason, "%s", error);
-        complete_reason(reason, sizeof reason, result);
+        keeper_abandon(); /* without a segment, the slots cannot be taken over */
     }
-    if (strcmp(reason, supply.reason) != 0) {
-        service_log("%s%s", result == SLOTSHARE_OK ? "the segment is available again" : reason,
-                    result == SLOTSHARE_OK        ? ""
-                    : slotshare_must_hold(result) ? "; until that is mended, mail waits"
-                                                  : "; until that is mended, mail has no limits");
-    }
-    memcpy(supply.reason, reason, sizeof reason);
-    supply.failed_at = clock_ms();
-    supply.result = result;
+    return result;
 }
 
-void supply_note(int result) {
-    if (supply.result == SLOTSHARE_OK &&
-        (result == SLOTSHARE_EGONE || result == SLOTSHARE_EDAMAGED)) {
-        set_result(result, "");
-    }
-}
-
-static void keep_slots(const struct mode *mode) {
+static void keep_slots(struct supervisor *self) {
     int kept = keeper_inherited();
     if (kept < 0 || mode->take_over == NULL || !mode->take_over(kept)) {
         keeper_abandon();
-        kept = slotshare_keep_fd(supply.handle);
+        kept = slotshare_keep_fd(self->handle);
     }
     if (kept >= 0) {
         keeper_start(kept, mode->take_over != NULL);
     }
 }
 
-static void open_segment(const struct mode *mode) {
+static bool watch_queue(struct supervisor *self, int fd) {
     static struct watcher queue;
-    char error[sizeof supply.reason] = "";
-    struct place place = settings.place;
-    int result = open_place(&place, &supply.handle, error, sizeof error);
-    if (result == SLOTSHARE_EGONE && place.config == NULL) {
-        place.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */
-        result =
-            open_place(&place, &supply.handle, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
-    }
-    if (result == SLOTSHARE_OK) {
-        keep_slots(mode);
-        result = slotshare_queue_open(supply.handle, &supply.queue);
-    }
-    keeper_abandon(); /* without a segment, the slots cannot be taken over */
+    (void)self;
     queue.handle = mode->fetch;
-    if (result == SLOTSHARE_OK && !gate_watch(slotshare_queue_fd(supply.queue), EPOLLIN, &queue)) {
-        result = SLOTSHARE_ESYSTEM;
-    }
-    set_result(result, error);
-    if (result != SLOTSHARE_OK && supply.uses == 0) {
-        supply_close();
+    return gate_watch(fd, EPOLLIN, &queue);
+}
+
+static void prepare_close(struct supervisor *self) {
+    keeper_stop();
+    gate_unwatch(slotshare_queue_fd(self->queue));
+}
+
+static void log_result(struct supervisor *self) {
+    if (self->result == SLOTSHARE_OK) {
+        service_log("the segment is available again");
+    } else {
+        service_log("%s; until that is mended, mail %s", self->reason,
+                    slotshare_must_hold(self->result) ? "waits" : "has no limits");
     }
 }
 
-bool supply_tend(const struct mode *mode) {
-    enum { CHECK_MS = 500 };
-    static int64_t next;
-    char error[sizeof supply.reason] = "";
-    struct slotshare_segment_stat stat;
-    if (clock_ms() < next) {
-        return true;
+static const struct supervisor_policy policy = {.open_every_ms = 500,
+                                                .check_every_ms = 500,
+                                                .open = open_segment,
+                                                .opened = keep_slots,
+                                                .watch = watch_queue,
+                                                .closing = prepare_close,
+                                                .changed = log_result};
+
+struct supervisor supply = {.policy = &policy, .result = SLOTSHARE_EGONE};
+
+/* The keeper has a descriptor already. But after an exec() this process has the same pid, so the
+ * segment must know that it no longer has the slots. */
+void supply_leave(void) {
+    gate_unwatch(slotshare_queue_fd(supply.queue));
+    slotshare_queue_close(supply.queue);
+    (void)close(slotshare_leave(supply.handle));
+    supply.queue = NULL;
+    supply.handle = NULL;
+}
+
+void supply_note(int result) {
+    if (supply.result == SLOTSHARE_OK && supervisor_is_loss(result)) {
+        supervisor_retire(&supply, result, clock_ms());
     }
-    next = clock_ms() + CHECK_MS;
-    if (supply.handle != NULL && supply.result != SLOTSHARE_OK && supply.uses == 0) {
-        supply_close();
+}
+
+bool supply_tend(const struct mode *chosen) {
+    const int64_t now = clock_ms();
+    struct slotshare_segment_stat stat;
+    mode = chosen;
+    if (now >= supply.due_at && supervisor_is_retiring(&supply) && supply.uses == 0) {
+        supervisor_close(&supply);
         if (supply.result == SLOTSHARE_EBUSY) {
             return false;
         }
     }
-    if (supply.handle == NULL) {
-        open_segment(mode);
-    }
-    if (supply.result == SLOTSHARE_OK) {
-        if (slotshare_trouble(supply.handle, error, sizeof error) == SLOTSHARE_EBUSY) {
-            set_result(SLOTSHARE_EBUSY, error);
-        }
+    if (supervisor_tend(&supply, now) && supply.result == SLOTSHARE_OK) {
         const int result = slotshare_stat_segment(supply.handle, &stat);
         supply_note(result);
         if (result == SLOTSHARE_OK) {
-            supply.rules = stat.incarnation + stat.rules;
-            supply.is_clustered = stat.clustered != 0;
+            segment_facts =
+                (struct segment_facts){stat.incarnation + stat.rules, stat.clustered != 0};
         }
         naming_follow(supply.handle);
     }

@@ -136,8 +136,8 @@ void client_drop(struct service *service, struct client *client) {
     struct client **link = &service->clients;
     if (client->waits && client->reader != NULL) {
         redis_forget(service, client, false);
-    } else if (client->waits && service->queue != NULL) {
-        (void)slotshare_queue_cancel(service->queue, client);
+    } else if (client->waits && service->segment.queue != NULL) {
+        (void)slotshare_queue_cancel(service->segment.queue, client);
     }
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (lease->client == client) {

@@ -70,8 +70,8 @@ static void close_service(struct service *service) {
     (void)close(service->epoll);
     (void)close(service->listen);
     (void)close(service->listen_redis);
-    slotshare_queue_close(service->queue);
-    slotshare_close(service->handle);
+    slotshare_queue_close(service->segment.queue);
+    slotshare_close(service->segment.handle);
 }
 
 static void await_connections(struct suspects *suspects, struct outgoings *all) {
@@ -145,7 +145,7 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
     enum { CHECK_MS = 1000 };
     struct pollfd keeper = {.fd = service->keeper};
     int line[2] = {-1, -1};
-    if (service->handle == NULL || service_clock() < service->keeper_at) {
+    if (service->segment.handle == NULL || service_clock() < service->keeper_at) {
         return;
     }
     service->keeper_at = service_clock() + CHECK_MS;
@@ -153,7 +153,7 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
         return;
     }
     (void)close(service->keeper);
-    const int keep = slotshare_keep_fd(service->handle);
+    const int keep = slotshare_keep_fd(service->segment.handle);
     const bool ready = keep >= 0 && socketpair(AF_UNIX, SOCK_STREAM | SOCK_CLOEXEC, 0, line) == 0;
     const pid_t child = ready ? fork() : -1;
     if (child == 0) {

@@ -98,8 +98,8 @@ static void forget_domain(struct site_domain **link) {
 /* Note that a domain has mail for a site, if the domain has a limit. Of too many, keep those with
  * the lowest limits. */
 static void note_domain(struct service *service, const char *site_name, const char *name) {
-    const int limit = service->handle != NULL && name != NULL
-                          ? site_domain_limit(service->handle, name)
+    const int limit = service->segment.handle != NULL && name != NULL
+                          ? site_domain_limit(service->segment.handle, name)
                           : SLOTSHARE_UNLIMITED;
     struct limited *site = limit >= 0 ? find_site(service, site_name, true) : NULL;
     if (site == NULL) {
@@ -252,8 +252,8 @@ static int take_site(struct service *service, const char *text, int wanted,
     for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
         result = service_segment(service);
         if (result == SLOTSHARE_OK) {
-            result = site_acquire(service->handle, &name.to, site != NULL ? site->domains : NULL,
-                                  wanted, slots);
+            result = site_acquire(service->segment.handle, &name.to,
+                                  site != NULL ? site->domains : NULL, wanted, slots);
         }
         service_handle_error(service, result);
     }
@@ -273,8 +273,8 @@ static bool lacks_domain(struct service *service, const char *text,
 
 /* Describe why there is no slot, or no room for a message. The text can be in *why. */
 static const char *explain(struct service *service, int result, struct slotshare_explanation *why) {
-    if (result == SLOTSHARE_FULL && service->handle != NULL &&
-        slotshare_refused(service->handle, why) == SLOTSHARE_OK && !why->would_admit) {
+    if (result == SLOTSHARE_FULL && service->segment.handle != NULL &&
+        slotshare_refused(service->segment.handle, why) == SLOTSHARE_OK && !why->would_admit) {
         return why->reason;
     }
     return result == SLOTSHARE_EINVAL ? "too many hosts or limits for one site"
@@ -354,8 +354,8 @@ static struct wish **find_wish(struct service *service, const char *name, pid_t 
 static void forget_wish(struct service *service, struct wish **link) {
     struct wish *wish = *link;
     *link = wish->next;
-    if (wish->segment == service->segment && service->handle != NULL) {
-        site_release(service->handle, &wish->slots);
+    if (wish->segment == service->segment.generation && service->segment.handle != NULL) {
+        site_release(service->segment.handle, &wish->slots);
     }
     free(wish);
 }
@@ -364,12 +364,13 @@ static int take_wish(struct service *service, struct wish *wish, int wanted) {
     if (service->end_at != 0) {
         return SLOTSHARE_FULL;
     }
-    if (wish->slots.count > 0 && wish->segment == service->segment && service->handle != NULL) {
+    if (wish->slots.count > 0 && wish->segment == service->segment.generation &&
+        service->segment.handle != NULL) {
         return SLOTSHARE_OK;
     }
     wish->slots.count = 0;
     const int result = take_site(service, wish->name, wanted, &wish->slots);
-    wish->segment = service->segment;
+    wish->segment = service->segment.generation;
     return result;
 }
 
@@ -551,8 +552,9 @@ static struct lease *find_lease(struct service *service, const char *name, const
     }
     (void)lease_sweep(service, &limited->leases);
     struct lease *lease = limited->leases;
-    while (lease != NULL && (lease->over || strcmp(lease->id, id) != 0 ||
-                             (lease->segment != 0 && lease->segment != service->segment))) {
+    while (lease != NULL &&
+           (lease->over || strcmp(lease->id, id) != 0 ||
+            (lease->segment != 0 && lease->segment != service->segment.generation))) {
         lease = lease->next;
     }
     return lease;
@@ -569,8 +571,8 @@ static bool is_in_excess(const struct service *service, struct limited *limited,
     bool excess = service->end_at != 0 && lease->slots.count > 0;
     for (unsigned i = 0; i < lease->slots.count && !excess; i++) {
         uint64_t deadline = UINT64_MAX;
-        excess =
-            slotshare_excess(service->handle, lease->slots.slot[i], &deadline) == SLOTSHARE_EXCESS;
+        excess = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
+                 SLOTSHARE_EXCESS;
         if (excess && deadline != UINT64_MAX) {
             const int64_t latest = now + ((int64_t)deadline - clock_of(CLOCK_BOOTTIME)) / 3;
             lease->turn_until = latest < lease->turn_until ? latest : lease->turn_until;
@@ -662,17 +664,17 @@ static bool count_messages(struct service *service, struct client *client, const
     }
     struct limited *limited = *find(service, name);
     const struct lease *lease = limited != NULL ? limited->leases : NULL;
-    while (lease != NULL && lease->segment != service->segment) {
+    while (lease != NULL && lease->segment != service->segment.generation) {
         lease = lease->next;
     }
     /* After an error, KumoMTA treats the message as if its delivery had failed. */
-    if (service->handle == NULL) {
+    if (service->segment.handle == NULL) {
         append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
     }
     int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     for (double i = 0; i < quantity && result == SLOTSHARE_OK; i++) {
-        result = slotshare_message(service->handle, lease->slots.slot[0], &retry_ms);
+        result = slotshare_message(service->segment.handle, lease->slots.slot[0], &retry_ms);
     }
     if (result == SLOTSHARE_OK) {
         limited->refused_at = 0;
@@ -740,9 +742,10 @@ static void add_domain(struct service *service, struct client *client, char **wo
  * limit is only observed. */
 static bool is_lowered(struct service *service, const struct slotshare_connection *to) {
     struct slotshare_explanation why;
-    const bool known = slotshare_explain(service->handle, to, &why) == SLOTSHARE_OK;
+    const bool known = slotshare_explain(service->segment.handle, to, &why) == SLOTSHARE_OK;
     for (uint32_t i = 0; known && i < why.count; i++) {
-        if (limit_detail(service->handle, &why.counter[i], NULL).cause == SLOTSHARE_CAUSE_REPLY) {
+        if (limit_detail(service->segment.handle, &why.counter[i], NULL).cause ==
+            SLOTSHARE_CAUSE_REPLY) {
             return true;
         }
     }
@@ -756,17 +759,17 @@ static void report(struct service *service, struct client *client, char **word) 
     char host[HOST_BYTES], reply[REASON_BYTES];
     const char *rest = word[4];
     int count = 0;
-    if (service->handle != NULL && kumomta_read_record(&to, word[1], word[2])) {
+    if (service->segment.handle != NULL && kumomta_read_record(&to, word[1], word[2])) {
         const struct slotshare_connection queue = to;
         const bool has_peer = word[3][0] != '\0';
         bool refused = false;
         to.host = has_peer ? word[3] : to.host;
-        site_choose_host(service->handle, &to, host);
+        site_choose_host(service->segment.handle, &to, host);
         to.host = host;
-        while (omit_name(service->handle, &to)) {
+        while (omit_name(service->segment.handle, &to)) {
         }
         while (kumomta_next_reply(&rest, reply, sizeof reply)) {
-            const int meaning = slotshare_report_closed(service->handle, &to, reply);
+            const int meaning = slotshare_report_closed(service->segment.handle, &to, reply);
             count += meaning >= 0;
             refused = refused || meaning == SLOTSHARE_REPLY_TOO_MANY ||
                       (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);

@@ -197,7 +197,8 @@ void server_run(int fd, pid_t master) {
     for (int timeout_ms = 0; listener >= 0 || !TAILQ_EMPTY(&connections);) {
         events_run(timeout_ms);
         segment_check();
-        if (listener >= 0 && (was_signalled || segment.is_obsolete || is_replaced(master))) {
+        if (listener >= 0 &&
+            (was_signalled || supervisor_is_retiring(&segment) || is_replaced(master))) {
             stop_listening();
         }
         if (listener < 0) {

@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * A service outlives its segment: that may not exist yet, may be removed or damaged, or another
+ * version may need a new one. The supervisor opens the segment with a wait queue, watches it, and
+ * knows why it gives no slots. It is a state machine for one thread:
+ *
+ *   state      handle   result          next state
+ *   closed     NULL     why it failed   serving, when supervisor_tend() can open the segment
+ *   serving    set      SLOTSHARE_OK    retiring, when a call or a check finds the segment obsolete
+ *   retiring   set      why             closed, when the service calls supervisor_close()
+ *
+ * The service decides when to close, because only it knows what becomes of its connections.
+ */
+#include <slotshare/slotshare.h>
+#include <stdbool.h>
+#include <stddef.h>
+#include <stdint.h>
+
+struct supervisor;
+
+/** What differs between services. Only `open` and `watch` must be set. */
+struct supervisor_policy {
+    int open_every_ms, check_every_ms;
+    bool resumes; /**< serve again if the other version no longer asks for a new segment */
+    /** @return as slotshare_open(), with its message in `error` */
+    int (*open)(struct supervisor *self, slotshare **out, char *error, size_t size);
+    /** The segment is open, and the queue has no thread yet, so a keeper can be forked. */
+    void (*opened)(struct supervisor *self);
+    /** Add the queue's descriptor to the event loop. @return false, and errno */
+    bool (*watch)(struct supervisor *self, int fd);
+    /** Called before the queue and the segment are closed. */
+    void (*closing)(struct supervisor *self);
+    /** `result` and `reason` have changed. */
+    void (*changed)(struct supervisor *self);
+};
+
+struct supervisor {
+    const struct supervisor_policy *policy;
+    slotshare *handle;
+    slotshare_queue *queue;
+    int result;          /**< SLOTSHARE_OK: the segment gives slots */
+    char reason[768];    /**< otherwise why not, in one line */
+    uint64_t generation; /**< changes with each attempt to open, and so tells segments apart */
+    uint32_t uses;       /**< slots that the service must not lose if opening fails halfway */
+    int64_t opened_at;   /**< time of the last attempt to open, in ms */
+    int64_t failed_at;   /**< when `result` was last set, in ms */
+    int64_t due_at;      /**< of the next attempt or check, in ms */
+};
+
+static inline bool supervisor_is_retiring(const struct supervisor *self) {
+    return self->handle != NULL && self->result != SLOTSHARE_OK;
+}
+
+/** Does this result of the library mean that the segment was removed, replaced or damaged? */
+static inline bool supervisor_is_loss(int result) {
+    return result == SLOTSHARE_EGONE || result == SLOTSHARE_EDAMAGED;
+}
+
+/** Open the segment, or check whether another version needs a new one. Call this often.
+ * @return false: neither was due */
+bool supervisor_tend(struct supervisor *self, int64_t now);
+
+/** Stop serving, because a call of the library has returned this result. */
+void supervisor_retire(struct supervisor *self, int result, int64_t now);
+
+/** Close the segment, which releases all slots. `result` stays until the next attempt to open. */
+void supervisor_close(struct supervisor *self);
