@@ -132,11 +132,12 @@ static enum ending find_ending(bool is_connected) {
     if (session.unseen >= HANDSHAKE_WRITES && !session.sees_tls) {
         return ENDING_OPAQUE;
     }
-    if (!is_connected) {
-        return session.is_used ? ENDING_OTHER : ENDING_FAILED;
-    }
+    /* A near receiver can have closed already, and have answered our close_notify with a reset. */
     if (session.dialogue.has_quit) {
         return ENDING_QUIT;
+    }
+    if (!is_connected) {
+        return session.is_used ? ENDING_OTHER : ENDING_FAILED;
     }
     const bool is_idle =
         is_counted() && !session.is_encrypted && dialogue_is_idle(&session.dialogue);
