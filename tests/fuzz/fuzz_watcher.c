@@ -29,8 +29,7 @@ static void as_request(const char *data, size_t size) {
 
 static void check_deferral(const struct deferral *deferral) {
     check_id(deferral->queue_id);
-    must(deferral->queue_id[0] != '\0' && deferral->recipients > 0 && deferral->host[0] != '\0',
-         "an empty deferral");
+    must(deferral->queue_id[0] != '\0' && deferral->recipients > 0, "an empty deferral");
 }
 
 static void check_reply(const char *reply) {

@@ -9,6 +9,7 @@ import socket
 import struct
 import subprocess
 import sys
+import time
 import unittest
 
 from support import BUILD, PATIENCE, SIZES, SLOTSHARE, Case, eventually, gone, own_network
@@ -21,9 +22,13 @@ ONE = f'[host "{MX}"]\ncluster_max_outbound_connections = 1\n'
 MASTER = ("smtp unix - - y - 8 smtp\nslow unix - - y - - smtp\nbulk unix - - y - - smtp -o smtp_bind_address=192.0.2.1\n")
 
 
+def refusal(service="smtp", domain="a.example", host=MX):
+    return f"connect to {host}[192.0.2.1]:25: slotshare: no slot <{service} {domain} {host}>"
+
+
 class WatcherCase(Case):
-    def begin(self, limits, settings="wait=3000", deferred=()):
-        """deferred: (queue ID, reason)"""
+    def begin(self, limits, settings="wait=3000", deferred=(), main_cf=""):
+        """deferred: see list_queue()"""
         self.make_segment(f"[node]\n{SIZES}{limits}")
         self.server = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(self.server.close)
@@ -31,15 +36,21 @@ class WatcherCase(Case):
         self.port = self.server.getsockname()[1]
         self.write("master", MASTER)
         self.write("main", f"slotshare_environment = {{SLOTSHARE_PRELOAD={settings},port={self.port},directory={self.folder}}}\n"
-                           "default_process_limit = 100\nsmtp_connection_cache_time_limit = 1h\nsmtp_destination_recipient_limit = 3\n")
-        self.write("listing", "".join(json.dumps({"queue_name": "deferred", "queue_id": name, "arrival_time": 1,
-                                                  "recipients": [{"delay_reason": reason}]}) + "\n" for name, reason in deferred))
+                           "default_process_limit = 100\nsmtp_connection_cache_time_limit = 1h\nsmtp_destination_recipient_limit = 3\n"
+                           + main_cf)
+        self.list_queue(deferred)
         for name, text in (("postconf", '[ "$1" = -Mx ] && cat master || cat main'),
                            ("postqueue", '[ "$1" = -j ] && cat listing || echo "$2" >>retried')):
             os.chmod(self.write(name, f"#!/bin/sh\n{text}\n"), 0o755)
         self.write("retried", "")
         os.mkdir(self.path("slotshare"))
         self.start_watcher()
+
+    def list_queue(self, messages):
+        """messages: (queue ID, the reason of each recipient), oldest first. An ID can begin with "QUEUE/"."""
+        lines = [{"queue_name": name.rpartition("/")[0] or "deferred", "queue_id": name.rpartition("/")[2], "arrival_time": n,
+                  "recipients": [{"delay_reason": reason} for reason in reasons]} for n, (name, *reasons) in enumerate(messages)]
+        os.rename(self.write("listing.new", "".join(f"{json.dumps(line)}\n" for line in lines)), self.path("listing"))
 
     def start_watcher(self):
         self.assertEqual(self.call(WATCHER, self.folder, cwd=self.folder)[0], 0)
@@ -95,9 +106,10 @@ class WatcherTest(WatcherCase):
         return answer, ours, theirs
 
     def connected(self, **names):
-        client = self.job(**names)
+        """Its domain is not that of other jobs, so they wait for their turn even if this one was slow to connect."""
+        client = self.job(domain="own.example", **names)
         self.assertEqual(client.recv(9), b"y")
-        answer, ours, theirs = self.connect(client, domain=names.get("domain", "a.example"))
+        answer, ours, theirs = self.connect(client, domain="own.example")
         self.assertIn(answer, "yr")
         return client, ours, theirs
 
@@ -144,6 +156,7 @@ class WatcherTest(WatcherCase):
         self.assertEqual(theirs.recv(9), b"QUIT\r\n")
         theirs.close()
         self.assertEqual(urgent.recv(9), b"y")
+        self.assertEqual(self.connect(urgent)[0], "y")
         self.assertTrue(self.is_waiting(same))
 
     def test_services_with_one_address_are_one_binding(self):
@@ -192,6 +205,66 @@ class WatcherTest(WatcherCase):
         self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(f"[node]\n{SIZES}{ONE}"))[0], 0)
         eventually("the other retry", lambda: "CLOSED" in self.retried())
         self.assertEqual(set(self.retried()), {"OPEN", "CLOSED"})
+
+    def test_a_refusal_is_retried_whatever_postfix_has_noted(self):
+        """The failure at a later next hop replaces its reason. A reload leaves a message in the incoming queue."""
+        self.begin(ONE.replace("= 1", "= 0"), deferred=[("A1", "Host not found"), ("B1", "Host not found")])
+        client = self.job()
+        client.recv(9)
+        self.assertEqual(self.connect(client)[0][0], "d")
+        client.close()
+        time.sleep(6)  # after which the watcher trusts the listing alone
+        self.list_queue([("A1", "Host not found"), ("B1", "Host not found"), ("incoming/FREE", refusal(host="free.example"))])
+        self.assertEqual(set(eventually("a listing", self.retried)), {"FREE"})
+        self.assertEqual(self.call(SLOTSHARE, "reload", "--config", self.config(f"[node]\n{SIZES}{ONE}"))[0], 0)
+        eventually("the retry", lambda: "A1" in self.retried())
+        self.assertNotIn("B1", self.retried())
+
+    def test_no_retry_overrides_defer_transports(self):
+        self.begin(ONE, main_cf="defer_transports = uucp, slow\n", deferred=[
+            ("PAUSED", refusal("slow")), ("PARTLY", refusal(), "deferred transport"), ("OTHER", refusal())])
+        self.assertEqual(set(eventually("a retry", self.retried)), {"OTHER"})
+
+    def test_a_retry_lasts_until_its_own_next_hop_is_tried(self):
+        """Otherwise, all messages would be retried at once, and their other receivers asked each time."""
+        self.begin(ONE + "cluster_outbound_throttle_messages = 1/1\n", deferred=[("A1", refusal()), ("A2", refusal())])
+        eventually("a retry", self.retried)
+        own = self.job()
+        other = self.job(domain="later.example", hosts="10:free.example")
+        self.assertEqual([own.recv(9), other.recv(9)], [b"y", b"y"])
+        retried = self.retried()
+        other.close()
+        time.sleep(0.5)
+        if retried == ["A1"]:  # unless this machine was so slow that the watcher has given up on it
+            self.assertEqual(self.retried(), retried)
+        own.close()
+        eventually("the next retry", lambda: "A2" in self.retried())
+
+    def test_a_backlog_does_not_starve_younger_mail(self):
+        """Neither many destinations with closed limits, nor another binding with the same limit."""
+        self.begin(ONE + '[limit "closed"]\nhosts = closed.example\ncount_per = domain\ncluster_max_outbound_connections = 0\n',
+                   deferred=[*((f"C{n}", refusal(domain=f"d{n}.example", host="closed.example")) for n in range(1500)),
+                             *((f"S{n}", refusal("slow")) for n in range(200)), ("BULK", refusal("bulk"))])
+        eventually("the youngest is retried", lambda: "BULK" in self.retried())
+
+    def test_new_mail_stands_back_while_the_active_queue_is_full(self):
+        """Even if a slot is free, because Postfix only clears a destination whose deliveries all fail."""
+        self.begin(ONE, main_cf="qmgr_message_active_limit = 8\n", deferred=[
+            *((f"active/A{n}", "") for n in range(7)), *((f"D{n}", refusal()) for n in range(100))])
+        eventually("retries", self.retried)
+        for name, host, verdict in (("NEW", MX, "d"), ("NEW", "free.example", "y")):
+            client = self.job(name=name, hosts=f"10:{host}")
+            client.recv(9)
+            self.assertEqual(self.connect(client, f"10:{host}")[0][0], verdict)
+
+    def test_no_slot_is_idle_during_slow_lookups(self):
+        self.begin(ONE)
+        slow = self.job(domain="slow.example")
+        self.assertEqual(slow.recv(9), b"y")
+        self.connected()
+        self.assertEqual(self.job(domain="slow.example").recv(9), b"y")
+        slow.send(f"connect 1 127.0.0.1 {self.port} slow.example 10:{MX}".encode())
+        self.assertTrue(self.is_waiting(slow))
 
     def test_the_slots_outlast_a_killed_watcher(self):
         self.begin(ONE)
@@ -265,7 +338,10 @@ class ShimTest(WatcherCase):
         smtp = self.smtp()
         for host in ("127.0.0.2", "127.0.0.1"):
             self.assertRegex(smtp(f"connect('{host}', {self.port})"), "^slotshare: no slot for .* <bulk 127.0.0.2 127.0.0.2>$")
+        lookup = "socket.getaddrinfo('no.address', None, flags=socket.AI_NUMERICHOST)"
+        self.assertIn("Temporary failure", smtp(lookup))  # a permanent one would bounce it
         smtp("os.close(kept['file']) or begin()")
+        self.assertIn("not known", smtp(lookup))
         self.assertIsNone(smtp(f"connect('127.0.0.1', {self.port})"))
         self.assertIsNone(self.smtp()(f"connect('127.0.0.2', {self.port}, {self.port})"))
         self.assertIsNone(self.smtp("smtpd")(f"connect('127.0.0.2', {self.port})"))

@@ -6,8 +6,8 @@
  * the destination and defers further mail for it without asking, for up to minimal_backoff_time. So
  * it also lists the queue in that time, and finds those by the route tag in their reason.
  *
- * An entry is void once its message has been tried again, by whomever, because the reason can be
- * another one by then. */
+ * An entry is void once its message has been tried again for that next hop, by whomever, because
+ * the reason can be another one by then. */
 #include <search.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -23,9 +23,10 @@ enum {
         700, /* Postfix takes about so long at most to move a message to its deferred queue */
     ARRIVAL_MS = 5000, /* a retry that has not reached smtp(8) by then is no longer expected */
     RETRIES_MAX = 128,
-    COMMANDS_MAX = 4, /* of postqueue -i at once */
+    COMMANDS_MAX = 8, /* of postqueue -i at once; one line gets half of them */
     FEED_EVERY_MS = 20,
     FULL_PAUSE_MS = 250, /* before a route whose limits are exhausted is looked at again */
+    WAITED_MS = 3000, /* a line that deferred mail has waited in counts as not empty for so long */
     SNAPSHOTS_MAX = 100, /* in one pass, so that 10,000 routes do not block the loop */
     SCAN_MIN_MS = 1000,
     SCAN_MAX_MS = 10000,
@@ -48,7 +49,6 @@ struct parked {
     int64_t noted_at, due_at;
     unsigned recipients;
     bool is_listed;
-    bool is_unlisted; /* its reason does not show that it is ours */
 };
 
 /* A message that was given back to Postfix, until it has used its limits. */
@@ -62,16 +62,27 @@ static size_t retry_count;
 
 static LIST_HEAD(, destination) destinations;
 static void *by_names; /* a tree of them, for tsearch() */
+static int64_t destination_count;
 static struct parked *entries;
 static size_t entry_count, entry_room;
-static json_t *tried;   /* queue ID: when its last delivery began */
-static json_t *aborted; /* queue ID: when it was refused within a session */
+static json_t *tried; /* "QUEUE_ID DOMAIN": when its last delivery began */
+/* Queue ID: the last refusal of that message, and when it was last known to be queued. Its reason
+ * lacks the tag after a lost connection, and if Postfix has failed at another next hop afterwards.
+ */
+static json_t *refused;
 static pid_t commands[COMMANDS_MAX];
 static int64_t
     refused_at; /* last; the start counts as one, for the deferrals of an earlier watcher */
 static int64_t scan_began_at, scan_ended_at;
 static int64_t waited_at; /* when mail last waited in an smtp process */
-static bool is_clogged, is_scanning, is_overflowing;
+static enum pressure pressure;
+static bool is_scanning, is_overflowing;
+
+/* The lines in which deferred mail has lately waited. A direct-mapped cache. */
+static struct {
+    uint64_t line;
+    int64_t at;
+} waited[1024];
 
 /* ---- entries ---- */
 
@@ -94,6 +105,7 @@ static struct destination *find_destination(const char *service, const char *dom
     struct destination **found = tsearch(wanted, &by_names, by_route);
     if (found != NULL && *found == wanted) {
         LIST_INSERT_HEAD(&destinations, wanted, link);
+        destination_count++;
     } else {
         free(wanted);
     }
@@ -115,22 +127,33 @@ static void add(const char *queue_id, struct parked entry) {
     entries[entry_count++] = entry;
 }
 
-static void note_time(json_t **times, const char *queue_id) {
-    *times = *times != NULL ? *times : json_object();
-    (void)json_object_set_new(*times, queue_id, json_integer(now));
+struct delivery_key {
+    char text[QUEUE_ID_BYTES + NAME_BYTES];
+};
+
+static struct delivery_key delivery_key(const char *queue_id, const char *domain) {
+    struct delivery_key key;
+    (void)snprintf(key.text, sizeof key.text, "%s %s", queue_id, domain);
+    return key;
 }
 
-static int64_t time_of(const json_t *times, const char *queue_id) {
-    return json_integer_value(json_object_get(times, queue_id));
+static void put(json_t **map, const char *key, json_t *value) {
+    *map = *map != NULL ? *map : json_object();
+    (void)json_object_set_new_nocheck(*map, key, value);
 }
 
-static void forget_before(json_t *times, int64_t limit) {
+static const char *refusal_name(const json_t *refusal, const char *key) {
+    const char *name = json_string_value(json_object_get(refusal, key));
+    return name != NULL ? name : "";
+}
+
+static void forget_refusals(int64_t before) {
     const char *queue_id;
-    json_t *at;
+    json_t *refusal;
     void *next;
-    json_object_foreach_safe(times, next, queue_id, at) {
-        if (json_integer_value(at) < limit) {
-            (void)json_object_del(times, queue_id);
+    json_object_foreach_safe(refused, next, queue_id, refusal) {
+        if (json_integer_value(json_object_get(refusal, "at")) < before) {
+            (void)json_object_del(refused, queue_id);
         }
     }
 }
@@ -140,44 +163,49 @@ static void backlog_expect(void) {
     refused_at = now;
 }
 
-bool backlog_is_clogged(void) {
+enum pressure backlog_pressure(void) {
     waited_at = now;
-    return is_clogged;
+    return pressure;
+}
+
+enum pressure backlog_ahead(const struct route *route) {
+    for (unsigned i = 0; pressure != PRESSURE_NONE && i < route->bounds; i++) {
+        const size_t row = route->bound[i].line % (sizeof waited / sizeof *waited);
+        if (waited[row].line == route->bound[i].line && now - waited[row].at < WAITED_MS) {
+            return pressure;
+        }
+    }
+    return PRESSURE_NONE;
 }
 
 void backlog_add(const char *queue_id, const struct route *route, unsigned recipients,
-                 enum deferral_kind kind) {
+                 bool is_aborted) {
     struct destination *destination = find_destination(route->service, route->domain, route->host);
     backlog_expect();
-    if (kind == DEFERRAL_ABORTED && destination != NULL) {
+    if (is_aborted && destination != NULL) {
         destination->aborted_at = now;
     }
     if (queue_id[0] == '\0') {
         return;
     }
-    if (kind == DEFERRAL_ABORTED) {
-        note_time(&aborted, queue_id);
-    }
+    put(&refused, queue_id,
+        json_pack("{ss ss ss si sI}", "service", route->service, "domain", route->domain, "host",
+                  route->host, "recipients", (int)recipients, "at", (json_int_t)now));
     add(queue_id, (struct parked){.destination = destination,
                                   .arrival = time(NULL),
                                   .noted_at = now,
                                   .due_at = now + DEFER_MS,
-                                  .recipients = recipients,
-                                  .is_unlisted = kind == DEFERRAL_DETOUR});
+                                  .recipients = recipients});
 }
 
 /* ---- listing the queue ---- */
 
-/* A refusal within a session has no tag: Postfix calls it a lost connection. */
-static struct destination *find_aborted(const struct deferral *deferral) {
+/* Postfix calls a refusal within a session a lost connection, and copies that reason, too. */
+static struct destination *find_aborted(const char *host) {
     struct destination *destination;
-    if (!deferral->is_suspended && time_of(aborted, deferral->queue_id) == 0) {
-        return NULL;
-    }
     LIST_FOREACH(destination, &destinations, link) {
-        if (destination->aborted_at != 0 && strcmp(destination->route.host, deferral->host) == 0 &&
-            (!deferral->is_suspended ||
-             now - destination->aborted_at < settings->backoff_ms + SCAN_MAX_MS)) {
+        if (destination->aborted_at != 0 && strcmp(destination->route.host, host) == 0 &&
+            now - destination->aborted_at < settings->backoff_ms + SCAN_MAX_MS) {
             break;
         }
     }
@@ -185,24 +213,28 @@ static struct destination *find_aborted(const struct deferral *deferral) {
 }
 
 static void add_listed(const struct deferral *deferral) {
-    const bool is_tagged = deferral->service[0] != '\0';
-    struct destination *destination =
-        is_tagged ? find_destination(deferral->service, deferral->domain, deferral->host)
-                  : find_aborted(deferral);
-    if (!is_tagged && destination == NULL) {
+    json_t *refusal = json_object_get(refused, deferral->queue_id);
+    struct parked entry = {
+        .arrival = deferral->arrival, .noted_at = scan_began_at, .is_listed = true};
+    int64_t recipients = deferral->recipients;
+    if (deferral->service[0] != '\0') {
+        entry.destination = find_destination(deferral->service, deferral->domain, deferral->host);
+    } else if (deferral->host[0] != '\0') {
+        if ((entry.destination = find_aborted(deferral->host)) == NULL) {
+            return;
+        }
+    } else if (refusal != NULL) {
+        (void)json_integer_set(json_object_get(refusal, "at"), now);
+        recipients = json_integer_value(json_object_get(refusal, "recipients"));
+        entry.destination =
+            find_destination(refusal_name(refusal, "service"), refusal_name(refusal, "domain"),
+                             refusal_name(refusal, "host"));
+    } else {
         return;
     }
-    if (!is_tagged) {
-        note_time(&aborted, deferral->queue_id);
-    }
     const int64_t most = settings->recipient_limit; /* in one delivery */
-    add(deferral->queue_id,
-        (struct parked){.destination = destination,
-                        .arrival = deferral->arrival,
-                        .noted_at = scan_began_at,
-                        .recipients =
-                            deferral->recipients < most ? deferral->recipients : (unsigned)most,
-                        .is_listed = true});
+    entry.recipients = (unsigned)(recipients < most ? recipients : most);
+    add(deferral->queue_id, entry);
 }
 
 static int by_arrival(const void *one, const void *other) {
@@ -219,6 +251,7 @@ static void free_unused_destinations(void) {
                                       now - destination->aborted_at > settings->backoff_ms)) {
             (void)tdelete(destination, &by_names, by_route);
             LIST_REMOVE(destination, link);
+            destination_count--;
             free(destination);
         } else {
             destination->is_used = false;
@@ -227,7 +260,10 @@ static void free_unused_destinations(void) {
 }
 
 static bool is_void(const struct parked *entry) {
-    return entry->destination == NULL || time_of(tried, entry->queue_id) > entry->noted_at;
+    return entry->destination == NULL ||
+           json_integer_value(json_object_get(
+               tried, delivery_key(entry->queue_id, entry->destination->route.domain).text)) >
+               entry->noted_at;
 }
 
 /* The listing replaces what was known, except for the refusals that it may have missed. */
@@ -236,8 +272,8 @@ static void end_scan(bool succeeded, int64_t active) {
     size_t kept = 0;
     for (size_t i = 0; i < entry_count; i++) {
         const struct parked *entry = &entries[i];
-        if (!is_void(entry) && (!succeeded || entry->is_unlisted ||
-                                entry->noted_at >= (entry->is_listed ? scan_began_at : oldest))) {
+        if (!is_void(entry) &&
+            (!succeeded || entry->noted_at >= (entry->is_listed ? scan_began_at : oldest))) {
             entry->destination->is_used = true;
             entries[kept++] = *entry;
         }
@@ -249,7 +285,7 @@ static void end_scan(bool succeeded, int64_t active) {
     free_unused_destinations();
     json_object_clear(tried);
     if (succeeded) {
-        forget_before(aborted, oldest - SCAN_IDLE_MS);
+        forget_refusals(oldest - SCAN_IDLE_MS);
         problem_clear(PROBLEM_LISTING);
     } else {
         problem_set(PROBLEM_LISTING,
@@ -263,7 +299,10 @@ static void end_scan(bool succeeded, int64_t active) {
                     "others wait until those have left",
                     entry_count);
     }
-    is_clogged = active >= settings->active_limit - settings->active_limit / 10;
+    const int64_t room = settings->active_limit;
+    pressure = active >= room - room / 4                   ? PRESSURE_ACUTE
+               : active + (int64_t)entry_count >= room / 2 ? PRESSURE_LATENT
+                                                           : PRESSURE_NONE;
     is_scanning = is_overflowing = false;
     scan_ended_at = now;
 }
@@ -273,7 +312,7 @@ static void scan_if_due(void) {
     const bool may_grow = quiet < settings->backoff_ms + SCAN_MAX_MS;
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
     pause = may_grow && pause > SCAN_MAX_MS ? SCAN_MAX_MS : pause;
-    const bool may_clog = is_clogged || now - waited_at < SCAN_MIN_MS;
+    const bool may_clog = pressure == PRESSURE_ACUTE || now - waited_at < SCAN_MIN_MS;
     pause = may_clog ? SCAN_MIN_MS : pause;
     if (is_scanning || (!may_grow && !may_clog && entry_count == 0) ||
         now - scan_ended_at < pause ||
@@ -289,22 +328,25 @@ static void scan_if_due(void) {
 
 /* ---- retries ---- */
 
-static struct retry *find_retry(const char *queue_id, const char *service) {
+static struct retry *find_retry(const char *queue_id, const char *service, const char *domain) {
     for (size_t i = 0; i < retry_count; i++) {
         if (strcmp(retries[i].queue_id, queue_id) == 0 &&
-            strcmp(retries[i].route.service, service) == 0) {
+            strcmp(retries[i].route.service, service) == 0 &&
+            strcmp(retries[i].route.domain, domain) == 0) {
             return &retries[i];
         }
     }
     return NULL;
 }
 
-unsigned backlog_begin(const char *queue_id, const char *service) {
+unsigned backlog_begin(const char *queue_id, const char *service, const char *domain) {
     if (entry_count > 0 || is_scanning) {
-        note_time(&tried, queue_id);
+        put(&tried, delivery_key(queue_id, domain).text, json_integer(now));
     }
-    (void)json_object_del(aborted, queue_id);
-    struct retry *retry = find_retry(queue_id, service);
+    if (strcmp(refusal_name(json_object_get(refused, queue_id), "domain"), domain) == 0) {
+        (void)json_object_del(refused, queue_id);
+    }
+    struct retry *retry = find_retry(queue_id, service, domain);
     if (retry == NULL) {
         return 0;
     }
@@ -312,78 +354,112 @@ unsigned backlog_begin(const char *queue_id, const char *service) {
     return retry->recipients;
 }
 
-void backlog_end(const char *queue_id, const char *service) {
-    struct retry *retry = find_retry(queue_id, service);
+void backlog_end(const char *queue_id, const char *service, const char *domain) {
+    struct retry *retry = find_retry(queue_id, service, domain);
     if (retry != NULL && retry->expires_at == 0) {
         *retry = retries[--retry_count];
     }
 }
 
+/* The retries that are on their way to one line. */
+struct ahead {
+    int weight, count, started_now;
+};
+
+static struct ahead find_ahead(const struct bound *bound) {
+    struct ahead ahead = {0};
+    for (size_t i = 0; i < retry_count; i++) {
+        if (route_has_line(&retries[i].route, bound->line)) {
+            ahead.weight += bound_weight(bound, retries[i].recipients);
+            ahead.count++;
+            ahead.started_now += retries[i].expires_at == now + ARRIVAL_MS;
+        }
+    }
+    return ahead;
+}
+
 /* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
  * one goes ahead shortly before it does, because only a waiting delivery requests a larger share.
  */
-static bool admits(const struct bound *bound, unsigned recipients, bool *is_first) {
-    enum { PER_SLOT = 3 };
-    int ahead = 0;
-    for (size_t i = 0; i < retry_count; i++) {
-        ahead += route_find(&retries[i].route, bound->id) != NULL
-                     ? bound_weight(bound, retries[i].recipients)
-                     : 0;
-    }
-    *is_first = *is_first && ahead == 0;
-    if (bound_is_hopeless(bound, settings->wait_ms / 2) ||
+static bool admits(const struct bound *bound, unsigned recipients, struct ahead ahead) {
+    enum { PER_SLOT = 3, PRESSED_MS = 500 };
+    /* A waiting retry can keep a full active queue from moving. */
+    const int64_t lead_ms = settings->wait_ms / 2;
+    if (bound_is_hopeless(bound, pressure != PRESSURE_NONE && lead_ms > PRESSED_MS ? PRESSED_MS
+                                                                                   : lead_ms) ||
         (settings->wait_ms == 0 && !bound->admits && bound->share >= bound->limit)) {
         return false;
     }
     if (bound->window_ms == 0) {
-        return ahead < PER_SLOT * (bound->share > 1 ? bound->share : 1);
+        return ahead.count < PER_SLOT * (bound->share > 1 ? bound->share : 1);
     }
-    return ahead == 0 || (bound->admits &&
-                          ahead + bound_weight(bound, recipients) <= bound->share - bound->in_use);
+    return ahead.count == 0 || (bound->admits && ahead.weight + bound_weight(bound, recipients) <=
+                                                     bound->share - bound->in_use);
 }
 
-/* The limits that an older message waits for, in this pass. */
+/* Retries may wait even if their service is crowded, so they get at most half of its processes. The
+ * second quarter is for lines that have few, so that the oldest backlog does not starve the others.
+ */
+static bool is_fair(const struct bound *bound, struct ahead ahead, unsigned processes) {
+    return ahead.started_now < COMMANDS_MAX / 2 &&
+           (retry_count < processes / 4 || ahead.count == 0 ||
+            (ahead.count < bound->share && (unsigned)ahead.count < processes / 8));
+}
+
+/* The lines that an older message waits in, in this pass. */
 static uint64_t full[SNAPSHOTS_MAX];
 static size_t full_count;
 
 static bool is_behind(const struct route *route) {
     for (size_t i = 0; i < full_count; i++) {
-        if (route_find(route, full[i]) != NULL) {
+        if (route_has_line(route, full[i])) {
             return true;
         }
     }
     return false;
 }
 
+static void note_full(uint64_t line) {
+    const size_t row = line % (sizeof waited / sizeof *waited);
+    full[full_count++] = waited[row].line = line;
+    waited[row].at = now;
+}
+
+/* The pause for an exhausted limit grows by a millisecond for each destination. Otherwise, the
+ * snapshots of all passes would go to the oldest few hundred of them. */
 static bool may_retry(struct parked *entry) {
-    struct route *route = &entry->destination->route;
+    struct destination *destination = entry->destination;
+    struct route *route = &destination->route;
     const struct route names = *route;
+    const unsigned processes = settings_service(route->service)->processes;
     route_set(route, names.service, names.domain, names.host, entry->recipients);
     if (route_fit(route, entry->recipients) < entry->recipients) {
         entry->recipients = route_fit(route, entry->recipients);
         route_read(route, entry->recipients, 0);
     }
-    bool is_first = true;
     for (unsigned i = 0; i < route->bounds; i++) {
         const struct bound *bound = &route->bound[i];
-        if (!admits(bound, entry->recipients, &is_first)) {
-            full[full_count++] = bound->id;
-            entry->destination->look_at = now + (is_first ? FULL_PAUSE_MS : FEED_EVERY_MS);
+        const struct ahead ahead = find_ahead(bound);
+        if (!admits(bound, entry->recipients, ahead) || !is_fair(bound, ahead, processes)) {
+            note_full(bound->line);
+            destination->look_at =
+                now + (ahead.count == 0 ? FULL_PAUSE_MS + destination_count : FEED_EVERY_MS);
             return false;
         }
     }
-    /* Retries may wait even if the service is crowded, so they get only a quarter of its processes.
-     */
-    const bool has_process = retry_count < settings_service(route->service)->processes / 4 ||
-                             retry_count == 0 ||
-                             (is_first && route->bounds > 0 &&
-                              retry_count < settings_service(route->service)->processes / 2);
-    if ((route->result != SLOTSHARE_OK && !segment_is_absent()) || !has_process ||
-        is_behind(route)) {
-        entry->destination->look_at = now + FEED_EVERY_MS;
+    if ((route->result != SLOTSHARE_OK && !segment_is_absent()) || is_behind(route) ||
+        (retry_count > 0 && retry_count >= processes / 2)) {
+        destination->look_at = now + FEED_EVERY_MS;
         return false;
     }
     return true;
+}
+
+/* `postqueue -i` overrides defer_transports, for all recipients of the message. Only a listing
+ * shows whether it has some on another transport. */
+static bool is_paused(const struct parked *entry) {
+    return settings->paused[0] != '\0' &&
+           (!entry->is_listed || settings_pause(entry->destination->route.service));
 }
 
 /* @return NULL: too many commands are running */
@@ -422,18 +498,22 @@ static void feed(void) {
     size_t snapshots = 0;
     pid_t *command = find_free_command();
     full_count = 0;
+    if (entry_count == 0 || settings_are_stale()) {
+        return;
+    }
     for (size_t i = 0; i < entry_count && command != NULL && retry_count < RETRIES_MAX &&
                        snapshots < SNAPSHOTS_MAX;
          i++) {
         struct parked *entry = &entries[i];
         struct destination *destination = entry->destination;
-        if (destination == NULL || now < entry->due_at || now < destination->look_at) {
+        if (destination == NULL || now < entry->due_at || now < destination->look_at ||
+            is_paused(entry)) {
             continue;
         }
         if (is_behind(&destination->route) && now - destination->route.read_at < SCAN_MAX_MS) {
             destination->look_at = now + 1;
-        } else if (is_void(entry) ||
-                   find_retry(entry->queue_id, destination->route.service) != NULL) {
+        } else if (is_void(entry) || find_retry(entry->queue_id, destination->route.service,
+                                                destination->route.domain) != NULL) {
             entry->destination = NULL;
         } else if (snapshots++, may_retry(entry)) {
             start_retry(entry, command);

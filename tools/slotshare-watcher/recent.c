@@ -1,8 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Postfix tries a dead MX host for each message before it goes on to the next. With two slots and a
- * connect timeout of 30 s, that would let four messages a minute reach the backup host. So the
- * watcher remembers failures for a minute, and lets mail pass a dead host whose slots are all busy.
- * Forgetting one only costs time, so this is a direct-mapped cache. */
+/* Facts about names that the watcher remembers for a while. Forgetting one only costs time, so this
+ * is a direct-mapped cache. */
 #include <string.h>
 
 #define XXH_INLINE_ALL
@@ -10,22 +8,22 @@
 
 #include "tools/slotshare-watcher/watcher.h"
 
-enum { ROWS = 4096, DEAD_MS = 60000 };
+enum { ROWS = 8192, KEPT_MS = 60000 };
 
 static struct {
     uint64_t hash;
     int64_t until;
 } rows[ROWS];
 
-void dead_hosts_note(const char *name, bool is_dead) {
-    const uint64_t hash = XXH3_64bits(name, strlen(name));
-    if (is_dead || rows[hash % ROWS].hash == hash) {
+void recent_note(enum recent_fact fact, const char *name, bool is_true) {
+    const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
+    if (is_true || rows[hash % ROWS].hash == hash) {
         rows[hash % ROWS].hash = hash;
-        rows[hash % ROWS].until = is_dead ? now + DEAD_MS : 0;
+        rows[hash % ROWS].until = is_true ? now + KEPT_MS : 0;
     }
 }
 
-bool dead_hosts_has(const char *name) {
-    const uint64_t hash = XXH3_64bits(name, strlen(name));
+bool recent_has(enum recent_fact fact, const char *name) {
+    const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
     return rows[hash % ROWS].hash == hash && now < rows[hash % ROWS].until;
 }

@@ -19,6 +19,9 @@
 static struct settings *loaded;
 const struct settings *settings;
 static time_t loaded_at;
+static struct stat loaded_file; /* main.cf */
+
+enum { SETTLED_S = 2 }; /* postconf would block until a file is so old */
 
 #define AT(field) offsetof(struct settings, field)
 static const struct word_row rows[] = {
@@ -106,6 +109,7 @@ static void read_main(const char *lines, struct settings *out) {
     out->process_limit = number_of(value_of(lines, "default_process_limit"), INT_MAX);
     out->active_limit = number_of(value_of(lines, "qmgr_message_active_limit"), INT_MAX);
     out->has_log_file = *value_of(lines, "maillog_file") == '/';
+    copy_line(out->paused, sizeof out->paused, value_of(lines, "defer_transports"));
     copy_line(out->mail_owner, sizeof out->mail_owner, value_of(lines, "mail_owner"));
     copy_line(out->directory, sizeof out->directory, value_of(lines, "config_directory"));
 }
@@ -168,6 +172,14 @@ static bool differ(const char *one, const char *other) {
     return strcmp(one != NULL ? one : "", other != NULL ? other : "") != 0;
 }
 
+/* @return all zero: there is no such file */
+static struct stat status_of(const char *name) {
+    char path[PATH_MAX];
+    struct stat status;
+    (void)snprintf(path, sizeof path, "%s/%s", settings->directory, name);
+    return stat(path, &status) == 0 ? status : (struct stat){0};
+}
+
 static bool load(bool *has_moved) {
     enum { WAIT_MS = 20000 };
     const time_t began = time(NULL);
@@ -177,7 +189,7 @@ static bool load(bool *has_moved) {
         "daemon_timeout", "default_process_limit", "mail_owner", "maillog_file",
         "minimal_backoff_time", "smtp_connection_cache_time_limit",
         "smtp_destination_recipient_limit", "smtp_tcp_port", "qmgr_message_active_limit",
-        "maximal_queue_lifetime", "bounce_queue_lifetime", NULL});
+        "maximal_queue_lifetime", "bounce_queue_lifetime", "defer_transports", NULL});
     char *master_cf = child_read((const char *const[]){"postconf", "-Mx", NULL});
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {
@@ -199,6 +211,7 @@ static bool load(bool *has_moved) {
         free(loaded);
     }
     settings = loaded = next;
+    loaded_file = status_of("main.cf");
     return true;
 }
 
@@ -207,17 +220,16 @@ bool settings_load(void) {
     return load(&has_moved);
 }
 
-static time_t changed_at(const char *name) {
-    char path[PATH_MAX];
-    struct stat status;
-    (void)snprintf(path, sizeof path, "%s/%s", settings->directory, name);
-    return stat(path, &status) == 0 ? status.st_ctime : 0;
+bool settings_are_stale(void) {
+    const struct stat file = status_of("main.cf");
+    const time_t age = time(NULL) - file.st_ctime;
+    return (file.st_ino != loaded_file.st_ino || file.st_size != loaded_file.st_size) && age >= 0 &&
+           age <= SETTLED_S + 2;
 }
 
 bool settings_update(void) {
-    enum { SETTLED_S = 2 }; /* postconf would block until a file is so old */
-    const time_t main_cf = changed_at("main.cf");
-    const time_t master_cf = changed_at("master.cf");
+    const time_t main_cf = status_of("main.cf").st_ctime;
+    const time_t master_cf = status_of("master.cf").st_ctime;
     const time_t changed = main_cf > master_cf ? main_cf : master_cf;
     bool has_moved = false;
     if (changed >= loaded_at && changed + SETTLED_S <= time(NULL)) {
@@ -235,6 +247,18 @@ const struct service *settings_service(const char *name) {
     }
     unknown.processes = (unsigned)settings->process_limit;
     return &unknown;
+}
+
+bool settings_pause(const char *service) {
+    static const char separators[] = ", \t";
+    for (const char *at = settings->paused; *at != '\0'; at += strspn(at, separators)) {
+        const size_t length = strcspn(at, separators);
+        if (length == strlen(service) && memcmp(at, service, length) == 0) {
+            return true;
+        }
+        at += length;
+    }
+    return false;
 }
 
 bool is_loopback(const char *address) {

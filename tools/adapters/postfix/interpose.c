@@ -75,16 +75,27 @@ static int learn(const unsigned char *answer, int size, int length) {
     return length;
 }
 
+/* After a refusal, Postfix goes on to the other next hops of the message. If the last of them has
+ * no address, that permanent error would bounce it. So the error becomes a temporary one. */
+static int soften(int length, int type, int *error) {
+    if (length < 0 && (type == ns_t_a || type == ns_t_aaaa) && delivery_is_held_back()) {
+        h_errno = *error = TRY_AGAIN;
+    }
+    return length;
+}
+
 #undef res_nsearch
 #undef res_nsend
 #undef res_search
 EXPORT int res_nsearch(res_state state, const char *name, int class, int type,
                        unsigned char *answer, int size) {
-    return learn(answer, size, NEXT(res_nsearch)(state, name, class, type, answer, size));
+    const int length = NEXT(res_nsearch)(state, name, class, type, answer, size);
+    return learn(answer, size, soften(length, type, &state->res_h_errno));
 }
 
 EXPORT int res_search(const char *name, int class, int type, unsigned char *answer, int size) {
-    return learn(answer, size, NEXT(res_search)(name, class, type, answer, size));
+    const int length = NEXT(res_search)(name, class, type, answer, size);
+    return learn(answer, size, soften(length, type, &h_errno));
 }
 
 EXPORT int res_nsend(res_state state, const unsigned char *query, int bytes, unsigned char *answer,
@@ -111,7 +122,7 @@ EXPORT int getaddrinfo(const char *node, const char *service, const struct addri
         }
         errno = error;
     }
-    return result;
+    return result != 0 && delivery_is_held_back() ? EAI_AGAIN : result; /* as in soften() */
 }
 
 /* ---- connecting ---- */
