@@ -1,0 +1,162 @@
+# SPDX-License-Identifier: MIT
+"""The probe of 'slotshare postfix check': deliveries by this host's own smtp(8), with the shim.
+
+The shim relies on facts that Postfix does not document, so only a real delivery shows that they hold for this build. A
+message through the running Postfix would follow the site's routing and leave the host. So the probe starts a private
+instance in a temporary directory, and plays both its watcher (tools/lib/postfix_protocol.h) and its receiver, on loopback."""
+from __future__ import annotations
+
+import contextlib
+import os
+import pwd
+import socket
+import ssl
+import subprocess
+import tempfile
+import threading
+import time
+from collections.abc import Callable, Iterator
+
+import mailserver
+
+PATIENCE_S = 30
+REFUSAL, REPLY = "the probe refuses this", "451 4.3.0 the probe defers this"
+INHERITED = ("command_directory", "daemon_directory", "meta_directory", "shlib_directory", "mail_owner", "setgid_group")
+QUEUES = "incoming", "active", "deferred", "defer", "bounce", "trace", "corrupt", "private", "public", "maildrop", "data"
+MASTER_CF = """\
+pickup unix n - n 60 1 pickup
+cleanup unix n - n - 0 cleanup
+qmgr unix n - n 300 1 qmgr
+rewrite unix - - n - - trivial-rewrite
+bounce unix - - n - 0 bounce
+defer unix - - n - 0 bounce
+tlsmgr unix - - n - 1 tlsmgr
+postlog unix-dgram n - n - 1 postlogd
+probe unix - - n - 1 smtp
+"""
+
+
+class Inconclusive(Exception):
+    """The private instance has delivered nothing, which says nothing about the shim."""
+
+
+def serve(listener: socket.socket, talk: Callable[[socket.socket], None]) -> None:
+    """Talk to one client after the other, in a thread."""
+    def loop() -> None:
+        with contextlib.suppress(OSError):
+            while True:
+                with listener.accept()[0] as client, contextlib.suppress(OSError):
+                    talk(client)
+    threading.Thread(target=loop, daemon=True).start()
+
+
+class Peers:
+    """The watcher, which refuses the first connection, and a receiver that defers both recipients inside TLS."""
+
+    def __init__(self) -> None:
+        self.requests: list[str] = []
+        self.sessions = 0
+        self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # anonymous, so that it needs no certificate
+        self.tls.maximum_version = ssl.TLSVersion.TLSv1_2
+        self.offers_tls = True
+        try:
+            self.tls.set_ciphers("AECDH:@SECLEVEL=0")
+        except ssl.SSLError:
+            self.offers_tls = False
+
+    def has(self, beginning: str) -> bool:
+        return any(request.startswith(beginning) for request in self.requests)
+
+    def watch(self, client: socket.socket) -> None:
+        while request := client.recv(8192).decode(errors="replace"):
+            verb = request.partition(" ")[0]
+            answer = f"d{REFUSAL}" if verb == "connect" and not self.has(verb) else "r"
+            self.requests.append(request)
+            if verb in ("turn", "connect", "reuse", "send"):
+                client.send(answer.encode())
+
+    def receive(self, client: socket.socket) -> None:
+        self.sessions += 1
+        client.sendall(b"220 probe.invalid\r\n")
+        offer = "250-STARTTLS\r\n" * self.offers_tls
+        with contextlib.ExitStack() as stack:
+            while command := client.recv(1024)[:4].upper():  # without PIPELINING, each comes alone
+                replies = {b"EHLO": f"250-probe.invalid\r\n{offer}250 8BITMIME", b"STAR": "220 go", b"RCPT": REPLY}
+                client.sendall(f"{replies.get(command, '250 ok')}\r\n".encode())
+                if command == b"STAR":
+                    client, offer = stack.enter_context(self.tls.wrap_socket(client, server_side=True)), ""
+
+
+def prepare(directory: str, library: str, port: int) -> None:
+    inherited = mailserver.must("postconf", "-x", *INHERITED)
+    owner = pwd.getpwnam(mailserver.must("postconf", "-xh", "mail_owner"))
+    os.chmod(directory, 0o755)
+    for name in ("pid", "slotshare", *QUEUES):
+        os.mkdir(f"{directory}/{name}", 0o700)
+        os.chown(f"{directory}/{name}", owner.pw_uid if name != "pid" else 0, owner.pw_gid)
+    settings = {
+        "queue_directory": directory, "data_directory": f"{directory}/data", "compatibility_level": "2",
+        "maillog_file": f"{directory}/log", "maillog_file_prefixes": directory, "myhostname": "sender.invalid",
+        "mydestination": "", "inet_protocols": "ipv4", "inet_interfaces": "127.0.0.1", "in_flow_delay": "0",
+        "default_transport": f"probe:[127.0.0.1]:{port}", "smtp_tls_security_level": "may",
+        "import_environment": f"MAIL_CONFIG LANG=C ${{{{$process_name}} == {{master}} ? {{LD_PRELOAD={library}}}}}"}
+    main_cf = "".join(f"{name} = {value}\n" for name, value in settings.items())
+    for name, text in (("main.cf", f"{inherited}\n{main_cf}"), ("master.cf", MASTER_CF)):
+        with open(f"{directory}/{name}", "w", encoding="utf-8") as file:
+            file.write(text)
+        os.chmod(file.name, 0o644)
+        os.utime(file.name, (time.time() - 10,) * 2)  # Postfix would wait until it is two seconds old
+
+
+@contextlib.contextmanager
+def running_master(directory: str) -> Iterator[subprocess.Popen[bytes]]:
+    """It also exits by itself, in case this program is killed."""
+    program = os.path.join(mailserver.must("postconf", "-xh", "daemon_directory"), "master")
+    with subprocess.Popen([program, "-c", directory, "-e", str(4 * PATIENCE_S)], env={"MAIL_CONFIG": directory}) as master:
+        try:
+            mailserver.wait_for(lambda: os.path.exists(f"{directory}/private/probe") or master.poll() is not None, PATIENCE_S)
+            yield master
+        finally:
+            master.terminate()
+
+
+def deliver_twice(directory: str, library: str, peers: Peers) -> str:
+    """Return the log."""
+    def deferrals() -> int:
+        return mailserver.read(f"{directory}/log").count("status=deferred")
+
+    with socket.create_server(("127.0.0.1", 0)) as receiver, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as watcher:
+        prepare(directory, library, receiver.getsockname()[1])
+        watcher.bind(f"{directory}/slotshare/socket")
+        os.chmod(f"{directory}/slotshare/socket", 0o666)
+        watcher.listen()
+        serve(watcher, peers.watch)
+        serve(receiver, peers.receive)
+        sendmail = mailserver.must("postconf", "-xh", "sendmail_path")
+        with running_master(directory) as master:
+            for count in (2, 4):
+                status, text = mailserver.call(sendmail, "-C", directory, "-f", "", "a@probe.invalid", "b@probe.invalid")
+                if status == 0:
+                    mailserver.wait_for(lambda n=count: deferrals() >= n or master.poll() is not None, PATIENCE_S)  # type: ignore[misc]
+                if deferrals() < count:
+                    log = mailserver.read(f"{directory}/log").strip()
+                    raise Inconclusive(text or log.rpartition("\n")[2] or "its master(8) does not start")
+    return mailserver.read(f"{directory}/log")
+
+
+def failed_assumptions(library: str) -> list[str]:
+    """Return what the shim could not do in the smtp(8) of the selected Postfix. Needs root."""
+    peers = Peers()
+    try:
+        with tempfile.TemporaryDirectory(prefix="slotshare-probe.", dir="/tmp", ignore_cleanup_errors=True) as directory:
+            log = deliver_twice(directory, library, peers)
+    except (OSError, mailserver.Failure) as error:
+        raise Inconclusive(error.args[-1]) from None
+    if not peers.has("connect"):
+        return ["see its connections"]
+    holds = {"see its service and queue file": peers.has("job 1 probe ") and not peers.has("job 1 probe -"),
+             "refuse a connection": peers.sessions == 1,
+             "give the reason of a refusal": REFUSAL in log,
+             "count recipients": peers.has("send 2"),
+             "read replies": peers.has(f"reply {REPLY}")}
+    return [what for what, is_true in holds.items() if not is_true]
