@@ -8,7 +8,7 @@ import time
 
 import packages
 from mail_server import OUTPUT, MailServer
-from namespaces import shell
+from namespaces import Failed, shell
 
 MAIN_CF = {
     "compatibility_level": "2",
@@ -29,6 +29,7 @@ MAIN_CF = {
 QUICK_RETRIES = {"minimal_backoff_time": "2s", "maximal_backoff_time": "4s", "queue_run_delay": "2s",
                  "service_throttle_time": "1s", "transport_retry_time": "2s"}
 SASL = {"smtp_sasl_auth_enable": "yes", "smtp_sasl_security_options": "noanonymous"}
+TRACE = "/var/log/trace"
 QUEUES = ("maildrop", "incoming", "active", "deferred", "hold")
 
 
@@ -125,6 +126,15 @@ class Postfix(MailServer):
     def restart(self):
         self.run("postfix", "stop")
         self.start()
+
+    def trace(self, daemon, *options):
+        """Run strace on a daemon and on the processes that it starts from now on. Return when it is attached."""
+        pid = min(self.host.processes(lambda name: name == daemon))
+        tracer = self.host.start("strace", "-qqf", "-o", TRACE, "-p", str(pid), *options, log=OUTPUT)
+        while "\nTracerPid:\t0\n" in self.host.read(f"/proc/{pid}/status"):
+            if tracer.poll() is not None:
+                raise Failed(f"strace: {self.host.read(OUTPUT)[-200:]}")
+            time.sleep(0.1)
 
     def postsuper(self, option, ids):
         self.run("postsuper", option, "-", input="".join(f"{queue_id}\n" for queue_id in ids))

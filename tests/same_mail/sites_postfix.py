@@ -2,10 +2,12 @@
 """Sites with settings that only Postfix has."""
 
 import hashlib
+import re
 import ssl
 import time
 
-from server_postfix import SASL, table
+import fates
+from server_postfix import SASL, TRACE, table
 from sites import POSTFIX, unknown_users
 from trial import SENDER, mixed, site, to
 
@@ -55,18 +57,60 @@ def tls_policies(t):
     t.finish(stays=10)
 
 
-@site(*POSTFIX)
-def six_hosts(t):
-    """Six domains with their own MX hosts share one limit, so cached connections are ended all the time. Half of the
-    domains require TLS, and 40 senders have their own logins."""
+def start_six_hosts(t):
+    """Return a function that makes message number n. The first 240 have each pair of sender and domain once. Later ones come
+    in runs of 20 with one pair, so that sessions are both reused and ended."""
+    def message(n):
+        domain, sender = divmod((n if n < 240 else n // 20) * 77 % 240, 40)
+        return f"c{sender}@sender.example", f"u{n}@d{domain}.example"
+
     logins = {f"c{n}@sender.example": f"secret{n}" for n in range(40)}
     for n in range(6):
         t.receiver(f"mx.d{n}.example", f"d{n}.example", passwords=logins, message_s=0)
     t.limit(host="*.example", scope=False, connections=10)
     t.start(logins=logins, tls_reuse=True,
             smtp_tls_policy_maps=table({f"d{n}.example": "none" if n % 2 else "encrypt" for n in range(6)}))
-    t.send([(f"c{n * n % 97 % 40}@sender.example", f"u{n}@d{n * n % 101 % 6}.example") for n in range(t.scaled(400))])
+    return message
+
+
+@site(*POSTFIX)
+def six_hosts(t):
+    """Six domains with their own MX hosts share one limit, so cached connections are ended all the time. Half of the
+    domains require TLS, and 40 senders have their own logins. Without slotshare, only the first 240 messages are sent,
+    and each later one is compared with that of the same sender and domain. --scale 210 sends 100,800."""
+    message, count, batch = start_six_hosts(t), t.scaled(480) if t.with_slotshare else 240, 1000
+    for first in range(0, count, batch):
+        t.send([message(n) for n in range(first, min(first + batch, count))])
+        t.until("mail flows", lambda first=first: len(t.ledger.messages) >= first)
     t.finish()
+    found = fates.collect(t.ledger, t.blur, t.kills)
+    for sent in t.sent:
+        number = int(sent.identity[1:])
+        sender, recipient = message(number)
+        kinds = t.facts.setdefault(f"mail from {sender} to {recipient.partition('@')[2]}", set())
+        kinds.add(tuple(found.get((sent.identity, recipient, "mail"), ())))
+        t.ignored += [sent.identity] * (number >= 240)
+
+
+@site(*POSTFIX)
+def system_calls(t):
+    """Under strace, smtp, scache and tlsproxy start no thread, replace no descriptor, and find none closed, unless they
+    also do so without slotshare. Only smtp talks to the watcher, and none of them opens a file of slotshare."""
+    message = start_six_hosts(t)
+    t.each("trace", "master", "-ff", "-etrace=execve,clone,clone3,dup2,dup3,close_range,fchdir,openat,close,connect")
+    t.send([message(n) for n in range(t.scaled(60))])
+    t.finish()
+    kinds = {"threads": r"clone3?\(", "replaced descriptors": r"(dup[23]|close_range|fchdir)\(",
+             "descriptors that were closed already": r"close\(\d+\).* EBADF", "files of slotshare": r'openat\(.*"[^"]*slotshare[./]'}
+    seen, clients = set(), set()
+    for server in t.servers:
+        for name in server.files("/var/log"):
+            trace = server.host.read(f"/var/log/{name}") if f"/var/log/{name}".startswith(TRACE) else ""
+            if found := re.search(r'(?s)execve\("[^"]*/(smtp|scache|tlsproxy)"(.*)', trace):
+                seen |= {f"{found[1]}: {kind}" for kind, pattern in kinds.items() if re.search(f"(?m)^{pattern}", found[2])}
+                clients |= {found[1]} if '"slotshare/socket"' in found[2] else set()
+    t.facts["kinds of calls"] = sorted(seen)
+    t.require(clients == {"smtp"}, f"these daemons talked to the watcher: {sorted(clients)}")
 
 
 @site(*POSTFIX)
@@ -300,3 +344,107 @@ def verified_recipients(t):
     t.send(to("one.example", 30))
     t.send([(SENDER, f"v{n}@one.example") for n in range(3)], port=26)
     t.finish()
+
+
+@site(*POSTFIX)
+def missing_second_relay(t):
+    """The second of two relays no longer exists. Mail that the limit of the first one refuses does not bounce."""
+    t.receiver("relay.example", port=587)
+    closed = t.limit(host="relay.example", connections=2, closed=True)
+    t.start(relayhost="[relay.example]:587, [gone.example]:587")
+    t.send(to("far.example", 3))
+    time.sleep(8)
+    t.open(closed)
+    t.finish()
+
+
+@site(*POSTFIX)
+def paused_transport(t):
+    """The operator stops all deliveries with defer_transports. Mail that waits for a limit stays when that opens."""
+    t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(defer_transports="" if t.with_slotshare else "smtp")
+    t.send(to("one.example", 6))
+    time.sleep(3)
+    t.each("run", "postconf", "-e", "defer_transports = smtp")
+    t.each("reload")
+    t.open(closed)
+    time.sleep(6)
+    t.facts["messages that have left during the pause"] = len(t.ledger.messages)
+    t.each("flush")
+    t.finish()
+
+
+@site(*POSTFIX)
+def slow_lookups(t):
+    """The name of a backup MX host gets no answer, so each delivery spends seconds on lookups. It has no slot meanwhile."""
+    count, lookups_s = 15, 4
+    t.receiver("mx1.one.example", "one.example")
+    t.mx("mx2.one.example", ["one.example"], 20)
+    t.dns.silent.add("mx2.one.example")
+    t.limit(host="mx1.one.example", connections=1)
+    t.start(inet_protocols="ipv4", initial_destination_concurrency=20)
+    for server in t.servers:
+        server.host.write("/var/spool/postfix/etc/resolv.conf", f"options timeout:{lookups_s} attempts:1\n", "a")
+    t.send(to("one.example", count))
+    t.finish()
+    t.require(t.ledger.messages[-1].latest - t.began < count * lookups_s / 2, "the lookups took their turns in the slot")
+
+
+@site(*POSTFIX)
+def large_message(t):
+    """Under a rate of recipients, a message with 50 of them keeps its place among single ones."""
+    t.receiver("relay.example", message_s=0.01)
+    t.limit(host="relay.example", recipients=(60, 3))
+    t.start(relay="relay.example:25", tls_reuse=True)
+    t.send([*to("far.example", 60), (SENDER, [f"r{n}@far.example" for n in range(50)]), *to("far.example", 240)])
+    t.finish()
+    place = [len(message.recipients) for message in t.ledger.messages].index(50)
+    t.require(place < 200, f"the large message was number 61, and arrived as number {place + 1}")
+
+
+@site(*POSTFIX)
+def large_queue(t):
+    """The backlog of one limit is 2.5 times as large as the active queue. Other mail passes it while it builds up, and
+    while Postfix runs through its deferred queue, and the limit stays in use. --scale 100 queues 50,000 messages, with
+    Postfix's default size of the active queue. The log has the delays of the other mail."""
+    count, steps = t.scaled(500), 10
+    slow = t.receiver("mx.one.example", "one.example", message_s=max(0.3, 2000 / count), tls="none")
+    t.receiver("mx.free.example", "free.example", message_s=0)
+    t.limit(host="mx.one.example", connections=12)
+    t.start(qmgr_message_active_limit=count * 2 // 5, qmgr_clog_warn_time=0)
+    backlog = []
+
+    def send_other_mail(step):
+        t.send([(SENDER, f"u{step}@free.example")] * len(t.servers))
+        t.until("mail without a limit has arrived", lambda: sum(
+            message.session.host != slow.name for message in list(t.ledger.messages)) == (step + 1) * len(t.servers), lambda: 0)
+
+    for step in range(steps):
+        backlog += t.send(to("one.example", count // steps * t.with_slotshare), prefix="backlog")
+        send_other_mail(step)
+    t.each("flush")
+    for step in range(steps, 2 * steps):
+        time.sleep(count / 25000)
+        send_other_mail(step)
+    t.ignored += [sent.identity for sent in backlog]
+    arrived = len(t.ledger.messages)
+    t.require(arrived < count / 2, f"mail without a limit waited until {arrived} messages had left")
+    t.until("the backlog flows", lambda: not backlog or len(t.ledger.messages) > arrived + 24)
+
+
+@site(*POSTFIX)
+def probe(t):
+    """`slotshare postfix check` sends its probe, and no mail. With another library than the shim, the probe fails."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    t.send(to("one.example", 2))
+    t.finish()
+    script = ("import sys; sys.path.insert(0, '/usr/share/slotshare'); import postfix_probe; "
+              "print(postfix_probe.failed_assumptions('libc.so.6'))")
+    for server in t.servers * t.with_slotshare:
+        printed = server.run("slotshare", "postfix", "check", check=False)
+        t.require("probe" not in printed and "Traceback" not in printed, f"check printed: {printed}")
+        printed = server.run("python3", "-B", "-c", script, check=False)
+        t.require("see its connections" in printed, f"without the shim, the probe returned: {printed}")
