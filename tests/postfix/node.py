@@ -30,7 +30,7 @@ def inline(pairs):
 
 # Besides what the operator types: addresses of a test, and mail that waits until all of it is there.
 SETTINGS = {
-    "compatibility_level": "3.6",
+    "compatibility_level": "2",
     "maillog_file": "/var/log/postfix.log",
     "inet_interfaces": "loopback-only",
     "inet_protocols": "all",
@@ -100,6 +100,7 @@ class Node(Host):
         listen = f"{self.address}:smtp"
         self.run("postconf", "-M", f"{listen}/inet={listen} inet n - y - - smtpd",
                  "bulk/unix=bulk unix - - y - - smtp", "single/unix=single unix - - y - 1 smtp",
+                 "tlsproxy/unix=tlsproxy unix - - y - 0 tlsproxy",
                  "smtps/unix=smtps unix - - y - - smtp -o smtp_tls_wrappermode=yes -o smtp_tls_security_level=encrypt")
         if limits is not None:
             write(self.path(self.config[1:]), node_config(self.name, members, limits))
