@@ -1,10 +1,12 @@
 # SPDX-License-Identifier: MIT
-"""Sites with settings that only Haraka has."""
+"""Sites with settings that only Haraka has, or with faults that it was the first to show."""
 
 import concurrent.futures
+import smtplib
 import time
 
-from sites import HARAKA
+import fates
+from sites import EXIM, HARAKA
 from trial import SENDER, site, to
 
 
@@ -72,3 +74,51 @@ def silent_tls_session(t):
     time.sleep(10)
     t.facts["Haraka runs"] = all(server.is_ready() for server in t.servers)
     t.finish(stays=1)
+
+
+@site(*HARAKA)
+def slow_dns(t):
+    """Each lookup of the MX host's IPv6 address takes 11 s, longer than a slot is otherwise kept unused."""
+    t.receiver("mx.one.example", "one.example", message_s=0.5)
+    t.limit(host="mx.one.example", connections=1)
+    t.start(code="require('dns').promises.Resolver.prototype.resolve6 = (name) =>\n"
+                 "    new Promise((_, fail) => setTimeout(fail, name === 'mx.one.example' ? 11000 : 0));\n")
+    t.send(to("one.example", 8))
+    t.finish()
+
+
+@site(*HARAKA)
+def slow_forward(t):
+    """A relay needs most of the time that Haraka gives a hook. A wait for a slot must not use up that time, because the client
+    would get a 4xx reply for a message that arrives."""
+    t.receiver("relay.example", message_s=4, tls="none")
+    t.limit(host="relay.example", connections=1)
+    t.start(plugins="queue/smtp_forward", files={"smtp_forward.ini": "host=relay.example\nport=25\nenable_outbound=true\n",
+                                                 "plugin_timeout": "7\n"})
+
+    def submit(identity):
+        with t.servers[0].host.network(), smtplib.SMTP("127.0.0.1", 25, local_hostname="client.example") as client:
+            client.ehlo()
+            client.mail(SENDER)
+            client.rcpt("u@far.example")
+            return client.data(fates.text(identity, SENDER))[0]
+
+    t.began = time.monotonic()
+    with concurrent.futures.ThreadPoolExecutor(2) as pool:
+        t.facts["replies to the clients"] = list(pool.map(submit, ["m0", "m1"]))
+    t.until("the mail arrives", lambda: len(t.ledger.messages) >= 2)
+
+
+@site(*HARAKA, *EXIM, short=HARAKA)
+def equal_mx_recovers(t):
+    """One of two equal MX hosts is closed, and the other one is down at first. When it is back, it gets the mail."""
+    t.receiver("mx1.one.example", "one.example")
+    t.mx("mx2.one.example", ["one.example"])
+    address = t.address("mx2.one.example")
+    t.alike("host", "mx1.one.example", "mx2.one.example")
+    t.limit(host="mx1.one.example", closed=True)
+    t.start(quick_retries=True)
+    t.send(to("one.example", 3))
+    time.sleep(3)
+    t.receiver("mx2.one.example", address=address)
+    t.finish()
