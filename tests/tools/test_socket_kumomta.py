@@ -545,6 +545,7 @@ end
 kumo.dns = { lookup_mx = function() return { site_name = '(a|b).(c|d)', hosts = { 'b.d.', 'a.c.' } } end }
 package.loaded.kumo = kumo
 package.loaded.redis = { open = function() return { query = function(_, ...) print(...) end } end }
+kumo.configure_log_disposition_hook = RECENT and same or nil
 kumo.on('init', same)
 local function shape(_, _, _, as_table) return as_table and { connection_limit = 7 } end
 shaper = SHAPER
@@ -558,11 +559,17 @@ local path = handlers.get_egress_path_config[1]('d.example', 's', '(a|b).(c|d)')
 print(path.connection_limit, path.idle_timeout, (next(path.additional_connection_limits)))
 handlers.throttle_insert_ready_queue[1] { queue_name = function() return 'campaign:tenant@e.example' end }
 for _, content in ipairs { 'later', 'bulk delay of ready queue', 'KumoMTA internal: no', 'KumoMTA internal: Response {' } do
-  handlers.should_enqueue_log_record[1]({ get_meta = function() return { site = 'S', queue = 'Q', peer_address = { name = 'P' },
-    response = { code = 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = content } } end }, 'slotshare')
+  local record = { site = 'S', queue = 'Q', peer_address = { name = 'P' },
+    response = { code = 421, enhanced_code = { class = 4, subject = 7, detail = 0 }, content = content } }
+  if RECENT then
+    handlers.log_disposition_slotshare[1]({}, record)
+  else
+    handlers.should_enqueue_log_record[1]({ get_meta = function() return record end }, 'slotshare')
+  end
 end
 -- KumoMTA calls the next handler only if this one returns no value at all. It takes nil for false.
-assert(select('#', handlers.should_enqueue_log_record[1]({}, 'webhook')) == 0, 'later log hooks get nothing')
+assert(RECENT or select('#', handlers.should_enqueue_log_record[1]({}, 'webhook')) == 0, 'later log hooks get nothing')
+assert(not (RECENT and handlers.should_enqueue_log_record), 'other handlers can take the records')
 """
 
 
@@ -573,8 +580,10 @@ class StartTest(Case):
     def test_the_policy(self) -> None:
         with open(os.path.join(HERE, "../../docs/mta/kumomta.md"), encoding="utf-8") as page:
             policy = re.findall(r"^```lua\n(.*?)^```", page.read(), re.MULTILINE | re.DOTALL)[0].replace("/usr/share/slotshare", ADAPTER)
-        for shaper, own in (("shape", "local:7"), ("{ get_egress_path_config = shape }", "local:7"), ("nil", "nil")):
-            status, out, errors = self.call("lua5.4", "-e", MOCK.replace("SHAPER", shaper).replace("POLICY", policy))
+        for shaper, own, recent in (("shape", "local:7", "true"), ("{ get_egress_path_config = shape }", "local:7", "false"),
+                                    ("nil", "nil", "true")):
+            mock = MOCK.replace("SHAPER", shaper).replace("POLICY", policy).replace("RECENT", recent)
+            status, out, errors = self.call("lua5.4", "-e", mock)
             self.assertEqual((status, errors), (0, ""))
             self.assertRegex(out, r"\Awaiting for slotshare-socket at unix:///run/slotshare/redis.*group slotshare")
             self.assertEqual(out.splitlines()[1:], [
