@@ -62,3 +62,28 @@ def smarthost_without_dns(t):
     t.send([(SENDER, ["u@far.example", "u@silent.example"])])
     t.finish()
     t.facts["questions that got no answer"] = t.dns.unanswered
+
+
+def past_a_closed_mx(t, files):
+    """The mail for hub.example goes to a hub, although its MX host is the closed one of one.example."""
+    t.receiver("mx.one.example", "one.example", "hub.example")
+    t.receiver("inside.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(files=files)
+    t.send(to("one.example", 2))
+    t.until_arrived(t.send(to("hub.example", 2)), "the hub has its mail")
+    t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def hubbed_hosts(t):
+    """Mail that Debian's hubbed_hosts sends elsewhere does not wait for the limits of its MX hosts."""
+    past_a_closed_mx(t, {"hubbed_hosts": "hub.example: inside.example\n"})
+
+
+@site(*EXIM, short=EXIM)
+def own_router(t):
+    """Mail that a router of the operator sends elsewhere does not wait for the limits of its MX hosts."""
+    past_a_closed_mx(t, {"conf.d/router/100_hub": "hub:\n  driver = manualroute\n  route_list = hub.example inside.example\n"
+                                                  "  transport = remote_smtp\n"})

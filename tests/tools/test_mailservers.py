@@ -67,7 +67,8 @@ class EximTest(Case):
         self.turn_on(path)
         self.assertEqual(
             self.effective(path),
-            "domainlist local_domains = @ +slotshare-light.main begin routers out: driver = dnslookup transport = plain "
+            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' +slotshare-light.main "
+            "begin routers out: driver = dnslookup transport = plain "
             "begin transports plain: driver = smtp +slotshare.transport .ifdef SMARTHOST relay: driver=smtp "
             "+slotshare.transport headers_add = X-Note: \\ initgroups .endif mailbox: driver = smtp protocol = lmtp "
             "program: driver = pipe initgroups begin retry +slotshare.retry * * F,4d,1h")
@@ -123,13 +124,37 @@ class EximTest(Case):
             self.command.leave_group()
             self.assertEqual((members, os.path.exists(self.path("joined"))), (before, False))
 
+    def test_the_operator_keeps_their_number_of_queue_runners(self) -> None:
+        path = self.write("exim.conf", f"queue_run_max = 3\n{CONFIGURATION}")
+        self.turn_on(path)
+        self.assertTrue(self.effective(path).startswith("queue_run_max = 3 domainlist local_domains = @ +slotshare-light.main"))
+
+    def test_routers_that_the_first_check_does_not_know(self) -> None:
+        remote = {"domains": "! +local_domains", "more": ""}
+        by_mx, relay = {"driver": "dnslookup", **remote}, {"driver": "manualroute", "route_list": "* r.example byname", **remote}
+        other = {"driver": "accept", "more": "true"}
+        for relays, routers, expected in (
+                ("", [{"driver": "manualroute", "route_data": self.command.HUBBED_HOSTS}, by_mx, other], ""),
+                ("", [{**other, "domains": "+local_domains"}, {**other, "verify_only": "true"}, by_mx], ""),
+                ("", [other, by_mx], "0"), ("", [{**by_mx, "senders": "*@a.example"}, other], "1"), ("", [relay], "0"),
+                ("r.example", [relay, other], ""), ("r.example", [by_mx, relay], "0"), ("s.example", [relay], "0")):
+            self.assertEqual(self.command.own_router({str(n): router for n, router in enumerate(routers)}, relays), expected)
+
+    def test_the_hosts_of_routers_and_transports(self) -> None:
+        path = self.write("hubs.txt", "# no.example: no.example\nkey.example: One.example::587:two.example byname\n"
+                                      "  three.example\n*.key.example four.example/MX\n")
+        for options, expected in (({"route_list": "a.example one.example::587 byname ; * two.example"}, "one two"),
+                                  ({"route_data": f"${{lookup{{$domain}}partial-lsearch*{{{path}}}}}"}, "one three two"),
+                                  ({"hosts": "one.example : 192.0.2.1", "fallback_hosts": "two.example"}, "one two")):
+            self.assertEqual(sorted(self.command.named_hosts(options)), [f"{name}.example" for name in expected.split()])
+
     def test_check_names_a_limit_for_an_alias(self) -> None:
-        routers = "hub router:\nroute_list = a.example relay.example::587 byname ; b.example plain.example\n"
+        names = {"relay.example", "plain.example"}
         limits = {"relay.example": {"[relay]"}, "plain.example": {"[plain]"}}
         self.command.host_limits = lambda host: limits.get(host, set())
         with unittest.mock.patch("socket.getaddrinfo", lambda name, *_, **__: [(0, 0, 0, name.replace("relay", "pool"))]):
-            self.assertRegex("\n".join(self.command.alias_problems(routers, [])), r"^\[relay\] does not .* pool.example: .*$")
-            self.assertEqual(self.command.alias_problems(routers, ["relay.example"]), [])
+            self.assertRegex("\n".join(self.command.alias_problems(names, [])), r"^\[relay\] does not .* pool.example: .*$")
+            self.assertEqual(self.command.alias_problems(names, ["relay.example"]), [])
 
     def test_queue_runs(self) -> None:
         debian, rhel = self.command.DEFAULTS = self.path("default"), self.path("sysconfig")
