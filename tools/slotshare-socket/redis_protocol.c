@@ -667,7 +667,7 @@ static bool count_messages(struct service *service, struct client *client, const
     while (lease != NULL && lease->segment != service->segment.generation) {
         lease = lease->next;
     }
-    /* After an error, KumoMTA treats the message as if its delivery had failed. */
+    /* Answer no errors from here on, because KumoMTA would count a failed delivery. */
     if (service->segment.handle == NULL) {
         append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
@@ -682,12 +682,12 @@ static bool count_messages(struct service *service, struct client *client, const
         return true;
     }
     service_handle_error(service, result);
-    const char *reason = lease != NULL
-                             ? explain(service, result, &why)
-                             : "no slot has this name: use it in additional_connection_limits, too";
+    const char *reason = lease != NULL ? explain(service, result, &why)
+                                       : "no slot has this name: unless this service has just "
+                                         "started, use it in additional_connection_limits, too";
     log_reason(service, name, reason);
     if (result != SLOTSHARE_FULL) {
-        client_append(client, "-ERR slotshare: %s\r\n", reason);
+        append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
     }
     limited->refused_at = limited->refused_at != 0 ? limited->refused_at : service_clock();
