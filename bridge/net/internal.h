@@ -107,6 +107,8 @@ void publisher_serve(struct net *net, uint64_t now_ms);
 /** Allow connections of a member, also long after its removal, because it must be able to learn
  * that. Without TLS every name is allowed. */
 void publisher_allow_member(struct net *net, const char *name);
+/** End the connections whose certificates are revoked now. */
+void publisher_refuse_revoked(struct net *net);
 /** A node is not a member any more. Its present connections do not ask to join again. */
 void publisher_dismiss(struct net *net, const char *name);
 

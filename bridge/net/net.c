@@ -41,6 +41,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     } else {
         tls_side_close(net->tls); /* open connections use it until they end */
         net->tls = side;
+        publisher_refuse_revoked(net);
     }
     for (uint32_t i = 0; !same && i < NET_MEMBERS_MAX; i++) {
         if (net->subscriber[i].used && net->subscriber[i].tls != NULL) {

@@ -497,6 +497,15 @@ bool net_visitor(const struct net *net, size_t i, char *name) {
     return name[0] != '\0';
 }
 
+void publisher_refuse_revoked(struct net *net) {
+    for (size_t i = 0; i < net->connections; i++) {
+        struct connection *c = net->connection[i];
+        if (c->has_session && !c->ended && tls_is_revoked(net->tls, &c->session)) {
+            connection_refuse(c, REFUSAL_REVOKED);
+        }
+    }
+}
+
 void publisher_dismiss(struct net *net, const char *name) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];

@@ -30,6 +30,9 @@ static const struct {
     [REFUSAL_LEFT] = {"left", "it closed the connection before its greeting was complete"},
     [REFUSAL_SILENT] = {"silent", "it did not greet in time"},
     [REFUSAL_TOO_MANY] = {"too-many", "more connections than members need"},
+    [REFUSAL_REVOKED] = {"revoked",
+                         "its certificate is revoked, as that of a host that was removed "
+                         "or replaced: stop its mail server and its bridge"},
 };
 
 const char *refusal_code(enum refusal why) {

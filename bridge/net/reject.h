@@ -24,6 +24,7 @@ enum refusal {
     REFUSAL_LEFT,            /**< it disconnected before its greeting was complete */
     REFUSAL_SILENT,          /**< it did not greet in time, or its place was needed */
     REFUSAL_TOO_MANY,        /**< more connections than members need */
+    REFUSAL_REVOKED,         /**< its certificate is in a revocation list of our ca */
     REFUSALS
 };
 

@@ -2,9 +2,11 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """slotshare init, join and enroll, with real bridges on loopback."""
+import contextlib
 import json
 import os
 import random
+import re
 import socket
 import ssl
 import subprocess
@@ -18,9 +20,10 @@ from bridges import BUILD, PATIENCE, SLOTSHARE, Cluster, Node, free_ports, wait_
 
 sys.path.insert(0, os.path.join(BUILD, "share", "slotshare"))
 from enrollment import base, certificates, config, protocol, renewal  # noqa: E402
-from enrollment.host import Host  # noqa: E402
+from enrollment.host import Host, files_of  # noqa: E402
 
 DAY = 86400
+SUBSCRIBER, PUBLISHER = b"\0SP\0\0\x21\0\0", b"\0SP\0\0\x20\0\0"
 
 
 class Member(Node):
@@ -77,8 +80,27 @@ class Member(Node):
     def files(self):
         return {str(path): path.read_bytes() for path in self.etc.rglob("*") if path.is_file()}
 
+    def trust(self):
+        """Fetch ca.pem, and load it now."""
+        self.renew()
+        assert self.ask("reload", "--wait", "0")[0] in (0, 75)
+
+    def listen_as(self, other):
+        """Subscribe to this bridge with the certificate of another host."""
+        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+        context.load_cert_chain(other.etc / "node.pem", other.etc / "node.key")
+        stream = context.wrap_socket(socket.create_connection(("127.0.0.1", int(self.port)), PATIENCE))
+        stream.sendall(SUBSCRIBER)
+        return stream
+
+    def admits(self, other):
+        with contextlib.suppress(ConnectionError, ssl.SSLError), self.listen_as(other) as stream:
+            return stream.recv(len(PUBLISHER)) == PUBLISHER
+        return False
+
     def renew(self, days=0):
-        """What the service does each hour, so many days from now."""
+        """What the service does each minute, so many days from now."""
         with mock.patch("time.time", return_value=time.time() + days * DAY):
             return renewal.renew(Host({"config": self.config}))
 
@@ -121,9 +143,9 @@ class Life(Case):
     def test_from_one_host_to_a_lost_first_host(self):
         cluster = self.cluster
         first = self.host("mta1", "; my limits\n" + Cluster.LIMITS)
-        drop_in = '[host "other.example"]\ncluster_max_outbound_connections = 6\n'
+        drop_in = '; caf\udce9\n[host "other.example"]\ncluster_max_outbound_connections = 6\n'
         (first.etc / "slotshare.ini.d").mkdir()
-        (first.etc / "slotshare.ini.d/more.ini").write_text(drop_in)
+        (first.etc / "slotshare.ini.d/more.ini").write_text(drop_in, errors="surrogateescape")
         first.start()
         worker = cluster.worker(0)
         self.assertEqual(worker.take(3), 3)
@@ -132,7 +154,7 @@ class Life(Case):
         self.assertEqual(first.members(), ["mta1"])
 
         second = self.add(self.host("mta2", Cluster.LIMITS), invitation)
-        self.assertEqual((second.etc / "slotshare.ini.d/more.ini").read_text(), drop_in)
+        self.assertEqual((second.etc / "slotshare.ini.d/more.ini").read_text(errors="surrogateescape"), drop_in)
         self.assertIn("; my limits\n", Path(second.config).read_text())
         self.assertEqual(second.command("init")[0], 1, "only the CA host invites")
 
@@ -154,10 +176,17 @@ class Life(Case):
         with self.subTest("renewal"):
             self.assertEqual(second.renew(days=100), "")
             self.assertIn("renewed", second.renew(days=130))
+            issued = (second.etc / "node.pem").read_text()
+            second.renew(days=130)
+            self.assertEqual((second.etc / "node.pem").read_text(), issued, "a wrong clock gets a certificate each minute")
             end = first.status()["certificates_end"]
             first_record = first.etc / "enrollment/member.json"
-            first_record.write_text(first_record.read_text().replace('"days": 365', '"days": 500'))
-            self.assertEqual(third.command("enroll", "--renew")[0], 0)
+            first_record.write_text(first_record.read_text().replace('"days": 365', '"days": 20'))
+            third.command("enroll", "--renew")
+            third.trust()
+            (advice,) = wait_for("the warning", lambda: [one for one in third.status()["trouble"] if one["kind"] == "certificate"])
+            first_record.write_text(first_record.read_text().replace('"days": 20', '"days": 500'))
+            self.assertEqual(third.command(*advice["command"].split()[1:])[0], 0)
             wait_for("the bridge to load it", lambda: third.status()["certificates_end"] > end + 100 * DAY)
 
         # A dead host is replaced by the same command, and its files are of no use any more.
@@ -168,6 +197,13 @@ class Life(Case):
         self.refused(self.host("mta3", label="elsewhere"), invitation, "--replace")
         new_third = self.add(self.host("mta3", label="new", port=third.port), invitation)
         self.assertIn("does not know this member", third.command("enroll", "--renew")[1])
+        self.refused(third, first.invite(), "has the state of a cluster")
+        with second.listen_as(third) as before:  # its open connection ends, too
+            self.assertEqual(before.recv(len(PUBLISHER)), PUBLISHER)
+            second.trust()
+            wait_for("the refusal", lambda: second.status()["refused"].get("revoked"))
+        self.assertFalse(second.admits(third))
+        self.assertTrue(second.admits(new_third))
 
         # The first host is lost for good.
         worker.close()
@@ -230,10 +266,14 @@ class Refusals(Case):
                 self.assertRegex(answer, b"^$|refused")
         self.assertEqual((first.files(), first.members()), (before, ["mta1"]))
 
-        # After all that, and beside a client that says nothing, the token works. Once.
-        with socket.create_connection(server):
+        # After all that the token works, once, beside a client that says nothing and one that never says "go".
+        slow = protocol.connect(*server, pin)
+        with socket.create_connection(server), slow.connection, socket.create_server(("127.0.0.1", good["port"])):
+            self.assertIn("files", slow.ask(**good))
             status, out = second.command("join", "--port", second.port, address, "-", input=token + "\n")
-        self.assertEqual(status, 0, out)
+            self.assertEqual(status, 0, out)
+            with self.assertRaisesRegex(base.Failure, "wrong, used or expired"):  # so the join has not waited for its end
+                slow.ask(command="go")
         self.refused(self.host("mta3"), invitation, "wrong, used or expired")
         self.assertNotIn("Traceback", Path(first.log_file + ".enroll").read_text())
 
@@ -241,6 +281,38 @@ class Refusals(Case):
         self.add(second, first.invite())
         self.assertEqual(first.ask("member", "remove", "mta2", "--wait", "150")[0], 0)
         self.assertIn("not a member", second.command("enroll", "--renew")[1])
+        first.trust()
+        self.assertFalse(first.admits(second))
+
+    def test_a_bridge_does_not_listen_to_a_revoked_certificate(self):
+        first, second = self.host("mta1", Cluster.LIMITS), self.host("mta2")
+        self.add(second, self.found(first))
+        second.kill()
+        first.stop_service()
+        serial = certificates.serial((second.etc / "node.pem").read_text())
+        ca = (first.etc / "enrollment/ca.pem").read_text()
+        (first.etc / "ca.pem").write_text(certificates.revocation_list([serial], ca, first.etc / "enrollment/ca.key") + ca)
+        first.kill()
+        first.start()
+        second.start()
+        wait_for("the reason", lambda: re.search("event=member_unreachable member=mta2 .*is revoked", first.log()))
+        self.assertFalse(first.says("event=member_connected"))
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_a_mail_server_cannot_read_the_files(self):
+        first = self.host("mta1", Cluster.LIMITS)
+        self.found(first)
+        self.assertIn(Cluster.LIMITS, Host({"config": first.config}).committed()[""])
+        for path in (self.cluster.directory, first.directory, f"{first.directory}/{first.segment}.admin"):
+            os.chmod(path, 0o777 if path.endswith(".admin") else 0o711)
+        with socket.socket(socket.AF_UNIX) as client:
+            os.seteuid(65534)
+            try:
+                client.connect(f"{first.directory}/{first.segment}.admin")
+            finally:
+                os.seteuid(0)
+            client.sendall(b'{"slotshare": 1, "command": "files"}\n')
+            self.assertIn(b"only root and the user of the bridge", client.recv(65536))
 
     def test_init_changes_nothing_if_it_cannot_finish(self):
         for name, limits, status in (("broken", "[host]\nx = y\n", 78), ("own", "[cluster]\nmember own = tls+tcp://a:1\n", 1)):
@@ -253,17 +325,20 @@ class Refusals(Case):
 class Parsers(unittest.TestCase):
     def test_mutated_input(self):
         """Each parser returns or refuses, and no file name from the network leaves its directory."""
-        state = ("; slotshare state 1: epoch 1\n[node]\nname = a\n[cluster]\nmember a = tls+tcp://a:1\n;; file /etc/x.d/b.ini\n"
-                 "[global]\nx = 1\n[changes]\nversion = 1\n; written by slotshare 0.3.0\n")
+        text = "[node]\nname = a\n[cluster]\nmember a = tls+tcp://a:1\n[global]\nx = 1\n"
+
+        def name_a_file(name):
+            answer = {"files": [{"name": name.encode(errors="surrogateescape").hex(), "text": ""}]}
+            self.assertFalse([name for name in files_of(json.dumps(answer)) if "/" in name or name.startswith(".")])
 
         def edit(text):
-            files = config.from_state(text) or {"": ""}
-            self.assertFalse([name for name in files if "/" in name or name.startswith(".")])
+            files = {"": text}
             self.assertEqual(config.get(config.put(config.without_section(files, "node"), "node", {"name": "b"}), "node", "name"), "b")
             config.limits(config.with_members(files, {"member b": "tls+tcp://b:1"}))
 
         chance = random.Random(1)
-        for seed, parser in ((protocol.make_token("ab" * 32, "a" * 32), protocol.read_token), (state, edit),
+        for seed, parser in ((protocol.make_token("ab" * 32, "a" * 32), protocol.read_token), (text, edit), ("b.ini", name_a_file),
+                             ('{"files": [{"name": "", "text": "61"}]}', files_of),
                              ("[::1]:7947", lambda text: protocol.split_address(text, 1))):
             for _ in range(2000):
                 letters = list(seed)

@@ -4,6 +4,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "bridge/daemon/admin/files_query.h"
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/config/push.h"
@@ -185,6 +186,7 @@ static const struct {
     {"member-dead", answer_dead, false},
     {"nodes", admin_answer_nodes, true},
     {"from", admin_answer_from, false},
+    {"files", admin_answer_files, false},
     {"events", answer_events, true},
     {"history", answer_history, true},
     {"changes", answer_changes, true},

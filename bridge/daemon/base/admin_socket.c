@@ -188,6 +188,13 @@ bool admin_receive(struct admin *admin, json_t **request, const char **command) 
     return *request != NULL;
 }
 
+bool admin_is_privileged(const struct admin *admin) {
+    struct ucred peer = {0};
+    socklen_t size = sizeof peer;
+    return getsockopt(admin->answering->fd, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 &&
+           (peer.uid == 0 || peer.uid == geteuid());
+}
+
 void admin_reply(struct admin *admin, json_t *reply) {
     struct client *client = admin->answering;
     const bool ok = json_object_get(reply, "errors") == NULL;

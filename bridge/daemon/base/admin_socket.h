@@ -42,6 +42,9 @@ bool admin_receive(struct admin *admin, json_t **request, const char **command);
  * request; NULL: *why says what is wrong. */
 json_t *admin_parse_request(const char *line, size_t size, const char **command, const char **why);
 
+/** Return whether the last request is from root, or from the user of the bridge. */
+bool admin_is_privileged(const struct admin *admin);
+
 /** Answer the last request. Takes ownership of the reply, an object. */
 void admin_reply(struct admin *admin, json_t *reply);
 

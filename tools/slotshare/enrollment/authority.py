@@ -3,21 +3,29 @@
 
     ca.key, ca.pem  the CA
     tokens/HASH     an unused token, and when it expires. Removing the file uses the token, which is atomic
-    members/NAME    the hash of the member's secret, and whether it trusts this CA and has a certificate of it
+    members/NAME    the hash of the member's secret, its certificates, and whether it trusts this CA and uses one of them
+    revoked.json    the certificates of hosts that were replaced, and the last revocation list (CRL)
+    earlier.pem     the CAs before 'slotshare init --new-ca', and their CRLs
+
+The CRL has the certificates of replaced hosts, and of those that are no members now. So 'slotshare member add' makes the
+certificate of a removed member valid again. Members get the CRL as a part of ca.pem.
 
 After 'slotshare init --new-ca', the CA changes in three steps, so that members can always connect. First every member
 trusts both CAs. Then the cluster is 'ready', and each gets a certificate of the new CA. When all use one, the old CA leaves ca.pem.
 """
 from __future__ import annotations
 
+import contextlib
+import fcntl
 import hmac
 import math
+import os
 import re
 import secrets
 import shutil
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 from . import certificates, config, protocol
 from .base import LATER, REFUSED, Failure, read, sync_directory, write
@@ -25,6 +33,7 @@ from .host import COMMIT_SECONDS, Host, load, store, wait_for
 from .protocol import NAME, Channel, Message, field
 
 CONTACT_SECONDS = 5  # for a bridge that is busy, or has just started
+GO_SECONDS = 120  # for a client to check the offer
 BAD_TOKEN = "the token is wrong, used or expired. 'slotshare init' on the CA host prints a new one"
 
 
@@ -32,40 +41,96 @@ def refuse(text: str) -> Failure:
     return Failure(REFUSED, text)
 
 
+def unexpired(record: Message) -> dict[str, int]:
+    """Return the serial numbers of its certificates, and when each expires. Some member's clock may be a day behind."""
+    return {serial: end for serial, end in record.get("certificates", {}).items() if end + certificates.BACKDATED > time.time()}
+
+
 class Authority:
     def __init__(self, host: Host) -> None:
         self.host = host
         self.key, self.certificate = host.enrollment / "ca.key", host.enrollment / "ca.pem"
         self.tokens, self.members = host.enrollment / "tokens", host.enrollment / "members"
+        self.revoked, self.earlier = host.enrollment / "revoked.json", host.enrollment / "earlier.pem"
         self.one_join = threading.Lock()  # each join needs the member list that the one before has committed
         self.last_join = "", 0.0
-        self.records = threading.Lock()
 
-    def create(self) -> str:
-        """Return the certificate of a new CA, which this host trusts in addition to earlier ones."""
+    @contextlib.contextmanager
+    def records(self) -> Iterator[None]:
+        """Exclude other threads, and 'slotshare enroll --renew'."""
+        descriptor = os.open(self.host.enrollment, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(descriptor)
+
+    def create(self, earlier: str) -> str:
+        """Return the certificate of a new CA. Members also trust the bundle `earlier` until all have moved."""
         key = certificates.new_key()
         certificate = certificates.new_authority(key)
         self.remove()
         self.host.enrollment.mkdir(mode=0o700, exist_ok=True)
         write(self.key, key, 0o400)
         write(self.certificate, certificate, 0o600)
+        if earlier:
+            write(self.earlier, earlier, 0o600)
         return certificate
 
     def remove(self) -> None:
         for directory in (self.tokens, self.members):
             shutil.rmtree(directory, ignore_errors=True)
-        for file in (self.key, self.certificate):
+        for file in (self.key, self.certificate, self.revoked, self.earlier):
             file.unlink(missing_ok=True)
 
-    def issue(self, request: str, name: str) -> str:
+    def sign(self, request: str, name: str) -> str:
         days = field(self.host.record() or {}, "days", int)
         return certificates.issue(request, name, days, read(self.certificate), self.key)
 
+    def issue(self, request: str, name: str) -> str:
+        return self.register(self.sign(request, name), name)
+
+    def reissue(self, request: str, name: str) -> str:
+        """A member with a wrong clock asks each minute, and so does one that waits for a new CA. Give it the same certificate
+        for a while, so that those which may have to be revoked stay few."""
+        last = (load(self.members / name) or {}).get("last", "")
+        start, end = certificates.validity(last) if last else (0, 0)
+        if start <= time.time() < start + (end - start) / 100 and certificates.have_same_key(last, request):
+            return str(last)
+        return self.issue(request, name)
+
+    def register(self, certificate: str, name: str) -> str:
+        """Note a certificate before it leaves this host, so that it can be revoked."""
+        with self.records():
+            record = load(self.members / name) or {}
+            issued = {**unexpired(record), certificates.serial(certificate): certificates.validity(certificate)[1]}
+            store(self.members / name, {**record, "certificates": issued, "last": certificate})
+        return certificate
+
+    def bundle(self, members: dict[str, Message]) -> str:
+        """Return what the members need in ca.pem."""
+        with self.records():
+            if not self.lacking(members, "uses"):
+                self.earlier.unlink(missing_ok=True)
+            revoked = load(self.revoked) or {}
+            removed = [load(path) or {} for path in self.members.glob("[!.]*") if path.name not in members]
+            serials = sorted(serial for record in (revoked, *removed) for serial in unexpired(record))
+            if serials != revoked.get("listed", []):
+                crl = certificates.revocation_list(serials, read(self.certificate), self.key) if serials else ""
+                revoked = {"certificates": unexpired(revoked), "listed": serials, "crl": crl}
+                store(self.revoked, revoked)
+            return read(self.earlier) + read(self.certificate) + str(revoked.get("crl", ""))
+
     def enroll(self, name: str, is_new: bool) -> str:
-        """Return a member's new secret. The one before, perhaps of a host that it replaces, is void."""
+        """Return a member's new secret. The one before is void, and so are the certificates of a host that it replaces."""
         secret = secrets.token_hex(32)
-        with self.records:
-            store(self.members / name, {"secret": protocol.digest(secret), "trusts": is_new, "uses": is_new})
+        with self.records():
+            before = unexpired(load(self.members / name) or {})
+            if is_new and before:
+                revoked = load(self.revoked) or {}
+                store(self.revoked, {**revoked, "certificates": unexpired(revoked) | before})
+            store(self.members / name, {"secret": protocol.digest(secret), "trusts": is_new, "uses": is_new,
+                                        "certificates": {} if is_new else before})
         return secret
 
     def lacking(self, members: dict[str, Message], what: str) -> list[str]:
@@ -123,41 +188,61 @@ class Authority:
         members = self.current_members()
         if name not in members:
             raise refuse(f"{name} is not a member any more")
-        with self.records:
+        with self.records():
             self.authenticate(message)  # a join may have replaced this member meanwhile
             record = load(self.members / name) or {}
             progress = {what: field(message, what, bool) for what in ("trusts", "uses")}
             if {**record, **progress} != record:
                 store(self.members / name, {**record, **progress})
-        return {"certificate": self.issue(request, name) if request else "", "ready": not self.lacking(members, "trusts"),
-                "ca": read(self.host.ca if self.lacking(members, "uses") else self.certificate)}
+        issue = self.issue if message.get("now") else self.reissue
+        return {"certificate": issue(request, name) if request else "", "ready": not self.lacking(members, "trusts"),
+                "ca": self.bundle(self.current_members())}
 
     def join(self, channel: Channel, message: Message, log: Callable[[str], None]) -> None:
+        """Never wait for the client or its port while holding the lock, because all other joins would wait, too."""
         name, token = field(message, "name", str), field(message, "token", str)
         address = field(message, "host", str), field(message, "port", int)
         if not NAME.fullmatch(name) or not protocol.is_host(address[0]) or not 0 < address[1] < 65536:
             raise refuse("the name or the address of the new member is not valid")
         url = protocol.bridge_url(*address)
-        with self.one_join:
-            self.await_last_join(name)
-            self.check_token(token)
-            certificate = self.issue(field(message, "request", str), name)  # also proves that the client has the request's key
-            wait_for(lambda: all(map(self.is_in_contact, self.current_members().values())), CONTACT_SECONDS)
-            members = self.current_members()
-            is_new = not (name in members and members[name]["member_now"] and self.is_same_host(message, name))
-            if is_new:
-                self.check_newcomer(message, members, url)
-            channel.send(**self.configuration({name: url} if is_new else {}))
-            if channel.receive().get("command") != "go":
-                return
-            self.check_token(token)  # the client decides how long its "go" takes
-            self.use_token(token)
-            if is_new:
-                self.admit(name, url, replaces=name in members and members[name]["member_now"])
-            log(f"{name} joins at {url}" if is_new else f"{name} is enrolled again")
-            channel.send(certificate=certificate, secret=self.enroll(name, is_new), ca=read(self.host.ca), ready=is_new,
-                         **self.configuration({name: url} if is_new else {}))
-            self.last_join = name, time.monotonic()
+        certificate = self.sign(field(message, "request", str), name)  # also proves that the client has the request's key
+        checked = None  # the members whose ports the client has tried
+        while True:
+            with self.one_join:
+                is_new, replaces = self.check_join(message, url)
+                offer = self.configuration({name: url} if is_new else {})
+                if offer["members"] == checked:
+                    self.use_token(token)
+                    if is_new:
+                        self.admit(name, url, replaces)
+                    log(f"{name} joins at {url}" if is_new else f"{name} is enrolled again")
+                    answer = {"secret": self.enroll(name, is_new), "certificate": self.register(certificate, name),
+                              "ca": self.bundle(self.current_members() | {name: {}}), "ready": is_new,
+                              **self.configuration({name: url} if is_new else {})}
+                    self.last_join = name, time.monotonic()
+                    break
+            if is_new and checked is None and (why := protocol.unreachable(*address)):
+                raise refuse(f"the CA host cannot connect to {url}: {why}. Open that port, or name another address with --address")
+            with protocol.deadline(channel.connection, GO_SECONDS):
+                channel.send(**offer)
+                if channel.receive().get("command") != "go":
+                    return
+            checked = offer["members"]
+        channel.send(**answer)
+
+    def check_join(self, message: Message, url: str) -> tuple[bool, bool]:
+        """Return whether the host is new, and whether it replaces a member."""
+        name = message["name"]
+        self.check_token(message["token"])
+        self.await_last_join(name)
+        self.check_token(message["token"])  # it may have expired meanwhile
+        wait_for(lambda: all(map(self.is_in_contact, self.current_members().values())), CONTACT_SECONDS)
+        members = self.current_members()
+        exists = name in members and members[name]["member_now"]
+        if exists and self.is_same_host(message, name):
+            return False, False
+        self.check_newcomer(message, members, url)
+        return True, exists
 
     def await_last_join(self, name: str) -> None:
         """Give the host that was admitted last the time to start its bridge, unless this is its second attempt."""
@@ -169,7 +254,7 @@ class Authority:
         """Does the request come from the holder of this member's key?"""
         old = field(message, "certificate", str)
         return bool(old) and certificates.is_signed_by(old, read(self.host.ca), name) and \
-            certificates.have_same_key(old, message["request"])
+            certificates.have_same_key(old, message["request"]) and certificates.serial(old) not in unexpired(load(self.revoked) or {})
 
     def check_newcomer(self, message: Message, members: dict[str, Message], url: str) -> None:
         """Refuse a join that could not be committed, because it would keep the others at lower shares."""
@@ -196,8 +281,6 @@ class Authority:
             raise refuse(f"these members do not trust the new CA yet: {', '.join(lacking)}. Run 'slotshare join' there first")
         if before is None and not wait_for(lambda: "pending" not in self.host.status(), 30):
             raise refuse("the members have not agreed on a change yet; 'slotshare status' says what they wait for")
-        if why := protocol.unreachable(message["host"], message["port"]):
-            raise refuse(f"the CA host cannot connect to {url}: {why}. Open that port, or name another address with --address")
 
     def admit(self, name: str, url: str, replaces: bool) -> None:
         reason = "--reason", "slotshare join"

@@ -36,7 +36,7 @@ copy_extensions = none
 commonName = supplied
 [authority]
 basicConstraints = critical, CA:TRUE, pathlen:0
-keyUsage = critical, keyCertSign, digitalSignature
+keyUsage = critical, keyCertSign, cRLSign, digitalSignature
 subjectKeyIdentifier = hash
 [member]
 basicConstraints = critical, CA:FALSE
@@ -87,6 +87,18 @@ def new_authority(key: str) -> str:
 
 def issue(csr: str, name: str, days: int, ca: str, ca_key: Path) -> str:
     return sign(csr, name, days, "-cert", "ca", "-keyfile", str(ca_key), "-extensions", "member", "-subj", "/CN=slotshare", ca=ca)
+
+
+def revocation_list(serials: list[str], ca: str, ca_key: Path) -> str:
+    """Return a CRL that is valid at all times, because bridges refuse every certificate under one that is not."""
+    index = "".join(f"R\t491231235959Z\t000101000000Z\t{serial}\tunknown\t/CN=slotshare\n" for serial in serials)
+    return openssl("ca", "-gencrl", "-config", "settings", "-cert", "ca", "-keyfile", str(ca_key),
+                   "-crl_lastupdate", "20000101000000Z", "-crl_nextupdate", "99991231235959Z",
+                   ca=ca, index=index, settings=SETTINGS.format(name="none"))
+
+
+def serial(certificate: str) -> str:
+    return openssl("x509", "-in", "it", "-noout", "-serial", it=certificate).strip().partition("=")[2]
 
 
 def pin(certificate: str) -> str:

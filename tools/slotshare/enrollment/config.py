@@ -74,18 +74,3 @@ def limits(files: Files) -> list[str]:
     found = [(name, *setting(line)) for text in files.values() for name, line in lines(text)
              if name not in ("node", "cluster") and not HEADER.match(line)]
     return [f"[{name}] {key.lower()} = {' '.join(value.split())}" for name, key, value in found if key]
-
-
-def from_state(text: str) -> Files | None:
-    """Return the files in a state file of the bridge, without runtime overrides. None: it has another format."""
-    head, _, rest = text.partition("\n")
-    if not head.startswith("; slotshare state 1: "):
-        return None
-    rest = rest.partition("\n[changes]\n")[0]
-    parts = re.split(r"(?m)^;; file (.*)\n", re.sub(r"\n; written by slotshare \S+\n\Z", "", rest))
-    files = {"": parts[0]}
-    for path, content in zip(parts[1::2], parts[2::2]):
-        name = path.rpartition("/")[2]
-        name = name if DROP_IN.fullmatch(name) else ""
-        files[name] = files.get(name, "") + content
-    return files

@@ -20,8 +20,9 @@ HELP = """Usage: slotshare enroll [OPTION]...
 Keep the certificates of 'slotshare init' and 'slotshare join' valid.
 
 This is the service slotshare-enroll, which both commands start. It renews this member's
-certificate after a third of its lifetime. On the CA host, it also answers joins and renewals.
-Mail does not depend on it until a certificate expires.
+certificate after a third of its lifetime, and fetches the list of revoked certificates each
+minute. On the CA host, it also answers joins and renewals. Mail does not depend on it until a
+certificate expires.
 
 Options:
   -c, --config FILE       the configuration (default: /etc/slotshare/slotshare.ini)
@@ -40,7 +41,7 @@ Exit status:
 
 STRANGERS_MAX, STRANGERS_PER_ADDRESS = 128, 8
 STRANGER_SECONDS, CLIENT_SECONDS = 20, 120
-CONTACT_SECONDS, RETRY_SECONDS, TICK_SECONDS, LOG_SECONDS = 3600, 60, 5, 10
+CONTACT_SECONDS, TICK_SECONDS, LOG_SECONDS = 60, 5, 10
 
 
 def log(text: str) -> None:
@@ -94,16 +95,10 @@ class Server:
         channel = None
         try:
             try:
-                with plain.dup() as twin:  # a timeout applies to each read, so only a shutdown bounds their sum
-                    timer = threading.Timer(STRANGER_SECONDS, shut_down, [twin])
-                    timer.start()
-                    try:
-                        plain.settimeout(CLIENT_SECONDS)
-                        channel = protocol.Channel(self.context.wrap_socket(plain, server_side=True), protocol.REQUEST_MAX)
-                        message = channel.receive()
-                    finally:
-                        timer.cancel()
-                        timer.join()
+                with protocol.deadline(plain, STRANGER_SECONDS):
+                    plain.settimeout(CLIENT_SECONDS)
+                    channel = protocol.Channel(self.context.wrap_socket(plain, server_side=True), protocol.REQUEST_MAX)
+                    message = channel.receive()
                 self.authority.authenticate(message)
                 known = True
             finally:
@@ -127,25 +122,20 @@ class Server:
             (channel.connection if channel is not None else plain).close()
 
 
-def shut_down(connection: socket.socket) -> None:
-    with contextlib.suppress(OSError):
-        connection.shutdown(socket.SHUT_RDWR)
-
-
 def keep_renewed(host: Host) -> None:
     """Go by the wall clock, as certificates do, and also notice when it is set."""
-    last, pause, problem = 0.0, 0, ""
+    last, problem = 0.0, ""
     while True:
-        if not last <= time.time() < last + pause:
+        if not last <= time.time() < last + CONTACT_SECONDS:
             last = time.time()
             try:
                 if changes := renewal.renew(host):
                     log(changes)
-                pause, problem = RETRY_SECONDS if renewal.is_changing_ca(host) else CONTACT_SECONDS, ""
+                problem = ""
             except (Failure, OSError) as error:
                 if str(error) != problem:
                     log(f"cannot renew now, and will try again: {error}")
-                pause, problem = RETRY_SECONDS, str(error)
+                problem = str(error)
         time.sleep(TICK_SECONDS)
 
 

@@ -62,6 +62,19 @@ def store(path: Path, record: Message) -> None:
     write(path, json.dumps({**record, "format": FORMAT}, indent=2) + "\n", 0o600)
 
 
+def files_of(line: bytes) -> config.Files:
+    """Read the bridge's answer to the command "files"."""
+    files: config.Files = {}
+    try:
+        for file in json.loads(line)["files"]:
+            name, text = (bytes.fromhex(file[key]).decode("utf-8", "surrogateescape") for key in ("name", "text"))
+            name = name if config.DROP_IN.fullmatch(name) else ""
+            files[name] = files.get(name, "") + text
+    except (ValueError, KeyError, TypeError):
+        raise Failure(UNAVAILABLE, "the bridge of the CA host has not sent its configuration; restart it, and try again") from None
+    return files
+
+
 def default_address() -> str:
     """Return the IPv4 address of the interface with the default route, or of the only one."""
     routes = [line.split() for line in read(Path("/proc/net/route")).splitlines()[1:]]
@@ -175,13 +188,19 @@ class Host:
 
     def committed(self) -> config.Files:
         """Return the configuration that the cluster runs. The file in /etc may be a draft, or outdated."""
-        path = self.committed_path()
-        # The bridge's user must not be able to make us pass on another file.
-        with open(os.open(path, os.O_RDONLY | os.O_NOFOLLOW | os.O_NONBLOCK), "rb") as file:
-            files = config.from_state(file.read().decode("utf-8", "surrogateescape"))
-        if files is None:
-            raise Failure(UNAVAILABLE, f"{path} on the CA host is of another version; restart slotshare-enroll there")
-        return files
+        files = self.files()
+        directory = config.get(files, "node", "directory") or os.environ.get("SLOTSHARE_DIR") or "/run/slotshare"
+        path = f"{directory}/{self.segment(files)}.admin"
+        with socket.socket(socket.AF_UNIX) as bridge:
+            bridge.settimeout(COMMIT_SECONDS)
+            bridge.connect(path)
+            # Mail servers can write to that directory, and must not choose the configuration of a new host.
+            _, user, _ = struct.unpack("iII", bridge.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+            if user not in (0, self.committed_path().parent.stat().st_uid):
+                raise Failure(UNAVAILABLE, f"{path} on the CA host belongs to user {user}, and not to the bridge; restart the bridge")
+            bridge.sendall(b'{"slotshare": 1, "command": "files"}\n')
+            with bridge.makefile("rb") as lines:
+                return files_of(lines.readline())
 
     def slotshare(self, command: str, *words: str) -> tuple[int, str]:
         files = self.files()

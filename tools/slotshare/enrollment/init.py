@@ -57,8 +57,9 @@ def check_port(host: Host, address: str, port: int) -> None:
 
 def create_authority(host: Host, name: str, address: str, port: int, days: int, is_new: bool) -> Authority:
     authority = Authority(host)
-    ca = authority.create()
-    host.save_public(host.ca, ca if is_new else "".join(certificates.split(read(host.ca))) + ca)
+    earlier = "" if is_new else read(host.ca).rstrip("\n") + "\n"
+    ca = authority.create(earlier)
+    host.save_public(host.ca, earlier + ca)
     host.save_record(name=name, host=address, port=port, pin=certificates.pin(ca), secret=authority.enroll(name, is_new),
                      authority=True, days=days)
     return authority

@@ -107,11 +107,12 @@ def main(words: list[str]) -> int:
     channel = protocol.connect(*server, pin)
     address = options.get("address") or channel.connection.getsockname()[0]
     with channel.connection, contextlib.nullcontext() if has_state else open_port(host, address, port):
-        offer = channel.ask(command="join", token=token, name=name, host=address, port=port, request=request,
-                            certificate=read(host.certificate), has_state=has_state, replace="replace" in options)
-        if not has_state:
-            check_offer(host, offer, name)
-        answer = channel.ask(command="go")
+        answer = channel.ask(command="join", token=token, name=name, host=address, port=port, request=request,
+                             certificate=read(host.certificate), has_state=has_state, replace="replace" in options)
+        while "secret" not in answer:
+            if not has_state:
+                check_offer(host, answer, name)
+            answer = channel.ask(command="go")
 
     renewal.check_answer(answer, request, name, pin)
     host.save_record(name=name, host=server[0], port=server[1], pin=pin, secret=field(answer, "secret", str))

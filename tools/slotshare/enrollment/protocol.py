@@ -6,19 +6,23 @@ server. The first message of a client has a secret, and the server reads nothing
 
     join:   token, name, host, port, request, certificate, has_state, replace  ->  members, files
             go                                                       ->  certificate, ready, ca, secret, members, files
-    renew:  name, secret, trusts, uses, request                      ->  certificate, ready, ca
+    renew:  name, secret, trusts, uses, request, now                 ->  certificate, ready, ca
 
-An answer with "refused" ends the exchange. A join changes nothing before "go".
+An answer with "refused" ends the exchange. A join changes nothing before "go". If another host has joined meanwhile, the
+answer to "go" is a new offer, which needs another "go".
 """
 from __future__ import annotations
 
 import base64
+import contextlib
 import hashlib
 import ipaddress
 import json
 import re
 import socket
 import ssl
+import threading
+from collections.abc import Iterator
 from typing import Any, TypeVar
 
 from .base import REFUSED, UNAVAILABLE, USAGE, Failure, printable
@@ -92,6 +96,23 @@ def unreachable(host: str, port: int) -> str | None:
 def listen(host: str, port: int) -> socket.socket:
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     return socket.create_server(address, family=family)
+
+
+@contextlib.contextmanager
+def deadline(connection: socket.socket, seconds: float) -> Iterator[None]:
+    """Bound the time of all that the block sends and receives. A socket's timeout applies to each call."""
+    def shut_down() -> None:
+        with contextlib.suppress(OSError):
+            twin.shutdown(socket.SHUT_RDWR)
+
+    with socket.fromfd(connection.fileno(), connection.family, connection.type) as twin:
+        timer = threading.Timer(seconds, shut_down)
+        timer.start()
+        try:
+            yield
+        finally:
+            timer.cancel()
+            timer.join()
 
 
 def field(message: Message, name: str, kind: type[T]) -> T:

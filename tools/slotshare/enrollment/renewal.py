@@ -35,7 +35,8 @@ def renew(host: Host, now: bool = False) -> str:
     start, end = certificates.validity(certificate) if certificates.split(certificate) else (0, 0)
     due = now or not uses or not start - certificates.BACKDATED <= time.time() < start + (end - start) / 3
     request = certificates.request(read(host.key)) if due else ""
-    message = {"command": "renew", "name": name, "secret": record["secret"], "trusts": bool(ca), "uses": uses, "request": request}
+    message = {"command": "renew", "name": name, "secret": record["secret"], "trusts": bool(ca), "uses": uses, "request": request,
+               "now": now}
     if record.get("authority"):
         answer = Authority(host).renew(message)
     else:
@@ -52,7 +53,3 @@ def renew(host: Host, now: bool = False) -> str:
         host.save_public(host.ca, answer["ca"])
         changes.append(f"{host.ca}: updated")
     return "; ".join(changes)
-
-
-def is_changing_ca(host: Host) -> bool:
-    return len(certificates.split(read(host.ca))) != 1

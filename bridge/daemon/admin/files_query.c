@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/admin/files_query.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "conf/base/parser.h"
+
+static json_t *hex_of(const char *begin, const char *end) {
+    static const char digits[] = "0123456789abcdef";
+    const size_t size = (size_t)(end - begin);
+    char *text = malloc(2 * size + 1);
+    for (size_t i = 0; text != NULL && i < size; i++) {
+        text[2 * i] = digits[(unsigned char)begin[i] >> 4];
+        text[2 * i + 1] = digits[begin[i] & 15];
+    }
+    json_t *out = text != NULL ? json_stringn(text, 2 * size) : NULL;
+    free(text);
+    return out;
+}
+
+/* Undo conf_read(), which joins the files and puts a line with its path before each drop-in.
+ * @return NULL: out of memory */
+static json_t *split_files(const char *text, const char *end) {
+    static const char mark[] = "\n" FILES_MARK;
+    json_t *files = json_array();
+    const char *name = text;
+    const char *name_end = text;
+    for (;;) {
+        const char *next = memmem(name_end, (size_t)(end - name_end), mark, strlen(mark));
+        json_t *file = json_pack("{s:o, s:o}", "name", hex_of(name, name_end), "text",
+                                 hex_of(text, next != NULL ? next + 1 : end));
+        if (json_array_append_new(files, file) != 0) {
+            json_decref(files);
+            return NULL;
+        }
+        name_end = next != NULL ? memchr(next + 1, '\n', (size_t)(end - next - 1)) : NULL;
+        if (name_end == NULL) {
+            return files;
+        }
+        const char *slash = memrchr(next, '/', (size_t)(name_end - next));
+        name = slash != NULL ? slash + 1 : next + strlen(mark);
+        text = name_end + 1;
+    }
+}
+
+void admin_answer_files(struct daemon *daemon, const json_t *request, json_t *reply) {
+    const struct edition *committed = &daemon->configs.committed;
+    (void)request;
+    if (!admin_is_privileged(daemon->admin)) {
+        admin_refuse(reply, "only root and the user of the bridge may read its files");
+    } else if (committed->conf == NULL) {
+        admin_refuse(reply, "this new node has no committed configuration yet");
+    } else if (json_object_set_new(
+                   reply, "files",
+                   split_files(committed->text, committed->text + committed->file_size)) != 0) {
+        admin_refuse(reply, "the files cannot be sent: out of memory");
+    }
+}
