@@ -186,12 +186,15 @@ void trouble_add_table(struct troubles *out, const struct trouble_table *table, 
     }
 }
 
+/* Sizes belong to the segment. */
+#define NEXT_BOOT ", which takes effect at the next boot"
+
 static const struct trouble_table slots = {"slots", "further connections wait",
-                                           "raise slots in [node]"};
+                                           "raise slots in [node]" NEXT_BOOT};
 static const struct trouble_table owners = {"owners", "the mail of further processes waits",
-                                            "raise owners in [node]"};
+                                            "raise owners in [node]" NEXT_BOOT};
 static const struct trouble_table counters = {"counters", "mail to further receivers waits",
-                                              "raise counters_max in [node]"};
+                                              "raise counters_max in [node]" NEXT_BOOT};
 static const struct trouble_table lowerings = {
     "lowerings", "replies lower no further counter",
     "put the limits of 'slotshare override list' into the file, and clear them"};
