@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import re
+import select
 import signal
 import smtplib
 import socket
@@ -176,6 +177,56 @@ class Gate(Case):
         with self.assertRaisesRegex(smtplib.SMTPSenderRefused, "421.*slotshare.*a limit for messages"):
             for _ in range(2):
                 send(client)
+
+    def quota(self, messages: int, connections: int) -> None:
+        self.host.configure(limit(connections, 'limit "both"') + f"hosts = {MX} 198.18.5.2\n"
+                            f"cluster_outbound_throttle_messages = {messages}/3600\n")
+
+    def counted(self) -> Any:
+        return sum(counter["takes"] for counter in self.host.counters().values() if counter.get("seconds"))
+
+    def test_a_connection_without_a_message_uses_no_quota(self) -> None:
+        self.quota(2, 5)
+        self.host.gate()
+        for _ in range(2):
+            self.assertRaises(ConnectionRefusedError, self.open, 25, "198.18.5.2")
+            connect(self.host).quit()  # a health check
+            burst([self.host])
+        self.assertIn(b"421 4.3.2", self.open().recv(100))
+        self.expect(2, 2)
+
+    def test_a_connection_waits_while_others_have_reserved_the_quota(self) -> None:
+        def waits() -> bool:
+            with connect(self.host), self.begin() as second:
+                is_greeted = bool(select.select([second], [], [], 0.3)[0])
+            return not is_greeted
+        self.quota(1, 5)
+        self.host.gate()
+        eventually("the second one waits", waits)  # on a slow machine, a reservation expires
+        burst([self.host])
+
+    def test_a_waiter_that_sends_nothing_leaves_its_count_to_the_next(self) -> None:
+        def is_passed_on() -> bool:
+            busy, before = self.greeted(), self.counted()
+            dead = self.begin("198.18.5.2")
+            eventually("it waits", lambda: self.counter("limit:both")["waiting"])
+            busy.close()
+            self.assertRaises(ConnectionRefusedError, dead.recv, 100)
+            burst([self.host])
+            return bool(self.counted() == before + 1)
+        self.quota(100000, 1)
+        self.host.gate()
+        eventually("one message counts once", is_passed_on)  # a count is passed on only for a few seconds
+
+    def test_a_message_that_passes_while_the_gate_is_dead_counts(self) -> None:
+        self.quota(5, 5)
+        gate = self.host.gate()
+        with connect(self.host) as client:
+            gate.kill()
+            eventually("its rules are gone", lambda: self.tables() == ["slotshare_hold"])
+            send(client)
+            self.host.gate()
+        self.assertEqual(self.counted(), 1)
 
     def test_each_recipient_counts(self) -> None:
         def deliver(client: smtplib.SMTP, recipients: int) -> None:

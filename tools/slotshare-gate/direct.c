@@ -158,7 +158,7 @@ static void restore(const struct flow_state *state, uint32_t row) {
     struct tracked entry;
     /* The last reply of a leaving flow needs the gate, also if the receiver has closed meanwhile.
      */
-    const bool is_needed = flow_is_alive(state) ||
+    const bool is_needed = flow_is_alive(state) || state->owes_message ||
                            (state->stage == FLOW_LEAVING && conntrack_find(&state->tuple, &entry));
     struct flow *flow = is_needed && flow_find(&state->tuple) == NULL ? flow_add(state) : NULL;
     if (flow == NULL) {
@@ -197,6 +197,7 @@ static bool take_over(int kept) {
         if (flow->had_slot && result >= 0 && slots[count++].tag != 0) {
             flow->state.claim = CLAIM_HELD;
             supply.uses++;
+            messages_catch_up(flow);
         }
     }
     free(slots);

@@ -75,6 +75,7 @@ void flow_release(struct flow *flow, enum flow_claim claim) {
 void flow_end(struct flow *flow) {
     if (flow->state.stage != FLOW_GONE) {
         flow_drop_held(flow);
+        booking_cancel(flow);
         flow_release(flow, CLAIM_NEEDLESS);
         flow_store_erase(flow->row);
         *find_link(&flow->state.tuple) = flow->next;

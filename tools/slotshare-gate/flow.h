@@ -11,6 +11,7 @@
  * Each file calls only those before it:
  *
  *   flow_store.c      the file from which the next gate continues
+ *   flow_booking.c    room in rate limits for the first message
  *   flow.c            the table of flows, and what the kernel says about one
  *   flow_ending.c     refusing, closing and cutting a connection
  *   flow_messages.c   limits for messages and recipients
@@ -21,6 +22,7 @@
  */
 #include <urcu/list.h>
 
+#include "tools/lib/attempt.h"
 #include "tools/slotshare-gate/conntrack.h"
 #include "tools/slotshare-gate/gate.h"
 #include "tools/slotshare-gate/packet_queue.h"
@@ -66,6 +68,7 @@ struct flow_state {
     slotshare_slot slot;
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[NAME_BYTES], host[NAME_BYTES];
+    uint8_t owes_message; /**< its first message has not been counted */
 };
 
 /** A packet that waits in the kernel, and the gate's copy of it. */
@@ -73,6 +76,13 @@ struct held_packet {
     struct ticket ticket;
     struct packet packet; /**< bytes: NULL: no copy */
     int64_t since;
+};
+
+struct booking {
+    uint64_t key;    /**< of its limits for messages, as in struct message_rates; 0: none */
+    int64_t paid_at; /**< when its first message was counted, if that has not begun; else 0 */
+    uint32_t count;  /**< of limits in which it has reserved room */
+    uint16_t bucket[SLOTSHARE_COUNTERS_MAX];
 };
 
 struct flow {
@@ -100,10 +110,12 @@ struct flow {
     bool has_fast_clock;     /**< its TCP timestamps advance by at least 1 per ms */
     bool is_syn_spent;       /**< its first SYN was dropped on purpose, or need not be */
     bool awaits_syn;         /**< it got its slot between that SYN and the next one */
+    bool counts_first;       /**< its request for a slot also counts a message */
     bool has_message_limit, has_recipient_limit;
-    bool is_half_closed;           /**< conntrack has seen a FIN */
-    bool has_receiver_fin;         /**< the gate has seen it */
-    bool has_got_421;              /**< when it was cut */
+    bool is_half_closed;   /**< conntrack has seen a FIN */
+    bool has_receiver_fin; /**< the gate has seen it */
+    bool has_got_421;      /**< when it was cut */
+    struct booking booking;
     struct inspection *inspection; /**< while the gate counts its messages */
 };
 
@@ -125,6 +137,25 @@ void flow_store_write(struct flow *flow);
 
 /** row: as in struct flow */
 void flow_store_erase(uint32_t row);
+
+/* ---- flow_booking.c ---- */
+
+/** Do these limits have room for a message, besides what flows have reserved? */
+bool booking_has_room(const struct message_rates *rates);
+void booking_reserve(struct flow *flow, const struct message_rates *rates);
+
+/** Has another flow left a counted message that this one can use? */
+bool booking_has_credit(const struct flow *flow);
+void booking_take_credit(struct flow *flow);
+
+/** Its first message has begun, and is counted. */
+void booking_settle(struct flow *flow);
+
+/** Leave its room to other flows. If it sends a message after all, that is counted then. */
+void booking_cancel(struct flow *flow);
+
+/** Call this at each sweep of an admitted flow. */
+void booking_sweep(struct flow *flow, int64_t now);
 
 /* ---- flow.c ---- */
 
@@ -207,6 +238,9 @@ void ending_continue(struct flow *flow, int64_t now);
 
 /** Note whether these limits count messages or recipients. */
 void messages_note_limits(struct flow *flow, const struct slotshare_explanation *limits);
+
+/** Count its first message if that is still owed, because it may have passed unseen. */
+void messages_catch_up(struct flow *flow);
 
 /** Begin or stop to count its messages, as its limits demand.
  * @param is_new  it has not been greeted yet */

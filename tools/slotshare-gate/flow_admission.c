@@ -188,8 +188,52 @@ static bool is_exempt(const struct flow *flow, const struct slotshare_explanatio
     return host_network_has(flow->state.route.device, &flow->state.tuple.to);
 }
 
-/* If possible, count the first message with the slot, because then a message that waits for a rate
- * limit has no connection. */
+/* Take a slot for a message that another flow has counted and not sent. */
+static bool use_credit(struct flow *flow) {
+    const struct slotshare_connection to = flow_connection(flow);
+    slotshare_slot slot;
+    if (!booking_has_credit(flow) || slotshare_acquire(supply.handle, &to, &slot) != SLOTSHARE_OK) {
+        return false;
+    }
+    flow_release(flow, CLAIM_MISSING);
+    flow->state.slot = slot;
+    booking_take_credit(flow);
+    take_result(flow, SLOTSHARE_OK);
+    return true;
+}
+
+/* Try for a slot without counting the first message yet: see flow_booking.c.
+ * @return false: the message must be counted with the slot */
+static bool book(struct flow *flow, const struct slotshare_explanation *limits) {
+    const struct slotshare_connection to = flow_connection(flow);
+    struct message_rates rates;
+    message_rates_read(supply.handle, &to, limits, &rates);
+    flow->booking.key = rates.key;
+    if (use_credit(flow)) {
+        return true;
+    }
+    if (!rates.can_wait) {
+        return false;
+    }
+    if (!booking_has_room(&rates)) {
+        flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
+        return true;
+    }
+    if (slotshare_acquire(supply.handle, &to, &flow->state.slot) != SLOTSHARE_OK) {
+        return false;
+    }
+    booking_reserve(flow, &rates);
+    take_result(flow, SLOTSHARE_OK);
+    return true;
+}
+
+/* If the request has counted a message, note that before the SYN passes. */
+static void take_counted(struct flow *flow, int result) {
+    flow->booking.paid_at = result == SLOTSHARE_OK && flow->counts_first ? clock_ms() : 0;
+    take_result(flow, result);
+}
+
+/* A limit for recipients counts a message at DATA, because only then are they known. */
 static void acquire(struct flow *flow) {
     const struct slotshare_connection to = flow_connection(flow);
     const struct slotshare_explanation *limits = flow_limits(flow);
@@ -205,12 +249,18 @@ static void acquire(struct flow *flow) {
         flow_refuse(flow, no_slot);
         return;
     }
-    const bool is_alone = flow->has_recipient_limit || !is_new;
-    take_result(flow, is_alone ? slotshare_acquire(supply.handle, &to, slot)
-                               : slotshare_acquire_for(supply.handle, &to, 1, slot, 0, -1));
+    flow->counts_first = is_new && !flow->has_recipient_limit;
+    /* The gate cannot hold the data in a SYN of TCP Fast Open. */
+    if (flow->counts_first && flow->has_message_limit && limits != NULL &&
+        flow->held.packet.data_size == 0 && book(flow, limits)) {
+        return;
+    }
+    take_counted(flow, flow->counts_first
+                           ? slotshare_acquire_for(supply.handle, &to, 1, slot, 0, -1)
+                           : slotshare_acquire(supply.handle, &to, slot));
     if (flow->result == SLOTSHARE_FULL &&
-        (is_alone ? slotshare_queue_add(supply.queue, &to, flow, -1)
-                  : slotshare_queue_add_for(supply.queue, &to, 1, flow, -1)) == SLOTSHARE_OK) {
+        (flow->counts_first ? slotshare_queue_add_for(supply.queue, &to, 1, flow, -1)
+                            : slotshare_queue_add(supply.queue, &to, flow, -1)) == SLOTSHARE_OK) {
         supply.uses++;
         flow->state.claim = CLAIM_QUEUED;
     }
@@ -242,7 +292,7 @@ void admission_fetch(void) {
         struct flow *flow = ready.cookie;
         flow->state.slot = ready.slot;
         supply.uses--;
-        take_result(flow, ready.result);
+        take_counted(flow, ready.result);
     }
 }
 
@@ -381,8 +431,13 @@ void admission_sweep(struct flow *flow, int64_t now) {
     if (state->claim == CLAIM_QUEUED && supply.result != SLOTSHARE_OK) {
         flow_release(flow, CLAIM_MISSING);
     }
+    if (state->claim == CLAIM_QUEUED && flow->counts_first) {
+        (void)use_credit(flow);
+    }
     if (state->claim == CLAIM_MISSING) {
         request(flow);
+    } else if (state->claim == CLAIM_HELD) {
+        booking_sweep(flow, now);
     } else if (state->claim == CLAIM_QUEUED && state->asker != exhausted_asker) {
         (void)borrow(flow);
     } else if (state->claim == CLAIM_BORROWED) {

@@ -15,6 +15,7 @@ struct inspection {
     uint32_t followed; /* the program's next sequence number that has not passed */
     uint32_t heard;    /* the same of the receiver, if is_hearing */
     bool is_hearing;
+    bool is_paid;      /* the next MAIL has been counted */
     int64_t paused_at; /* since when a message waits; 0: none does */
 };
 
@@ -33,6 +34,13 @@ void messages_note_opaque(const struct flow *flow, bool is_likely_over) {
     }
 }
 
+void messages_catch_up(struct flow *flow) {
+    if (flow->state.owes_message && flow->state.claim == CLAIM_HELD) {
+        (void)slotshare_message(supply.handle, flow->state.slot, NULL);
+    }
+    booking_settle(flow);
+}
+
 void messages_begin(struct flow *flow, bool is_new) {
     const bool is_needed =
         flow->has_message_limit && flow->state.claim == CLAIM_HELD && !flow->state.is_opaque;
@@ -42,7 +50,8 @@ void messages_begin(struct flow *flow, bool is_new) {
             talk_begin(&inspection->talk);
             inspection->talk.only_counts = true;
             inspection->talk.awaited = is_new;
-            inspection->talk.messages = !is_new; /* the first one was counted with the slot */
+            inspection->talk.messages = !is_new; /* it may be within one that was counted */
+            inspection->talk.in_mail = !is_new;
             inspection->talk.code = !is_new;
             inspection->is_in_step = is_new;
             inspection->followed = flow->state.isn + 1;
@@ -52,24 +61,39 @@ void messages_begin(struct flow *flow, bool is_new) {
         free(flow->inspection);
         flow->inspection = NULL;
     }
+    if (flow->inspection == NULL) { /* nobody will see whether a message begins */
+        messages_catch_up(flow);
+    }
 }
 
-/* Count the message that begins with this step, if a limit counts it there.
+/* Count the message that begins with this step, if a limit counts it there. TLS counts as one.
  * @return as slotshare_message_for() */
-static int count_message(const struct flow *flow, enum talk_step step) {
-    const struct talk *talk = &flow->inspection->talk;
-    if (flow->has_recipient_limit ? step != STEP_TEXT : step != STEP_MAIL || talk->messages == 0) {
+static int count_message(struct flow *flow, enum talk_step step) {
+    struct inspection *inspection = flow->inspection;
+    const struct talk *talk = &inspection->talk;
+    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !talk->in_mail);
+    int result = SLOTSHARE_OK;
+    if (flow->has_recipient_limit ? step != STEP_TEXT : !begins) {
         return SLOTSHARE_OK;
     }
-    return slotshare_message_for(
-        supply.handle, flow->state.slot,
-        recipients_counted(flow->has_recipient_limit ? talk->recipients : 0), NULL);
+    if (flow->has_recipient_limit) {
+        result = slotshare_message_for(supply.handle, flow->state.slot,
+                                       recipients_counted(talk->recipients), NULL);
+    } else if (!inspection->is_paid && flow->booking.paid_at == 0) {
+        result = slotshare_message(supply.handle, flow->state.slot, NULL);
+    }
+    if (result == SLOTSHARE_OK) {
+        inspection->is_paid = !flow->has_recipient_limit && step != STEP_MAIL; /* TLS can fail */
+        booking_settle(flow);
+    }
+    return result;
 }
 
 /* A 421 must not take the place of a reply that the receiver owes, which may accept a message. */
 static bool can_refuse(const struct flow *flow) {
-    return flow->inspection->talk.awaited == 0 ||
-           clock_ms() - flow->inspection->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
+    const struct inspection *inspection = flow->inspection;
+    return inspection->talk.awaited == 0 || inspection->talk.messages == 0 ||
+           clock_ms() - inspection->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
 }
 
 /* Let as much of the held packet pass as the limits admit. */
@@ -91,6 +115,9 @@ static void pass_commands(struct flow *flow) {
         }
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
         inspection->paused_at = 0;
+        if (inspection->talk.messages > 0) { /* a MAIL that came in pieces was no step */
+            messages_catch_up(flow);
+        }
         flow_accept_held(flow, is_shortened);
         return;
     }
@@ -145,6 +172,9 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
         follow_reply(inspection, packet);
         /* Data can pass unseen: in a SYN, or while the labels were lost with conntrack's entry. */
         if (inspection->is_in_step && seq_after(packet->ack, inspection->followed)) {
+            if (packet->ack - inspection->followed > 1) { /* more than the program's FIN */
+                messages_catch_up(flow);
+            }
             inspection->followed = packet->ack;
             flow_drop_held(flow);
         }

@@ -1,0 +1,117 @@
+/* SPDX-License-Identifier: MIT */
+/* Book the first message of a connection, so that a rate limit counts only mail that is sent.
+ *
+ * Many connections carry none: an attempt at an unreachable IPv6 address, the loser of happy
+ * eyeballs, a health check. But a connection should not open while its message could not leave.
+ *
+ * So a flow that gets its slot at once only reserves room in the gate's own books, and its message
+ * is counted at MAIL. A flow that has to wait does so in the library's queue, which counts the
+ * message with the slot. If that flow then sends nothing, its count becomes a credit for the next
+ * flow under the same limits. A credit expires soon, because the limit takes the message for as old
+ * as its count.
+ *
+ * Example: 10 messages a minute, 30 programs, and IPv6 is refused. 10 messages leave, and not 5. */
+#include "shm/system/clock.h"
+#include "tools/slotshare-gate/flow.h"
+
+enum {
+    BUCKETS = 8192, /* a collision only makes a flow wait for another one's MAIL */
+    CREDITS = 256,
+    CREDIT_MS = 3000,
+    ANSWER_MS = 1000, /* a SYN without an answer keeps its booking for so long */
+    MAIL_MS = 10000   /* and an open connection its reservation */
+};
+
+static int32_t reserved[BUCKETS];
+
+static struct credit {
+    uint64_t key;
+    int64_t paid_at; /* 0: none */
+} credits[CREDITS];
+static int64_t credits_until; /* no credit is valid after this */
+
+/* ---- reservations ---- */
+
+bool booking_has_room(const struct message_rates *rates) {
+    for (uint32_t i = 0; i < rates->count; i++) {
+        const int32_t count = reserved[rates->rate[i].counter % BUCKETS];
+        if (count > 0 && count >= rates->rate[i].room) {
+            return false;
+        }
+    }
+    return true;
+}
+
+void booking_reserve(struct flow *flow, const struct message_rates *rates) {
+    struct booking *booking = &flow->booking;
+    flow->state.owes_message = true;
+    for (booking->count = 0; booking->count < rates->count; booking->count++) {
+        booking->bucket[booking->count] = rates->rate[booking->count].counter % BUCKETS;
+        reserved[booking->bucket[booking->count]]++;
+    }
+}
+
+static void cancel_reservation(struct booking *booking) {
+    while (booking->count > 0) {
+        reserved[booking->bucket[--booking->count]]--;
+    }
+}
+
+/* ---- credits ---- */
+
+static struct credit *find_credit(const struct flow *flow) {
+    const int64_t now = clock_ms();
+    for (size_t i = 0; now < credits_until && i < CREDITS; i++) {
+        if (credits[i].paid_at != 0 && credits[i].key == flow->booking.key &&
+            now < credits[i].paid_at + CREDIT_MS) {
+            return &credits[i];
+        }
+    }
+    return NULL;
+}
+
+bool booking_has_credit(const struct flow *flow) {
+    return flow->booking.key != 0 && find_credit(flow) != NULL;
+}
+
+void booking_take_credit(struct flow *flow) {
+    struct credit *credit = find_credit(flow);
+    flow->state.owes_message = credit == NULL; /* it has expired just now */
+    if (credit != NULL) {
+        flow->booking.paid_at = credit->paid_at;
+        credit->paid_at = 0;
+    }
+}
+
+/* ---- the end of a booking ---- */
+
+void booking_settle(struct flow *flow) {
+    cancel_reservation(&flow->booking);
+    flow->booking.paid_at = 0;
+    if (flow->state.owes_message) {
+        flow->state.owes_message = false;
+        flow_store_write(flow);
+    }
+}
+
+void booking_cancel(struct flow *flow) {
+    static size_t next; /* a ring, in which a new credit replaces the oldest */
+    struct booking *booking = &flow->booking;
+    cancel_reservation(booking);
+    if (booking->paid_at != 0) {
+        credits[next++ % CREDITS] = (struct credit){booking->key, booking->paid_at};
+        credits_until = clock_ms() + CREDIT_MS;
+        booking->paid_at = 0;
+        flow->state.owes_message = true;
+        flow->is_dirty = true;
+    }
+}
+
+void booking_sweep(struct flow *flow, int64_t now) {
+    if (flow->state.stage == FLOW_CONNECTING && !flow->awaits_syn &&
+        now - flow->since >= ANSWER_MS) {
+        booking_cancel(flow);
+    } else if (now - flow->since >= MAIL_MS) {
+        cancel_reservation(&flow->booking);
+    }
+}
