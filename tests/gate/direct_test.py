@@ -9,6 +9,7 @@ import struct
 import subprocess
 import sys
 import threading
+import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
@@ -80,6 +81,7 @@ class Path(Case):
         self.begin()
         eventually("it says so", lambda: "conntrack does not follow" in self.host.log())
         self.assertEqual(self.receiver.peers, [])
+        self.expect_first_line("the gate drops mail")
 
     def test_a_held_syn_gets_a_current_timestamp(self) -> None:
         """TCP takes the age of the echoed timestamp for the round trip."""
@@ -99,6 +101,26 @@ class Path(Case):
             # The held SYN is from 1 s after the first one. A gate that has read it late adds less, so try again.
             return bool(1400 < (struct.unpack_from("!I", packet, packet.index(b"\10\12", 40) + 2)[0] - began) % 2**32 < 2**31)
         eventually("a SYN has a later timestamp", is_renewed)
+
+    def test_a_slot_waits_for_a_syn_that_comes_late(self) -> None:
+        """The gate drops a first SYN, so a slot can come between two. Here the next ones are lost for a while."""
+        self.host.configure(limit(1))
+        self.host.gate()
+        def count(what: str) -> int:
+            return int(self.host.shell(f"awk '$1 == 7925 {{ print ${what} }}' /proc/net/netfilter/nfnetlink_queue"))
+        def takes_one_slot() -> bool:
+            busy, before = self.greeted(), self.counter()["takes"]
+            self.host.shell("nft 'table ip lost { chain c { type filter hook output priority -300; "
+                            "tcp flags syn tcp dport 25 quota over 60 bytes drop; }; }'")
+            with self.begin() as client:
+                eventually("it waits", lambda: self.counter()["waiting"])
+                eventually("its first SYN is dropped", lambda: count("3") == 0)
+                finish(busy)
+                time.sleep(2.5)  # longer than a SYN without an answer keeps its slot
+                self.host.shell("nft flush table ip lost")
+                self.assertEqual(client.recv(100), GREETING)
+            return bool(self.counter()["takes"] == before + 1)
+        self.assertTrue(takes_one_slot())
 
     def test_it_needs_the_right_to_send_packets(self) -> None:
         status, out = self.host.call("setpriv", "--bounding-set", "-net_raw", "slotshare-gate", "--config", self.host.config)
@@ -174,6 +196,32 @@ class Ending(Case):
             self.begin()
             eventually("one has waited for longer than --idle", lambda: self.counter().get("longest_wait_ms", 0) > 2000)
             send(pooled)
+
+    def test_a_guest_that_has_given_up_waits_no_more(self) -> None:
+        self.host.configure(limit(1))
+        container = self.host.container()
+        self.host.gate()
+        self.greeted()
+        with self.begin(network=container):
+            eventually("it has asked again", lambda: re.search("retrans:./([2-9]|1.)", container.shell("ss -Htni")))
+            eventually("it waits", lambda: self.counter()["waiting"])
+        began = time.monotonic()
+        while self.counter()["waiting"]:
+            time.sleep(0.5)
+            self.assertLess(time.monotonic() - began, PATIENCE)
+        self.assertNotIn("no slot is free", self.host.log())
+
+    def test_an_unfinished_greeting_is_not_idle(self) -> None:
+        """postscreen pauses after the first line. The other connection is younger, but it must go first."""
+        self.host.gate("--idle", "1")
+        listener = self.stack.enter_context(socket.create_server((self.address, 587)))
+        slow, server = self.open(587), self.stack.enter_context(listener.accept()[0])
+        server.sendall(b"220-wait\r\n")
+        self.assertEqual(slow.recv(100), b"220-wait\r\n")
+        idle = self.open()
+        self.assertEqual(idle.recv(100), GREETING)
+        self.greeted()
+        self.assertEqual(self.receiver.open, 1)
 
     def test_only_one_idle_connection_ends_for_one_waiter(self) -> None:
         self.host.gate("--idle", "0.1")

@@ -49,6 +49,7 @@ static void tell_untracked(const struct packet *packet) {
     enum { QUIET_MS = 60000 };
     static int64_t quiet_until;
     char address[INET6_ADDRSTRLEN];
+    status_note_untracked();
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + QUIET_MS;
         ip_write(packet->tuple.to.any.sa_family, ip_bytes(&packet->tuple.to.any), address);

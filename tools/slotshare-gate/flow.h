@@ -60,7 +60,7 @@ struct flow_state {
     uint8_t has_numbers;       /**< `acked` and `received` are known */
     uint8_t is_answered;       /**< the receiver has sent last */
     uint8_t is_opaque;         /**< TLS or BDAT: commands cannot be seen any more */
-    uint8_t in_message;        /**< it seems to be within a mail transaction, or AUTH */
+    uint8_t in_message;        /**< it seems to be within a mail transaction, AUTH or a reply */
     uint8_t is_fin_acked;      /**< the receiver has confirmed the gate's FIN */
     int32_t asker;             /**< the process that has the connection and own slots; 0: none */
     int64_t active_at;         /**< when data last passed, in ms */
@@ -100,6 +100,7 @@ struct flow {
     int64_t socket_at;       /**< when to ask for its socket again */
     int64_t untracked_at;    /**< since when conntrack has no entry; 0: it has */
     int64_t excess_at;       /**< since when its slot is in excess; 0: it is not */
+    int64_t syn_gap_ms;      /**< between its last two SYNs; 0: it has sent one */
     int64_t spared_until;    /**< no FIN before, because the last one got no answer */
     struct held_packet held; /**< its SYN, or a command that waits for a rate limit */
     int result;              /**< of its last request for a slot */

@@ -374,6 +374,7 @@ void admission_take_syn(struct queued *queued) {
         flow_label(flow);
     } else {
         measure_clock(flow, &queued->packet);
+        flow->syn_gap_ms = clock_ms() - flow->held.since;
         flow->state.outer.v4.sin_port = queued->packet.tuple.from.v4.sin_port;
         flow->is_syn_spent = true;
         flow_hold(flow, queued);
@@ -385,15 +386,24 @@ void admission_take_syn(struct queued *queued) {
 
 /* ---- waiting ---- */
 
-/* Forget a local program that has given up, and drop its first SYN at the right moment. */
+/* A guest says nothing when it gives up. But until then, TCP at most doubles the time between SYNs.
+ * A waiter that has gone must not cost another program its idle connection. */
+static bool has_stopped_asking(const struct flow *flow, int64_t now) {
+    enum { ENOUGH_MS = 500, MARGIN_MS = 2000 };
+    return !flow->state.is_local && flow->syn_gap_ms >= ENOUGH_MS &&
+           now - flow->held.since > 2 * flow->syn_gap_ms + MARGIN_MS;
+}
+
+/* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
 static void check_waiting(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
     struct local_socket socket;
     flow->check_at = now + CHECK_MS;
     if (!flow_socket(&flow->state, &socket)) {
-        return;
-    }
-    if (socket.state != TCP_SYN_SENT) {
+        if (has_stopped_asking(flow, now)) {
+            flow_end(flow);
+        }
+    } else if (socket.state != TCP_SYN_SENT) {
         flow_end(flow);
     } else if (flow->is_syn_spent || socket.retransmissions > 1) {
         flow->is_syn_spent = true;

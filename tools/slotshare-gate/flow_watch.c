@@ -189,6 +189,14 @@ static void report_lines(struct flow *flow, const char *text, size_t size) {
     }
 }
 
+/* Does this text end with a line such as "220-", after which the receiver must go on? */
+static bool is_unfinished(const char *text, size_t size) {
+    enum { CODE = 3 };
+    const char *end = size > 1 ? memrchr(text, '\n', size - 1) : NULL;
+    const size_t last = end != NULL ? (size_t)(end - text) + 1 : 0;
+    return last + CODE < size && text[last + CODE] == '-';
+}
+
 /* The log has only the beginning of each last packet of a write. That is enough to guess how soon
  * an idle connection may be ended. It is never the reason to believe that no reply is owed. */
 static void follow_text(struct flow *flow, const struct packet *packet, bool is_reply) {
@@ -200,7 +208,8 @@ static void follow_text(struct flow *flow, const struct packet *packet, bool is_
         text[1] == TLS_MAJOR) {
         state->is_opaque = true;
     } else if (is_reply) {
-        state->in_message = state->in_message || begins(text, size, "3");
+        state->in_message =
+            state->in_message || begins(text, size, "3") || is_unfinished(text, size);
         if (state->claim == CLAIM_HELD) {
             report_lines(flow, text, size);
         }

@@ -113,7 +113,10 @@ void status_withdraw(void);
  * @param is_likely_over  it seems to carry more than the one message that was counted */
 void status_note_uncounted(const struct slotshare_explanation *limits, bool is_likely_over);
 
-/** Forget such notes after an hour. Call this often. */
+/** Note that a SYN was dropped because conntrack does not follow it. */
+void status_note_untracked(void);
+
+/** Forget old notes of both kinds. Call this often. */
 void status_expire(void);
 
 /* ---- interfaces and routes (host_networks.c) ---- */

@@ -35,7 +35,8 @@ static int answers; /* the socket for them */
 /* The thread owns `path` while `looks` is set. Sequential consistency orders both. */
 static atomic_bool looks;
 static char path[CONF_PATH_MAX + 1];
-static int64_t began; /* when the last thread did, in ms */
+static int64_t began;      /* when the last thread did, in ms */
+static int64_t changed_at; /* when a thread began to look up the present limits, in ms */
 
 static void look_up_host(const char *host) {
     const struct addrinfo hints = {.ai_socktype = SOCK_STREAM};
@@ -111,8 +112,9 @@ void naming_follow(slotshare *handle) {
         (stat.incarnation + stat.rules == followed && clock_ms() < began + AGAIN_MS)) {
         return;
     }
-    followed = stat.incarnation + stat.rules;
     began = clock_ms();
+    changed_at = stat.incarnation + stat.rules != followed ? began : changed_at;
+    followed = stat.incarnation + stat.rules;
     (void)slotshare_file(handle, path, sizeof path);
     atomic_store(&looks, true);
     if (path[0] == '\0' || pthread_create(&thread, NULL, look_up_all, NULL) != 0) {
@@ -189,7 +191,8 @@ bool naming_choose(slotshare *handle, const char *binding, const union address *
     enum { EACH = 16, PATIENCE_MS = 5000 };
     static const struct facts none;
     struct names all[3 * EACH + 1];
-    const bool may_come = atomic_load(&looks) && clock_ms() < began + PATIENCE_MS;
+    /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
+    const bool may_come = atomic_load(&looks) && clock_ms() < changed_at + PATIENCE_MS;
     read_answers(NULL, 0);
     const size_t received = names_find(&known->received, &to->any, all, EACH);
     size_t count = received + names_find(&known->of_limits, &to->any, all + received, EACH);

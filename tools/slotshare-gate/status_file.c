@@ -12,7 +12,7 @@
 
 static int file = -1; /* open until the process ends, because that holds the lock */
 static struct gate_report report;
-static int64_t noted_at[GATE_UNCOUNTED_MAX];
+static int64_t noted_at[GATE_UNCOUNTED_MAX], untracked_at;
 
 static bool write_report(void) {
     char text[GATE_REPORT_BYTES];
@@ -75,8 +75,20 @@ void status_note_uncounted(const struct slotshare_explanation *limits, bool is_l
     }
 }
 
+void status_note_untracked(void) {
+    untracked_at = clock_ms();
+    if (!report.drops_untracked) {
+        report.drops_untracked = true;
+        (void)write_report();
+    }
+}
+
 void status_expire(void) {
-    enum { KEPT_MS = 3600000 };
+    enum { KEPT_MS = 3600000, UNTRACKED_MS = 600000 };
+    if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_MS) {
+        report.drops_untracked = false;
+        (void)write_report();
+    }
     for (size_t at = report.uncounted_count; at-- > 0;) {
         if (clock_ms() - noted_at[at] >= KEPT_MS) {
             report.uncounted[at] = report.uncounted[--report.uncounted_count];
