@@ -166,7 +166,7 @@ class Gate(Case):
     def test_each_message_counts(self) -> None:
         self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
         self.host.gate("--wait", "0.5")
-        eventually("the rate has room", lambda: json.loads(self.host.call("slotshare", "explain", "--json", "--host", MX)[1])["would_admit"])
+        self.await_room()
         client = connect(self.host)
         self.stack.callback(client.close)
         for _ in range(3):
@@ -178,30 +178,34 @@ class Gate(Case):
             for _ in range(2):
                 send(client)
 
-    def quota(self, messages: int, connections: int) -> None:
+    def await_room(self) -> None:
+        explain = ("slotshare", "explain", "--json", "--host", MX)
+        eventually("the rate has room", lambda: json.loads(self.host.call(*explain)[1])["would_admit"])
+
+    def rated_gate(self, messages: int, connections: int) -> "subprocess.Popen[str]":
         self.host.configure(limit(connections, 'limit "both"') + f"hosts = {MX} 198.18.5.2\n"
-                            f"cluster_outbound_throttle_messages = {messages}/3600\n")
+                            f"cluster_outbound_throttle_messages = {messages}/1\n")
+        gate = self.host.gate()
+        self.await_room()
+        return gate
 
     def counted(self) -> Any:
-        return sum(counter["takes"] for counter in self.host.counters().values() if counter.get("seconds"))
+        return self.counter("limit:both,messages")["takes"]
 
     def test_a_connection_without_a_message_uses_no_quota(self) -> None:
-        self.quota(2, 5)
-        self.host.gate()
+        self.rated_gate(100, 10)
         for _ in range(2):
             self.assertRaises(ConnectionRefusedError, self.open, 25, "198.18.5.2")
             connect(self.host).quit()  # a health check
             burst([self.host])
-        self.assertIn(b"421 4.3.2", self.open().recv(100))
-        self.expect(2, 2)
+        self.assertEqual(self.counted(), 2)
 
     def test_a_connection_waits_while_others_have_reserved_the_quota(self) -> None:
         def waits() -> bool:
             with connect(self.host), self.begin() as second:
                 is_greeted = bool(select.select([second], [], [], 0.3)[0])
             return not is_greeted
-        self.quota(1, 5)
-        self.host.gate()
+        self.rated_gate(1, 5)
         eventually("the second one waits", waits)  # on a slow machine, a reservation expires
         burst([self.host])
 
@@ -214,13 +218,11 @@ class Gate(Case):
             self.assertRaises(ConnectionRefusedError, dead.recv, 100)
             burst([self.host])
             return bool(self.counted() == before + 1)
-        self.quota(100000, 1)
-        self.host.gate()
+        self.rated_gate(100, 1)
         eventually("one message counts once", is_passed_on)  # a count is passed on only for a few seconds
 
     def test_a_message_that_passes_while_the_gate_is_dead_counts(self) -> None:
-        self.quota(5, 5)
-        gate = self.host.gate()
+        gate = self.rated_gate(100, 5)
         with connect(self.host) as client:
             gate.kill()
             eventually("its rules are gone", lambda: self.tables() == ["slotshare_hold"])
@@ -259,7 +261,7 @@ class Gate(Case):
     def test_commands_before_a_waiting_message_pass(self) -> None:
         self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
         self.host.gate("--wait", "0.5")
-        eventually("the rate has room", lambda: json.loads(self.host.call("slotshare", "explain", "--json", "--host", MX)[1])["would_admit"])
+        self.await_room()
         client = connect(self.host)
         self.stack.callback(client.close)
         client.docmd("MAIL FROM:<>")

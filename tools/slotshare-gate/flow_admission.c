@@ -374,7 +374,8 @@ void admission_take_syn(struct queued *queued) {
         flow_label(flow);
     } else {
         measure_clock(flow, &queued->packet);
-        flow->syn_gap_ms = clock_ms() - flow->held.since;
+        const int64_t gap_ms = clock_ms() - flow->held.since;
+        flow->syn_gap_ms = gap_ms > flow->syn_gap_ms ? gap_ms : flow->syn_gap_ms;
         flow->state.outer.v4.sin_port = queued->packet.tuple.from.v4.sin_port;
         flow->is_syn_spent = true;
         flow_hold(flow, queued);
