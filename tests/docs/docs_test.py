@@ -160,6 +160,19 @@ class Docs(unittest.TestCase):
         for event in re.findall(r"`(\w+_\w+)`", symptoms):
             self.assertIn(f'"{event}"', said)
 
+    def test_each_alert_leads_to_its_section(self):
+        sections = headings(os.path.join(DOCS, "runbook.md"))
+        alerts = read("monitoring/slotshare.rules.yml").split("- alert: ")[1:]
+        kinds = [kind for cell, level in re.findall(r"^\| (`.*?) \| (.*?) \|", read("reference/messages.md"), re.M)
+                 if re.search("warning|critical", level) for kind in re.findall(r"`([a-z-]+)`", cell)]
+        self.assertGreater(len(alerts), 5)
+        self.assertGreater(len(kinds), 20)
+        for alert in alerts:
+            self.assertIn("/docs/runbook.md#", alert)
+            section = re.search(r'runbook\.md#(.*)"', alert)[1]
+            for wanted in kinds if section == "{{ $labels.kind }}" else [section]:
+                self.assertIn(wanted, sections)
+
     def test_what_is_pointed_to_is_there(self):
         for page in PAGES:
             text = read(page)

@@ -19,6 +19,7 @@ tests:
           - exp_labels: {severity: warning, level: warning, kind: down, member: mta5, what: mta5 is down,
                          advice: start it; or, command: remove}
             exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#down"
               summary: mta5 is down
               description: "start it; or: remove. What it costs, on any node: slotshare status"
 
@@ -40,6 +41,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, counter: "host:a"}
             exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitfull"
               summary: host:a has refused connections for 10 minutes, so mail waits
               description: "To see why, run on any node: slotshare explain 'host:a'"
 
@@ -61,6 +63,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, counter: "host:a"}
             exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitfull"
               summary: host:a has refused connections for 10 minutes, so mail waits
               description: "To see why, run on any node: slotshare explain 'host:a'"
 
@@ -79,6 +82,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, counter: "host:a"}
             exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitlowered"
               summary: The limit of host:a has been lower for an hour, because its receiver refused connections
               description: "The reply of the receiver: slotshare override list. If it happens often, write a lower limit in the file"
       - eval_time: 25h
@@ -86,5 +90,6 @@ tests:
         exp_alerts:
           - exp_labels: {severity: info, instance: mta1}
             exp_annotations:
+              runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharedrained"
               summary: mta1 has been drained for a day, and gets no new slots
               description: "If that was forgotten: slotshare resume"
