@@ -152,7 +152,42 @@ bool peers_agree(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->partial && all_others(core, now, agrees);
 }
 
-/* Return true if a raise can begin: only members that are gone do not have the file. Rule 45. */
+/* Return true if a member cannot propose what this node does, because its own file differs from
+ * the committed one. Rule 45. */
+static bool has_other_file(const struct core *core, const struct peer *peer) {
+    return core->pending.same_file && peer->last.proposed != 0;
+}
+
+/* Return what another member proposes; 0: nothing, or it is not in contact. */
+static uint64_t proposal_of(const struct core *core, uint64_t now, const struct peer *peer) {
+    return peer->hash != core->self && core_in_contact(core, now, peer) ? peer->last.proposed : 0;
+}
+
+/* Rule 45. */
+bool peers_outvote(const struct core *core, uint64_t now) {
+    uint64_t digest = 0;
+    uint32_t votes = 0;
+
+    if (core->pending.members == 0 || core->pending.same_file || core->promised) {
+        return false;
+    }
+    /* The majority vote of Boyer and Moore finds the only candidate, which is then counted. */
+    for (int i = 0; i < core->peers; i++) {
+        if (core->peer[i].committed) {
+            const uint64_t proposed = proposal_of(core, now, &core->peer[i]);
+            digest = votes == 0 ? proposed : digest;
+            votes = proposed == digest ? votes + 1 : votes - 1;
+        }
+    }
+    votes = 0;
+    for (int i = 0; i < core->peers; i++) {
+        votes += core->peer[i].committed && proposal_of(core, now, &core->peer[i]) == digest;
+    }
+    return digest != 0 && digest != core->pending.digest && 2 * votes > core->committed.members;
+}
+
+/* Return true if a raise can begin, because all members that lack it are not expected to propose it
+ * soon (`gone`). Rule 45. */
 static bool raise_begins(const struct core *core, int have, int gone, int members) {
     return coordinator_complete(core) && have + gone >= members && have < members;
 }
@@ -173,7 +208,8 @@ bool peers_allow_raise(const struct core *core, uint64_t now) {
         if (peer->hash != 0 && !peer->vouched_dead) {
             members++;
             have += contact && same ? 1 : 0;
-            gone += !contact && !drains ? 1 : 0;
+            gone +=
+                (!contact && !drains) || (contact && !same && has_other_file(core, peer)) ? 1 : 0;
         }
     }
     bool most = 2 * have > members;

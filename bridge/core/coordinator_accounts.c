@@ -18,8 +18,7 @@ bool coordinator_complete(const struct core *core) {
 
 bool row_raises(const struct core *core, const struct counter *counter) {
     return core->memory.raised != 0 && core->memory.raised == core->pending.digest &&
-           table_rises(core, counter) && !table_changes(core, counter) &&
-           table_lingers(counter) == 0;
+           table_rises(core, counter) && !table_changes(core, counter);
 }
 
 bool core_raises(const struct core *core) {

@@ -176,6 +176,25 @@ static void note_burst(uint64_t now, struct claim *claim) {
     entry->ahead = ahead;
 }
 
+/* Return the member with the largest overdue message, if that needs more than a quarter of a rate
+ * limit at once. It shows by a `first` that is all that the member wants beyond its usage, whereas
+ * that of priority bindings includes the usage. Rule 52. */
+static struct claim *find_large_message(const struct row *row, struct table *table) {
+    struct claim *found = NULL;
+    int64_t above = table->cap / FIRST_PARTS;
+
+    for (int i = 0; table_lingers(row->counter) != 0 && i < table->count; i++) {
+        const struct entry *entry = table->claim[i].entry;
+        if (entry->first == entry->wants - entry->in_use &&
+            entry->first > core_max((int32_t)above, 1) && entry->first <= table->cap &&
+            entry->first <= table->claim[i].most) {
+            found = &table->claim[i];
+            above = entry->first;
+        }
+    }
+    return found;
+}
+
 /* Divide the level of callers that go first. If the others want slots, leave them a quarter. Of a
  * small limit, that is one slot after three turns without any. Rule 52. */
 static void fill_first(const struct core *core, uint64_t now, struct row *row,
@@ -193,6 +212,11 @@ static void fill_first(const struct core *core, uint64_t now, struct row *row,
         kept = now - row->all_first >= (uint64_t)(FIRST_PARTS - 1) * core->timers.rotation;
     }
     table->left = table->cap - (kept < others ? kept : others);
+    struct claim *large = find_large_message(row, table);
+    if (large != NULL) { /* a part would be of no use to it */
+        large->target = large->entry->first;
+        table->left = table->left > large->target ? table->left - large->target : 0;
+    }
     give_odd(row, table, fill_level(table, level_first));
     for (int i = 0; i < table->count; i++) {
         table->claim[i].first = table->claim[i].target;

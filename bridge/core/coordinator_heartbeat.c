@@ -269,6 +269,12 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
         if (row_is_lowered(&core->row[i])) {
             entry->share = core_min(entry->share, lowered_part(core, &core->row[i], peer));
         }
+        if (core->row[i].counter->lowered != 0) {
+            /* Its home is a part of the whole limit, and others may have all that is left. Rule 20.
+             */
+            bool keeps = heartbeat->join == CORE_JOIN_VALID && core->row[i].joins != NULL;
+            entry->share = core_min(entry->share, keeps ? reported_part(&core->row[i]) : 0);
+        }
         if (peer->lead.lost_state && core->row[i].counter->starts_stored) {
             charge_lost_state(&core->row[i], entry);
         }

@@ -4,11 +4,14 @@
  * remember that for it. */
 #include "bridge/core/internal.h"
 
+/* A holder names itself, too. Otherwise a coordinator that has just begun to hold shares could
+ * grant itself a quota and lose its disk before its next heartbeat. Rule 57. */
 uint64_t notes_served(const struct core *core) {
     uint64_t served = 0;
 
     for (int i = 0; i < core->peers; i++) {
-        served |= core->peer[i].served ? core->peer[i].bit : 0;
+        const struct peer *peer = &core->peer[i];
+        served |= peer->served || (peer->holds && peer->hash == core->self) ? peer->bit : 0;
     }
     return served;
 }

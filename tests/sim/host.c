@@ -146,6 +146,7 @@ int32_t node_cap(struct sim *sim, int node, int key) {
 
 int32_t sim_allowed(const struct sim *sim, int key) {
     int32_t limit = sim->config[sim->committed].limit[key];
+    limit = sim->window[key] > 0 && sim->raised[key] > limit ? sim->raised[key] : limit;
     bool before = sim->now < sim->before_until[key] && sim->before[key] > limit;
     return before ? sim->before[key] : limit;
 }
@@ -155,9 +156,10 @@ void host_check(struct sim *sim, int key, int node) {
     int32_t limit = sim_allowed(sim, key);
     bool over = sim->total[key] > limit || sim->since[key] > config->limit[key];
 
-    if (over && sim->window[key] == 0) {
-        limit = accounts_limit(sim, key);
-        over = sim->total[key] > limit;
+    if (over) { /* a higher limit can be dealt before its commit */
+        const int32_t dealt = accounts_limit(sim, key);
+        limit = sim->window[key] == 0 ? dealt : sim_allowed(sim, key);
+        over = sim->total[key] > limit || sim->since[key] > dealt;
     }
     if (!config->observed[key] && over && sim->over++ == 0) {
         sim->over_at = sim->now;
@@ -445,6 +447,7 @@ void host_fill_up(struct sim *sim, int node, int key) {
     int32_t cap = node_cap(sim, node, key);
     int32_t share = node_share(sim, node, key);
     bool passed = false;
+    cap = n->one_message && cap < n->demand[key] ? 0 : cap;
     while (n->in_use[key] < n->demand[key] && n->in_use[key] < cap) {
         sim->count[COUNT_PASSED] += n->in_use[key] >= share;
         passed = passed || n->in_use[key] >= share;

@@ -1,21 +1,23 @@
 /* SPDX-License-Identifier: MIT */
 /* Patch day: quotas whose window is longer than the run, while an operator drains, resumes, adds,
- * removes, restarts, reboots and reinstalls nodes. Vacant parts are filled as soon as a core allows
- * that. A third of the runs have no faults, and must end with all of each quota used. The others
- * have crashes, cuts, bad weather, and bridges of an earlier version. */
+ * removes, restarts, reboots and reinstalls nodes, and while the quotas rise and fall. Vacant parts
+ * are filled as soon as a core allows that. A third of the runs have no faults, and must end with
+ * all of each quota used. The others have crashes, cuts, bad weather, and bridges of an earlier
+ * version. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "tests/sim/node.h"
 
 enum { NODES = 5 };
-enum { LOOK, DRAIN, MEMBER, REINSTALL, RESTART, REBOOT, HUNGRY, JUDGE };
+enum { LOOK, DRAIN, MEMBER, REINSTALL, RESTART, REBOOT, WARM_UP, HUNGRY, JUDGE };
 
 struct day {
     bool calm;
     uint64_t fills_after;   /* ms until a part is filled that is free already */
     uint64_t drain, member; /* nodes to drain or resume, and to add or remove, in the next file */
     uint64_t wiped;         /* nodes that were set up again */
+    int warmed_up;          /* the newest file that only changes the limits; 0: none */
 };
 
 static uint64_t bit(int node) {
@@ -44,9 +46,9 @@ static uint64_t fillable(struct sim *sim, const struct day *day) {
     return 0;
 }
 
-static void add_file(struct sim *sim, uint64_t members, uint64_t filled) {
+static void add_file(struct sim *sim, uint64_t members, uint64_t filled, const int32_t *limits) {
     const struct sim_config *now = &sim->config[sim->committed];
-    struct sim_config *next = &sim->config[sim_add_config(sim, members, now->limit)];
+    struct sim_config *next = &sim->config[sim_add_config(sim, members, limits)];
 
     for (int i = 0; i < NODES; i++) {
         const uint64_t hash = sim_name_hash(i);
@@ -92,7 +94,7 @@ static void look(struct sim *sim, struct day *day) {
                        (members != old || witnesses != sim->witnesses);
     if (works || filled != 0) {
         sim->witnesses = works ? witnesses : sim->witnesses;
-        add_file(sim, works ? members : old, filled);
+        add_file(sim, works ? members : old, filled, sim->config[sim->committed].limit);
     }
     day->drain = day->member = 0;
     for (int i = 0; i < NODES; i++) { /* a removed node is taken away, with its disk */
@@ -131,6 +133,23 @@ static void reinstall(struct sim *sim, struct day *day, int node) {
     }
 }
 
+/* Set all limits to so many sixths of the first ones, as a warm-up or an override does. This can
+ * replace such a file that a host which is down has held up. */
+static void warm_up(struct sim *sim, struct day *day, int sixths) {
+    const int last = sim->configs - 1;
+    int32_t limits[SIM_KEYS];
+
+    if (sim->configs == SIM_CONFIGS || (sim->committed != last && day->warmed_up != last)) {
+        return;
+    }
+    for (int key = 0; key < sim->keys; key++) {
+        limits[key] = sim->config[0].limit[key] * sixths / 6;
+    }
+    add_file(sim, sim->config[sim->committed].mask, 0, limits);
+    day->warmed_up = last + 1;
+    sim->config[last + 1].membership.same_file = true;
+}
+
 static void judge(struct sim *sim) {
     const struct sim_config *config = &sim->config[sim->committed];
 
@@ -158,6 +177,8 @@ static void story(struct sim *sim, uint64_t what, uint64_t which) {
         node_bridge_leave(sim, node, .1);
     } else if (what == REBOOT && is_quiet(sim)) {
         node_host_crash(sim, node, .5);
+    } else if (what == WARM_UP) {
+        warm_up(sim, day, node);
     } else if (what == HUNGRY) {
         for (int key = 0; key < sim->keys; key++) {
             sim->node[node].demand[key] = 2 * sim->config[0].limit[key];
@@ -242,6 +263,11 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
     }
     for (int i = 0; i < NODES; i++) {
         plan(sim, sim->seconds - 4 - (day->calm ? 0 : sim_draw_uniform(random, 0, 10)), HUNGRY, i);
+    }
+    uint64_t steps = seed;
+    for (double at = 5 + sim_draw_uniform(&steps, 0, 15); seed % 7 < 3 && at < busy;
+         at += sim_draw_exponential(&steps, 6) + .2) {
+        plan(sim, at, WARM_UP, (int)SIM_PICK(&steps, 0, 6, 7, 9, 9, 12, 12));
     }
     if (day->calm) {
         plan(sim, sim->seconds - .1, JUDGE, 0);

@@ -243,6 +243,7 @@ static void change(struct draw *draw, double at) {
     }
     draw->all |= draw->members;
     sim_add_config(sim, draw->members, limits);
+    sim->config[file].membership.same_file = sim_mix(sim->planner) % 2 == 0;
     if (draw->observes) {
         switch_some(draw, &sim->config[file - 1], &sim->config[file]);
     }

@@ -176,6 +176,11 @@ void edition_move(struct edition *to, struct edition *from) {
     *from = (struct edition){0};
 }
 
+bool edition_same_file(const struct edition *one, const struct edition *other) {
+    return one->conf != NULL && other->conf != NULL && one->file_size == other->file_size &&
+           memcmp(one->text, other->text, one->file_size) == 0;
+}
+
 void edition_membership(const struct edition *edition, uint64_t epoch,
                         struct core_membership *out) {
     const struct conf *conf = edition->conf;

@@ -56,6 +56,9 @@ void edition_move(struct edition *to, struct edition *from);
 /** Convert the member list for the core. */
 void edition_membership(const struct edition *edition, uint64_t epoch, struct core_membership *out);
 
+/** Return whether two editions have the same file, whatever their changes. */
+bool edition_same_file(const struct edition *one, const struct edition *other);
+
 /** Add one line, as "PATH: text". path: NULL: only the text. errors: NULL: not wanted */
 __attribute__((format(printf, 3, 4))) void edition_error(struct conf_errors *errors,
                                                          const char *path, const char *format, ...);

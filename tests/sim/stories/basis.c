@@ -279,3 +279,26 @@ void lower_reply_begin(struct sim *sim, uint64_t seed) {
     plan_step(sim, 19, STEP_LOWER);
     step(sim, 21, HAS, OF_AB, 25);
 }
+
+static void throttled_story(struct sim *sim, uint64_t step, uint64_t b) {
+    (void)b;
+    if (step == 0) {
+        demand(sim, A, 60);
+    } else if (step == 1) {
+        demand(sim, C, 60);
+    } else {
+        expect_that(sim, sim->node[C].takes == 1, "C has taken %d of 2", (int)sim->node[C].takes);
+    }
+}
+
+/* C reboots under such a throttle. Its admission does not give it its base share of 30. */
+void throttled_join_begin(struct sim *sim, uint64_t seed) {
+    start(sim, seed, throttled_story);
+    at(sim, 4, 0);
+    plan_step(sim, 6, STEP_LOWER)->a = 2 + 1;
+    struct sim_step *crash = plan_step(sim, moment(sim, 12, 13), STEP_HOST_CRASH);
+    crash->node = C;
+    crash->s = .5;
+    at(sim, 14, 1);
+    at(sim, 28, 2);
+}

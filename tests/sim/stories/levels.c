@@ -202,3 +202,25 @@ void link_unable_begin(struct sim *sim, uint64_t seed) {
     at(sim, moment(sim, 4, 5), CUT_BOTH);
     at(sim, 27, ONE_LEADS);
 }
+
+static void large_story(struct sim *sim, uint64_t step, uint64_t b) {
+    (void)b;
+    if (step == 0) {
+        demand(sim, A, 60);
+    } else if (step == 1) {
+        sim->node[C].one_message = true;
+        sim->node[C].first = 28;
+        demand(sim, C, 28);
+    } else {
+        expect_that(sim, sim->node[C].takes >= 28, "the large message still waits");
+    }
+}
+
+/* A sends small messages at a rate of 30 in 2 s. C has an overdue one for 28 recipients. */
+void first_large_begin(struct sim *sim, uint64_t seed) {
+    sim->window_s = 2;
+    start(sim, seed, large_story);
+    at(sim, 6, 0);
+    at(sim, moment(sim, 9, 11), 1);
+    at(sim, 20, 2);
+}

@@ -25,7 +25,7 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
         break;
     case REINSTALL:
         node_bury(sim, node);
-        node_return(sim, node, 0);
+        node_return(sim, node, number);
         break;
     case CUT:
     case HEAL:
@@ -176,4 +176,45 @@ void reserve_rises_begin(struct sim *sim, uint64_t seed) {
     step(sim, 54, SEND, C, 10);
     step(sim, 56, LOAD, A, 2);
     step(sim, 64, COMMITTED, A, 2);
+}
+
+/* C has sent 10, and is off when the quota rises to 60. A can send the rest, except for the
+ * reserve of B, which cannot be lent during a proposal (21). */
+void quota_raise_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 60;
+
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 7, &limit);
+    step(sim, 6, SEND, C, 10);
+    step(sim, 10, OFF, C, 0);
+    step(sim, 22, LOAD, A, 1);
+    step(sim, 24, SEND, A, 60);
+    step(sim, 28, SENT, A, 55);
+}
+
+/* The heartbeats of A are lost from its resume until it has lost its disk. */
+static double at_once_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)to;
+    bool resumed = message->type == CORE_SEND_HEARTBEAT && message->heartbeat.epoch == 3;
+    return from == A && resumed && seconds(sim) < 15 ? -1 : 0;
+}
+
+/* The coordinator A is drained and resumed, sends the whole quota, and loses its disk. Only its
+ * deal messages have told the others that it had a state. */
+void lost_at_once_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim->intercept = at_once_intercept;
+    sim->witnesses = 1 << A;
+    sim_add_config(sim, 7, &limit);
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 6, LOAD, A, 1);
+    step(sim, 9, SEND, A, 30);
+    step(sim, 10, LOAD, A, 2);
+    step(sim, 13, SENT, A, 30);
+    step(sim, 14, REINSTALL, A, 2);
+    step(sim, 15, SEND, A, 30);
 }
