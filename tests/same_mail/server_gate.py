@@ -56,8 +56,8 @@ class Gate(MailServer):
     def is_ready(self):
         return not self.gate or "slotshare_gate" in self.host.run("nft", "list", "tables")
 
-    def submit(self, messages, host, port=25, client="smtplib", prefix=()):
-        """Start one program for each message, or the client "session" for all. prefix: a command that runs it."""
+    def submit(self, messages, host, port=25, client="smtplib", wrapper=()):
+        """Start one program for each message, or the client "session" for all. wrapper: a command that runs it."""
         for identity, sender, _ in messages:
             self.host.write(f"/tmp/{identity}", fates.text(identity, sender))
         if client == "session":
@@ -65,7 +65,7 @@ class Gate(MailServer):
             self.running[messages[0][0]] = self.host.start("python3", "/opt/clients/session_client.py", host, str(port),
                                                            *words, log=OUTPUT)
         for identity, sender, recipients in messages if client != "session" else ():
-            self.running[identity] = self.host.start(*prefix, "sh", "-c", f"exec </tmp/{identity}; {COMMANDS[client]}", "sh",
+            self.running[identity] = self.host.start(*wrapper, "sh", "-c", f"exec </tmp/{identity}; {COMMANDS[client]}", "sh",
                                                      host, str(port), sender, *recipients, log=OUTPUT)
         return [identity for identity, _, _ in messages]
 

@@ -106,7 +106,7 @@ def forbidden_user(t):
     """The firewall lets only root connect to port 25."""
     relay(t)
     t.start(script=chain("filter", "output", 0, "tcp dport 25 meta skuid != 0 reject with tcp reset"))
-    t.send(to("far.example", 2), host=RELAY, prefix=NOBODY, client="curl")
+    t.send(to("far.example", 2), host=RELAY, wrapper=NOBODY, client="curl")
     t.send(to("far.example", 4), host=RELAY)
     finish(t)
 
@@ -116,7 +116,7 @@ def address_by_user(t):
     """One user's mail leaves from another address, by policy routing."""
     relay(t)
     t.start(script="ip route add default via {net}.1 src {net}.5 table 5; ip rule add uidrange 65534-65534 table 5")
-    t.send(to("far.example", 3), host=RELAY, prefix=NOBODY, client="curl")
+    t.send(to("far.example", 3), host=RELAY, wrapper=NOBODY, client="curl")
     t.send(to("far.example", 3), host=RELAY)
     finish(t)
 
@@ -126,7 +126,7 @@ def snat_by_user(t):
     """One user's mail leaves from another address, by SNAT."""
     relay(t)
     t.start(script=chain("nat", "postrouting", 100, "oif eth0 meta skuid 65534 snat ip to {net}.6"))
-    t.send(to("far.example", 3), host=RELAY, prefix=NOBODY, client="curl")
+    t.send(to("far.example", 3), host=RELAY, wrapper=NOBODY, client="curl")
     t.send(to("far.example", 3), host=RELAY)
     finish(t)
 
@@ -142,7 +142,7 @@ def marked_mail(t):
 
 def from_container(t, script):
     t.start(script=CONTAINER + script)
-    t.send(to("far.example", 4), host=RELAY, prefix=IN_CONTAINER)
+    t.send(to("far.example", 4), host=RELAY, wrapper=IN_CONTAINER)
     t.send(to("far.example", 4), host=RELAY)
     finish(t)
 
