@@ -9,6 +9,7 @@
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
+#include "shm/table/capacity.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
@@ -34,8 +35,12 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
         return SLOTSHARE_ENAME;
     }
     uint32_t generation;
-    result = counter_insert(segment, control->me, match.counter, match.length, match.seconds != 0,
-                            index, &generation);
+    uint32_t room;
+    do {
+        room = counter_count(segment);
+        result = counter_insert(segment, control->me, match.counter, match.length,
+                                match.seconds != 0, index, &generation);
+    } while (result == SLOTSHARE_ECOUNTERS && capacity_add_counters(segment, room));
     if (result == SLOTSHARE_OK) {
         limit_settle(segment, *index);
     }
