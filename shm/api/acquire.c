@@ -45,7 +45,7 @@ __attribute__((noinline)) static int acquire_slowly(slotshare *handle,
     if (result != SLOTSHARE_FULL) {
         return result;
     }
-    take_refused(handle, self, counters, waiter.refused, recipients);
+    take_refused(handle, self, counters, &waiter, waiter.refused);
     if (timeout_ms != 0) {
         return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
     }
@@ -106,7 +106,8 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         (void)take_withdraw(handle, *slot);
     } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
                refusal_stands(handle, self, counters)) {
-        take_refused(handle, self, counters, 0, 0);
+        static const struct waiter once;
+        take_refused(handle, self, counters, &once, 0);
         return SLOTSHARE_FULL;
     }
     return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);

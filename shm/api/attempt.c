@@ -5,6 +5,7 @@
 #include "shm/api/reload.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
+#include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/throttle.h"
 #include "shm/wait/fairness.h"
@@ -104,9 +105,30 @@ static int try_as_it_is(slotshare *handle, struct thread *self, const slotshare_
                : result;
 }
 
-/* After a refusal, return the counter that really holds the caller back. That is where it waits,
- * while that has no room; else the rate limit that is exhausted for the longest time; else the
- * lowest limit that is full. Only if all have room is it the one where other callers come first. */
+static bool is_closed(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
+                      uint32_t recipients) {
+    const struct counter *entry = entry_of(handle, counters, at);
+    /* relaxed: only avoids the search in the rule sets */
+    const uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
+    return counter_enforced_share(entry, cap) < take_weight(handle, counters, at, recipients) &&
+           take_shortage(handle, counters, at, recipients) == SHORT_CLOSED;
+}
+
+/* Return how long a rate limit holds the caller back. A share that is free comes at once. */
+static uint64_t expected_pause(const slotshare *handle, const struct thread *self,
+                               const slotshare_counters *counters, const struct waiter *waiter,
+                               uint32_t at) {
+    const uint64_t pause = take_own_pause(handle, self, counters, waiter, at);
+    return pause > REAP_EVERY_MS && segment_is_clustered(&handle->segment) &&
+                   take_shortage(handle, counters, at, waiter->recipients) == SHORT_OF_SHARE
+               ? 1
+               : pause;
+}
+
+/* After a refusal, return the counter that really holds the caller back. That is a closed limit;
+ * else the one where it waits, while that has no room; else the rate limit that is exhausted for
+ * the longest time; else the lowest limit that is full. Only if all have room is it the one where
+ * other callers come first. */
 static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
                               const slotshare_counters *counters, const struct waiter *waiter) {
     uint32_t found = counters->count;
@@ -114,12 +136,17 @@ static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
     if (counters->rates > 0) {
         take_read_clock(self, clock_tick());
     }
+    for (uint32_t i = waiter->taking.count; i < counters->count; i++) {
+        if (is_closed(handle, counters, i, waiter->recipients)) {
+            return i;
+        }
+    }
     if (waiter->slept && waiter->at >= waiter->taking.count &&
         !take_has_room(handle, self, counters, waiter->at, waiter->recipients)) {
         return waiter->at;
     }
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
-        const uint64_t pause = take_own_pause(handle, self, counters, waiter, i);
+        const uint64_t pause = expected_pause(handle, self, counters, waiter, i);
         found = pause > longest ? i : found;
         longest = pause > longest ? pause : longest;
     }
@@ -162,6 +189,27 @@ static bool is_stuck_elsewhere(const slotshare *handle, const struct thread *sel
     return false;
 }
 
+/* Return a number that changes when a connection of this node is replaced in a limit that has no
+ * slot for the caller. 0: there is no such limit. */
+static uint64_t count_turnover(const slotshare *handle, const struct thread *self,
+                               const slotshare_counters *counters) {
+    uint64_t sum = 0;
+    for (uint32_t i = 0; i < slots_of(counters); i++) {
+        const struct counter *entry = entry_of(handle, counters, i);
+        if (!take_has_room(handle, self, counters, i, 1) &&
+            counter_in_use(&handle->segment, entry) > 0) {
+            /* relaxed: affects only the order of callers */
+            sum += 1 + atomic_load_explicit(&entry->takes, memory_order_relaxed);
+        }
+    }
+    return sum;
+}
+
+static uint64_t window_ms(const slotshare *handle, const slotshare_counters *counters,
+                          uint32_t at) {
+    return conf_rate_ms((uint32_t)rate_span(&handle->segment, counters->counter[at].index));
+}
+
 /* Follow a large message that a rate limit has refused. A thread that only tries can do so for
  * many messages in turn, and follows the largest one. */
 static void note_large(const slotshare *handle, const struct thread *self,
@@ -172,12 +220,19 @@ static void note_large(const slotshare *handle, const struct thread *self,
     struct counter *entry = entry_of(handle, counters, at);
     const bool follows_other = !waiter->patient && claim->counter != NULL &&
                                self->known < claim->expires &&
-                               (claim->counter != entry || claim->count > weight);
-    if (weight > 1 && !follows_other) {
-        const uint64_t span = rate_span(&handle->segment, counters->counter[at].index);
-        rate_claim_refused(claim, entry, weight,
-                           take_rate_pause(handle, self, counters, at, waiter->recipients),
-                           conf_rate_ms((uint32_t)span));
+                               (!rate_claim_includes(claim, entry) || claim->count > weight);
+    if (weight <= 1 || follows_other || is_closed(handle, counters, at, waiter->recipients)) {
+        return;
+    }
+    const uint64_t pause = take_rate_pause(handle, self, counters, at, waiter->recipients);
+    rate_claim_refused(claim, entry, weight, pause, window_ms(handle, counters, at),
+                       count_turnover(handle, self, counters));
+    /* Its other rate limits must have room at the same moment, which takes up to their window. */
+    for (uint32_t i = slots_of(counters); i < counters->count; i++) {
+        if (i != at && take_weight(handle, counters, i, weight) > 1 &&
+            pause <= window_ms(handle, counters, i) + RATE_CLAIM_MS) {
+            rate_claim_also(claim, entry_of(handle, counters, i));
+        }
     }
 }
 

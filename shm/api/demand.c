@@ -15,27 +15,41 @@ COLD void take_request_slots(const struct segment *segment, uint32_t index) {
     }
 }
 
-/* Has the whole cluster used up this rate limit, so that no share of it would help? */
-static bool is_exhausted(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
-                         uint32_t recipients) {
+enum shortage take_shortage(const slotshare *handle, const slotshare_counters *counters,
+                            uint32_t at, uint32_t recipients) {
     const struct segment *segment = &handle->segment;
     const struct counter *entry = entry_of(handle, counters, at);
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    return at >= slots_of(counters) &&
-           counter_name(segment, counters->counter[at].index, name) > 0 &&
-           limit_read(segment, name, &setup) &&
-           (uint32_t)look_in_use_of_all(entry, counter_in_use(segment, entry)) +
-                   take_weight(handle, counters, at, recipients) >
-               cap_number(limit_shown(&setup));
+    if (counter_name(segment, counters->counter[at].index, name) <= 0 ||
+        !limit_read(segment, name, &setup)) {
+        return SHORT_OF_SHARE;
+    }
+    const uint32_t limit = cap_number(limit_shown(&setup));
+    const uint32_t weight = take_weight(handle, counters, at, recipients);
+    const uint32_t in_use = (uint32_t)look_in_use_of_all(entry, counter_in_use(segment, entry));
+    return weight > limit ? SHORT_CLOSED : in_use + weight > limit ? SHORT_FULL : SHORT_OF_SHARE;
+}
+
+/* Does the caller want slots of the counters before the one that has refused it? They stay idle
+ * while it waits. So at a full limit of connections it wants them only if it would starve
+ * otherwise: it has lost its turn before, or it only tries, and so cannot know that. */
+static bool wants_earlier(const slotshare *handle, const slotshare_counters *counters,
+                          const struct waiter *waiter, uint32_t at) {
+    if (at == 0) {
+        return false;
+    }
+    const enum shortage shortage = take_shortage(handle, counters, at, waiter->recipients);
+    return shortage == SHORT_OF_SHARE || (shortage == SHORT_FULL && at < slots_of(counters) &&
+                                          (!waiter->patient || waiter->has_lost));
 }
 
 /* Rule 37. */
 void take_request_needed(const slotshare *handle, const slotshare_counters *counters,
-                         uint32_t refused, uint32_t recipients) {
+                         const struct waiter *waiter, uint32_t refused) {
     uint32_t now = refused > 0 ? (uint32_t)clock_coarse() : 0;
-    const bool alone = refused == 0 || is_exhausted(handle, counters, refused, recipients);
-    for (uint32_t i = alone ? refused : 0; i <= refused; i++) {
+    for (uint32_t i = wants_earlier(handle, counters, waiter, refused) ? 0 : refused; i <= refused;
+         i++) {
         struct counter *entry = entry_of(handle, counters, i);
         /* relaxed: constant while the rule set is the same */
         uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
@@ -63,13 +77,13 @@ void take_note_demand(const slotshare *handle, const slotshare_counters *counter
 }
 
 void take_refused(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                  uint32_t at, uint32_t recipients) {
-    self->full_recipients = recipients;
+                  const struct waiter *waiter, uint32_t at) {
+    self->full_recipients = waiter->recipients;
     self->full = counters->counter[at].index + 1;
     self->full_generation = counters->counter[at].generation;
     count_one(&entry_of(handle, counters, at)->refusals);
     if (segment_is_clustered(&handle->segment)) {
-        take_request_needed(handle, counters, at, recipients);
+        take_request_needed(handle, counters, waiter, at);
     }
     const uint32_t index = counters->counter[at].index;
     if (at >= slots_of(counters) &&

@@ -3,20 +3,30 @@
 /** Tell the bridge what refused callers need, so that it requests shares from the cluster. */
 #include "shm/api/take.h"
 
+/** Why a counter has no room for a caller. */
+enum shortage {
+    SHORT_OF_SHARE, /* the cluster has room, so a larger share would help */
+    SHORT_FULL,     /* the whole limit is in use, by the latest sum over all nodes */
+    SHORT_CLOSED,   /* the limit must rise first: it is 0, or too low for the message */
+};
+
+/** Return that for counter number `at`, which has no room. recipients: as in struct waiter */
+enum shortage take_shortage(const slotshare *handle, const slotshare_counters *counters,
+                            uint32_t at, uint32_t recipients);
+
 /** Request slots of a counter from the bridge. */
 void take_request_slots(const struct segment *segment, uint32_t index);
 
-/** After a refusal by counter number `at`: count it, and request slots from the bridge.
- * @param recipients  as in struct waiter */
+/** After a refusal by counter number `at`: count it, and request slots from the bridge. */
 void take_refused(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                  uint32_t at, uint32_t recipients);
+                  const struct waiter *waiter, uint32_t at);
 
 /** Request from the bridge what a connection needs that counter number `refused` has refused. When
  * this counter has a free slot, the connection also needs one of each counter before it, so this
  * node must keep or get those. Ignore the counters after it until then, and also those before
  * it if no share would help. Rule 37 of protocol.md. */
 void take_request_needed(const slotshare *handle, const slotshare_counters *counters,
-                         uint32_t refused, uint32_t recipients);
+                         const struct waiter *waiter, uint32_t refused);
 
 /** Let the bridge know how many starts a message needs at once, from each rate up to the one that
  * has refused it. */

@@ -26,15 +26,16 @@ struct taking {
 /** A caller that tries until it gets a slot. Counters are given by their index in a
  * slotshare_counters. */
 struct waiter {
-    uint32_t recipients;   /* of its message; 0: one */
-    uint32_t refused;      /* the counter that refused the last try */
-    uint32_t at;           /* the counter where it waits */
-    bool patient;          /* it will wait if it is refused */
-    bool woken;            /* a free slot is claimed for it */
-    bool slept;            /* at this counter */
-    uint32_t seen;         /* there, from wait_ask() */
-    struct wait_turn turn; /* there */
-    uint32_t in_vain;
+    uint32_t recipients;      /* of its message; 0: one */
+    uint32_t refused;         /* the counter that refused the last try */
+    uint32_t at;              /* the counter where it waits */
+    bool patient;             /* it will wait if it is refused */
+    bool woken;               /* a free slot is claimed for it */
+    bool slept;               /* at this counter */
+    uint32_t seen;            /* there, from wait_ask() */
+    struct wait_turn turn;    /* there */
+    uint32_t in_vain;         /* moves after a sleep, since its last reservation */
+    bool has_lost;            /* there have been enough of those for a reservation */
     bool knows_first;         /* the next one is set */
     uint32_t first;           /* bit i: `first` lists its binding for counter number i */
     uint64_t keeps_until;     /* CLOCK_BOOTTIME, ms; 0: it reserves nothing */

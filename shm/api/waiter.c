@@ -46,6 +46,7 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
     const enum first_turn turn = first_turn(entry);
     const bool claims = waiter->claim->counter == entry && waiter->claim->word != 0;
     waiter->in_vain += waiter->slept;
+    waiter->has_lost = waiter->has_lost || waiter->in_vain >= IN_VAIN;
     if (waiter->keeps_until == 0 &&
         (waiter->in_vain >= IN_VAIN || claims ||
          waiter_goes_first(handle, counters, waiter, waiter->refused))) {
@@ -54,6 +55,7 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
     const bool keeps_rate =
         waiter->keeps_until != 0 && waiter->at >= slots_of(counters) &&
         waiter->refused < slots_of(counters) &&
+        take_shortage(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
         (claims || holders_justify_rate(segment, counters->counter[waiter->refused].index, from));
     if (claims && !keeps_rate) {
         rate_claim_withdraw(waiter->claim);
@@ -68,7 +70,7 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
         wait_wake_all(segment, entry); /* the others were passed over for this caller */
     }
     waiter->at = waiter->refused;
-    take_refused(handle, self, counters, waiter->at, waiter->recipients);
+    take_refused(handle, self, counters, waiter, waiter->at);
 }
 
 /* Decide what the waiter reserves from now on, and release the rest. */
@@ -155,7 +157,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
             continue; /* check the other counter again before sleeping there */
         }
         if (counters->count > 1 && clustered) {
-            take_request_needed(handle, counters, waiter->at, waiter->recipients);
+            take_request_needed(handle, counters, waiter, waiter->at);
         }
         const uint64_t pause = waiter_pause(handle, self, counters, waiter);
         self->pass.binding =

@@ -30,9 +30,26 @@ uint32_t rate_claimed(const struct counter *counter) {
     return count_in(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
+/* Return the index of a further claim; RATE_CLAIMS_ALSO: there is none on this counter. */
+static uint32_t find_also(const struct rate_claim *own, const struct counter *counter) {
+    uint32_t i = 0;
+    while (i < RATE_CLAIMS_ALSO && (own->also[i].word == 0 || own->also[i].counter != counter)) {
+        i++;
+    }
+    return i;
+}
+
+bool rate_claim_includes(const struct rate_claim *own, const struct counter *counter) {
+    return own->counter == counter || find_also(own, counter) < RATE_CLAIMS_ALSO;
+}
+
 uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *own) {
     const uint32_t word = atomic_load_explicit(&counter->yield, memory_order_relaxed);
     if (word == 0 || (own->counter == counter && own->word == word)) {
+        return 0;
+    }
+    const uint32_t also = find_also(own, counter);
+    if (also < RATE_CLAIMS_ALSO && own->also[also].word == word) {
         return 0;
     }
     const uint32_t count = count_in(word);
@@ -47,6 +64,12 @@ void rate_claim_withdraw(struct rate_claim *own) {
         (void)replace(own->counter, own->word, 0);
         own->word = 0;
     }
+    for (uint32_t i = 0; i < RATE_CLAIMS_ALSO; i++) {
+        if (own->also[i].word != 0) {
+            (void)replace(own->also[i].counter, own->also[i].word, 0);
+            own->also[i].word = 0;
+        }
+    }
 }
 
 void rate_claim_end(struct rate_claim *own) {
@@ -56,6 +79,14 @@ void rate_claim_end(struct rate_claim *own) {
 
 /* Make `own` describe this message. @return true: it is a new one */
 static bool follow(struct rate_claim *own, struct counter *counter, uint32_t count, uint64_t now) {
+    const uint32_t also = find_also(own, counter);
+    if (also < RATE_CLAIMS_ALSO) { /* it keeps its claims, and waits for another one of them */
+        const uint32_t word = own->also[also].word;
+        own->also[also] = (struct rate_claim_word){own->counter, own->word};
+        own->counter = counter;
+        own->word = word;
+        own->due = now;
+    }
     if (own->counter == counter && own->count == count && now < own->expires) {
         return false;
     }
@@ -64,9 +95,25 @@ static bool follow(struct rate_claim *own, struct counter *counter, uint32_t cou
     return true;
 }
 
+/* Make or renew a claim. @return its word; 0: another caller has one */
+static uint32_t renew(struct counter *counter, uint32_t before, uint32_t count) {
+    const uint32_t word = make_word(count);
+    return replace(counter, before, word) || replace(counter, 0, word) ? word : 0;
+}
+
 static void claim(struct rate_claim *own) {
-    const uint32_t word = make_word(own->count);
-    own->word = replace(own->counter, own->word, word) || replace(own->counter, 0, word) ? word : 0;
+    own->word = renew(own->counter, own->word, own->count);
+}
+
+void rate_claim_also(struct rate_claim *own, struct counter *counter) {
+    uint32_t at = find_also(own, counter);
+    for (uint32_t i = 0; at == RATE_CLAIMS_ALSO && i < RATE_CLAIMS_ALSO; i++) {
+        at = own->also[i].word == 0 ? i : at;
+    }
+    if (own->word != 0 && at < RATE_CLAIMS_ALSO && rate_claim_of_others(counter, own) == 0) {
+        own->also[at] =
+            (struct rate_claim_word){counter, renew(counter, own->also[at].word, own->count)};
+    }
 }
 
 void rate_claim_now(struct rate_claim *own, struct counter *counter, uint32_t count) {
@@ -78,11 +125,12 @@ void rate_claim_now(struct rate_claim *own, struct counter *counter, uint32_t co
 }
 
 void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_t count,
-                        uint64_t pause_ms, uint64_t window_ms) {
+                        uint64_t pause_ms, uint64_t window_ms, uint64_t turnover) {
     const uint64_t now = clock_boot();
     const uint64_t pause = pause_ms < window_ms ? pause_ms : window_ms;
     if (follow(own, counter, count, now)) {
         own->due = now + pause + SLACK_MS;
+        own->turnover = turnover;
     }
     own->expires = now + pause + RATE_CLAIM_MS;
     /* It takes one window to get the share from other nodes, and one until it is free here. But
@@ -93,7 +141,7 @@ void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_
         const uint64_t later = now + half + half * window_ms / (window_ms + now - own->since + 1);
         rate_claim_withdraw(own);
         own->due = later > own->due ? later : own->due;
-    } else if (now >= own->due) {
+    } else if (now >= own->due && (own->word != 0 || turnover == 0 || turnover != own->turnover)) {
         claim(own);
     }
 }

@@ -20,7 +20,7 @@
  */
 #include "shm/segment/segment.h"
 
-enum { RATE_CLAIM_MS = 1000 };
+enum { RATE_CLAIM_MS = 1000, RATE_CLAIMS_ALSO = 3 };
 
 /** What a caller knows of the message that a rate limit keeps refusing. Times: clock_boot() */
 struct rate_claim {
@@ -30,6 +30,11 @@ struct rate_claim {
     uint64_t since;          /* its first refusal */
     uint64_t due;            /* from then on, it claims */
     uint64_t expires;        /* if it has not tried again by then, it is gone */
+    uint64_t turnover;       /* at its first refusal: rate_claim_refused() */
+    struct rate_claim_word {
+        struct counter *counter;
+        uint32_t word;        /* 0: this entry is free */
+    } also[RATE_CLAIMS_ALSO]; /* claims on its other rate limits, only while `word` is set */
 };
 
 /** Return how much of a rate limit is claimed. This writes nothing. */
@@ -42,9 +47,18 @@ uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *
  * Note that a rate limit has refused a message, and claim its room if it is overdue.
  * @param pause_ms   until there is room, if no other message passes
  * @param window_ms  of the rate limit
+ * @param turnover   not 0 if a limit of connections refuses it, too. While that number stays the
+ *                   same, no slot has become free, so the message could not use the room
  */
 void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_t count,
-                        uint64_t pause_ms, uint64_t window_ms);
+                        uint64_t pause_ms, uint64_t window_ms, uint64_t turnover);
+
+/** If the message has a claim, make or renew one on another of its rate limits. Otherwise small
+ * messages would fill each of them while it waits for the other. */
+void rate_claim_also(struct rate_claim *own, struct counter *counter);
+
+/** Return whether the message waits for this rate limit, or has a further claim on it. */
+bool rate_claim_includes(const struct rate_claim *own, const struct counter *counter);
 
 /** Claim room at once or renew the claim, unless another caller has one. */
 void rate_claim_now(struct rate_claim *own, struct counter *counter, uint32_t count);
