@@ -18,6 +18,7 @@ struct day {
     uint64_t drain, member; /* nodes to drain or resume, and to add or remove, in the next file */
     uint64_t wiped;         /* nodes that were set up again */
     int warmed_up;          /* the newest file that only changes the limits; 0: none */
+    bool lowered;           /* such a file has lowered them */
 };
 
 static uint64_t bit(int node) {
@@ -121,13 +122,14 @@ static bool is_quiet(struct sim *sim) {
     return quiet;
 }
 
-/* Losing a disk is safe while another member still knows what that node had borrowed. */
+/* Losing a disk is safe while another member still knows what that node had borrowed, and if the
+ * quota is not lowered within the window. docs/guarantees.md names both exceptions. */
 static void reinstall(struct sim *sim, struct day *day, int node) {
     const bool drained = (sim->witnesses & bit(node)) != 0;
     const struct sim_config *config = &sim->config[sim->committed];
 
     if (is_quiet(sim) && !sim->mixed && (config->mask & bit(node)) != 0 && config->deal.count > 2 &&
-        (!day->calm || drained) && day->wiped == 0) {
+        (!day->calm || drained) && day->wiped == 0 && !day->lowered) {
         day->wiped |= bit(node);
         node_bury(sim, node);
     }
@@ -144,6 +146,12 @@ static void warm_up(struct sim *sim, struct day *day, int sixths) {
     }
     for (int key = 0; key < sim->keys; key++) {
         limits[key] = sim->config[0].limit[key] * sixths / 6;
+    }
+    if (limits[0] < sim->config[last].limit[0]) {
+        if (day->wiped != 0) {
+            return;
+        }
+        day->lowered = true;
     }
     add_file(sim, sim->config[sim->committed].mask, 0, limits);
     day->warmed_up = last + 1;
