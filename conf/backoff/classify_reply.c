@@ -167,10 +167,37 @@ static bool begins_word(const char *at) {
     return !isalpha((unsigned char)at[0]) || !isalpha((unsigned char)at[-1]);
 }
 
-/* Return whether the words are in the text. " * " stands for any others of the same sentence.
- * whole: only from the start of a word, so that "rate" is not in "corporate" */
+static bool is_of_name(char c) {
+    return isalnum((unsigned char)c) || c == '.' || c == '-' || c == '_' || c == '+';
+}
+
+/* Is this place in a mail address, a host name or a URL? The text has a space before its first
+ * letter, and ends with a NUL. */
+static bool is_in_name(const char *at) {
+    const char *first = at, *word = at, *last;
+    bool dotted = false;
+    while (is_of_name(first[-1])) {
+        first--;
+    }
+    while (word[-1] != ' ') {
+        word--;
+    }
+    for (last = first; is_of_name(*last); last++) {
+        dotted = dotted || (last > first && *last == '.' && isalpha((unsigned char)last[1]));
+    }
+    return dotted || *last == '@' || memmem(word, (size_t)(at - word), "://", 3) != NULL;
+}
+
+/* Where the words of a line can begin. */
+enum anchor {
+    ANYWHERE,
+    AT_WORD, /* so that "rate" is not in "corporate" */
+    IN_PROSE /* the same, and "daily" is not in <news@daily.example> */
+};
+
+/* Return whether the words are in the text. " * " stands for any others of the same sentence. */
 static bool has_words(const char *at, const char *end, const char *words, size_t length, int gaps,
-                      bool whole) {
+                      enum anchor anchor) {
     const char *gap = gaps < GAPS_MAX ? memmem(words, length, " * ", 3) : NULL;
     const size_t first = gap != NULL ? (size_t)(gap - words) : length;
     while (at <= end) {
@@ -179,9 +206,10 @@ static bool has_words(const char *at, const char *end, const char *words, size_t
             return false;
         }
         const char *after = found + first;
-        if ((!whole || begins_word(found)) &&
+        if ((anchor == ANYWHERE || begins_word(found)) &&
+            (anchor != IN_PROSE || !is_in_name(found)) &&
             (gap == NULL || has_words(after, end_of_sentence(after, end), gap + 3,
-                                      length - first - 3, gaps + 1, true))) {
+                                      length - first - 3, gaps + 1, AT_WORD))) {
             return true;
         }
         at = found + 1;
@@ -214,11 +242,23 @@ static bool take_code(const char **line, size_t *length, size_t size, const char
     return size == 0 || fnmatch(pattern, code, 0) == 0;
 }
 
+/* Does a line begin with a plain word? The codes of receivers can be in a URL. */
+static bool is_prose(const char *line, size_t length) {
+    size_t i = 0;
+    while (i < length && (isalpha((unsigned char)line[i]) || line[i] == '-')) {
+        i++;
+    }
+    return i > 0 && (i == length || line[i] == ' ');
+}
+
 /* Return whether a line "[CODE] [STATUS] WORDS" fits. */
-static bool fits(const struct reply *reply, const char *line, size_t length, bool whole) {
-    return take_code(&line, &length, code_length(line, length), reply->code) &&
-           take_code(&line, &length, status_length(line, length), reply->status) &&
-           has_words(reply->words, reply->words + reply->length, line, length, 0, whole);
+static bool fits(const struct reply *reply, const char *line, size_t length, enum anchor anchor) {
+    if (!take_code(&line, &length, code_length(line, length), reply->code) ||
+        !take_code(&line, &length, status_length(line, length), reply->status)) {
+        return false;
+    }
+    return has_words(reply->words, reply->words + reply->length, line, length, 0,
+                     anchor == IN_PROSE && !is_prose(line, length) ? AT_WORD : anchor);
 }
 
 /* Return whether a line of a rule set fits. */
@@ -230,7 +270,7 @@ static bool line_fits(const struct reply *reply, const char *line, size_t length
     if (line[CODE] != ' ' && line[CODE] != NEW[0] && memcmp(line + CODE, reply->raw, 3) != 0) {
         return false;
     }
-    return fits(reply, words, length - WORDS, false) ||
+    return fits(reply, words, length - WORDS, ANYWHERE) ||
            (line[CODE] != NEW[0] &&
             memmem(reply->raw, reply->raw_length, words, length - WORDS) != NULL);
 }
@@ -275,7 +315,9 @@ enum reply_meaning reply_read(const struct ruleset *rules, const char *text,
     enum reply_meaning meaning =
         rules != NULL ? read_operators(rules, &reply, rule) : REPLY_UNKNOWN;
     for (size_t i = BUILT_IN; i > 0 && meaning == REPLY_UNKNOWN; i--) {
-        if (fits(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length, true)) {
+        /* Block lists are known by their host names. */
+        const enum anchor anchor = built_in[i - 1].meaning == REPLY_BLOCKED ? AT_WORD : IN_PROSE;
+        if (fits(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length, anchor)) {
             *rule = built_in[i - 1].rule;
             meaning = built_in[i - 1].meaning;
         }
