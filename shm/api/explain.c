@@ -8,6 +8,7 @@
 #include <unistd.h>
 
 #include "conf/ruleset/describe.h"
+#include "shm/api/find.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
@@ -122,7 +123,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     decisive->full = find_full(segment, result == SLOTSHARE_OK);
     decisive->of_node = conf_is_local(match->option);
     decisive->count = conf_is_recipients(match->option) && recipients > 1 ? recipients : 1;
-    decisive->too_small = rate_is_too_small(match, recipients);
+    decisive->too_small = find_is_too_small(segment, match, recipients);
     hours_write_closed(setup.opens, setup.east, decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];

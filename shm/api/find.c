@@ -44,8 +44,20 @@ enum {
     SWEEP_EVERY = 16,    /* after this many insertions of a thread, retire idle counters: */
     SWEEP_VISITS = 1024, /* check this many entries when the table is filling up */
     SWEEP_FULL = 8192,   /* and this many when it is full */
+    SWEEP_YIELD = 16,    /* grow the table unless that frees more than one in so many */
     MAKE_ROOM_TRIES = 16,
 };
+
+/* Make room in a full table of `count` counters. Grow it unless a sweep frees a good part of what
+ * it visits, because otherwise nearly every insertion would pay for a sweep. That is so if most
+ * counters are of rate limits, which stay in use for their whole window. */
+static bool make_room(slotshare *handle, const struct thread *self, uint32_t count) {
+    const uint32_t freed = capacity_retire(handle, self->owner, SWEEP_FULL);
+    const uint32_t visited = count < SWEEP_FULL ? count : SWEEP_FULL;
+    const bool grown =
+        freed <= visited / SWEEP_YIELD && capacity_add_counters(&handle->segment, count);
+    return freed > 0 || grown || handle_reap(handle, REAP_EVERY_MS) > 0;
+}
 
 /* Insert a new name. If the table is full, make room by retiring counters. */
 static int insert(slotshare *handle, struct thread *self, const struct ruleset_match *match,
@@ -62,9 +74,7 @@ static int insert(slotshare *handle, struct thread *self, const struct ruleset_m
         result = counter_insert(segment, self->owner, match->counter, match->length,
                                 match->seconds != 0, index, generation);
         /* Other processes can use the new room at once, so try more than once. */
-        if (result != SLOTSHARE_ECOUNTERS ||
-            (capacity_retire(handle, self->owner, SWEEP_FULL) == 0 &&
-             !capacity_add_counters(segment, count) && handle_reap(handle, REAP_EVERY_MS) == 0)) {
+        if (result != SLOTSHARE_ECOUNTERS || !make_room(handle, self, count)) {
             break;
         }
     }
@@ -127,6 +137,14 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     return result;
 }
 
+bool find_is_too_small(const struct segment *segment, const struct ruleset_match *match,
+                       uint32_t recipients) {
+    struct counter_setup setup;
+    return rate_is_too_small(match, recipients) &&
+           !(limit_read(segment, match->counter, &setup) && setup.now.limit > match->limit &&
+             recipients <= (uint32_t)setup.now.limit);
+}
+
 /* Look for a limit that never has room for so many recipients, and note it as a refusal. */
 static int check_recipients(slotshare *handle, const struct slotshare_connection *connection,
                             uint32_t recipients) {
@@ -135,7 +153,7 @@ static int check_recipients(slotshare *handle, const struct slotshare_connection
     int result = limit_resolve(&handle->segment, connection, true, &matches, NULL);
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
         uint32_t index;
-        if (rate_is_too_small(&matches.match[i], recipients) &&
+        if (find_is_too_small(&handle->segment, &matches.match[i], recipients) &&
             (result = handle_thread(handle, &self)) == SLOTSHARE_OK &&
             (result = find_counter_of(handle, self, &matches.match[i], &index,
                                       &self->full_generation)) == SLOTSHARE_OK) {

@@ -21,3 +21,8 @@ int find_message(slotshare *handle, const struct slotshare_connection *connectio
  * @return as find_message() */
 int find_connection(slotshare *handle, const struct slotshare_connection *connection,
                     uint32_t recipients, slotshare_counters *counters);
+
+/** Return whether a limit can never admit so many recipients, even if a higher one applies before
+ * its commit. */
+bool find_is_too_small(const struct segment *segment, const struct ruleset_match *match,
+                       uint32_t recipients);

@@ -278,8 +278,8 @@ int limit_setup(const struct segment *segment, const struct ruleset_match *match
         setup->waits = true;
         setup->braked = 0;
     }
-    if (!setup->node && !setup->changes && next.part.seconds == 0 &&
-        next.part.limit > now.part.limit && is_raised(segment, &pending)) {
+    if (!setup->node && !setup->changes && next.part.limit > now.part.limit &&
+        is_raised(segment, &pending)) {
         setup->now.limit = next.part.limit;
     }
     return SLOTSHARE_OK;

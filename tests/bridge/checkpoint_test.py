@@ -28,7 +28,7 @@ def single(cluster, limits):
     node = cluster.nodes[0]
     node.level = "info"
     node.write_config(f"[node]\nsegment = {node.segment}\ndirectory = {node.directory}\nstate = {node.state}\n"
-                      f"counters = 8192\n{limits}")
+                      f"counters = 1024\n{limits}")
     return node.start()
 
 
@@ -55,12 +55,14 @@ class Checkpoint(unittest.TestCase):
             self.assertEqual(send_to(node, 1, 3000), 2999)
             wait_for("a log", lambda: stored(node).startswith("; slotshare state 2"))
             self.assertEqual(send_to(node, 7, 8, 899, PATIENCE), 1)
+            self.assertEqual(send_to(node, 2999, 3000, 899, PATIENCE), 1)  # beyond the first size of the table
             node.kill()
             with open(os.path.join(node.state, f"{node.segment}.starts"), "a", encoding="ascii") as log:
                 log.write("; slotshare state 2: epo")  # a write that the crash has cut off
             node.reboot()
             node.start()
             self.assertEqual(send_to(node, 7, 8, 101, 0.5), 0)
+            self.assertEqual(send_to(node, 2999, 3000, 101, 0.5), 0)
             self.assertEqual(send_to(node, 7, 8, 70, PATIENCE), 1)
             self.assertEqual(send_to(node, 5000, 5001, 1000, 0.5), 0)  # it may have got mail just before the crash
             self.assertEqual(send_to(node, 5000, 5001, 980, PATIENCE), 1)

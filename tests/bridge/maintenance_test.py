@@ -7,7 +7,7 @@ import unittest
 
 from bridges import Cluster, wait_for
 from quota_test import FULL, HOST, finish, in_use, limit, send, stored
-from warm_up_test import set_day
+from warm_up_test import in_days, set_day
 
 
 class Maintenance(unittest.TestCase):
@@ -32,6 +32,29 @@ class Maintenance(unittest.TestCase):
             for node in cluster.nodes[:2]:
                 node.reload(cluster.config_of(node, Cluster.LIMITS))
             wait_for("five slots", lambda: worker.take_all(5) == 5)
+
+    def test_a_quota_warms_up_without_one_node(self):
+        """Its host is down, or it has another file, as a member or as the coordinator."""
+        quota = limit("600/1d") + f"warm_up = 60 + 100% daily from {in_days(0)}\n"
+        for fault in "down", "member", "coordinator":
+            with self.subTest(fault), Cluster(quota, start=False) as cluster:
+                for node in cluster.nodes:
+                    set_day(node, 0)
+                    node.start()
+                wait_for("sessions", lambda: all(node.says("event=session ") for node in cluster.nodes))
+                leader = wait_for("a coordinator", cluster.coordinator)
+                sender, other = (node for node in cluster.nodes if node is not leader)
+                odd = leader if fault == "coordinator" else other
+                self.assertEqual(finish(send(sender, 50)), (0, ""))
+                if fault == "down":
+                    odd.kill()
+                else:
+                    odd.reload(cluster.config_of(odd, quota + '[host "other.example"]\ncluster_max_outbound_connections = 3\n'))
+                for node in cluster.nodes:
+                    set_day(node, 5)
+                wait_for("the higher limit", lambda sender=sender: finish(send(sender, 250))[0] == 0)
+                self.assertEqual(finish(send(sender, 301, 0.5))[0], FULL)
+                self.assertEqual(sender.status()["epoch"], 1)
 
     def test_hours_open_and_close_without_a_commit(self):
         """One host is down, and another one has another file. A rate limit could not rise without a commit."""
