@@ -59,7 +59,7 @@ __attribute__((noinline)) static int acquire_slowly(slotshare *handle,
 static inline bool refusal_stands(const slotshare *handle, const struct thread *self,
                                   const slotshare_counters *counters) {
     return clock_tick() == self->session_tick && !reload_is_due(&handle->segment) &&
-           gate_open(handle, counters);
+           limits_are_current(handle, counters);
 }
 
 /* The fast path of take_try(), for a connection with one counter. If it cannot succeed here,
@@ -71,7 +71,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     }
     struct thread *self;
     if (UNLIKELY(!handle_mine(handle, &self) || self->stashed == 0 || counters->count != 1 ||
-                 !gate_open(handle, counters) ||
+                 !limits_are_current(handle, counters) ||
                  (wait_yields(entry_of(handle, counters, 0)) |
                   first_word(entry_of(handle, counters, 0))))) {
         return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);
@@ -100,8 +100,8 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
             } else {
                 count_later(handle, self, counters->counter[0].index, tick);
             }
-            return LIKELY(gate_open(handle, counters)) ? SLOTSHARE_OK
-                                                       : take_withdraw(handle, *slot);
+            return LIKELY(limits_are_current(handle, counters)) ? SLOTSHARE_OK
+                                                                : take_withdraw(handle, *slot);
         }
         (void)take_withdraw(handle, *slot);
     } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
@@ -139,9 +139,9 @@ __attribute__((hot)) static int acquire_named(slotshare *handle,
         }
         /* The counters were retired, or the limits have changed, in between: find them again. */
     }
-    /* Either the gate stays closed without a reason, or the table has no room for all counters of
-     * this connection, so that they replace each other. */
-    return gate_open(handle, &counters) ? SLOTSHARE_ECOUNTERS : SLOTSHARE_EDAMAGED;
+    /* Either the segment stays closed without a reason, or the table has no room for all counters
+     * of this connection, so that they replace each other. */
+    return limits_are_current(handle, &counters) ? SLOTSHARE_ECOUNTERS : SLOTSHARE_EDAMAGED;
 }
 
 int slotshare_acquire_for(slotshare *handle, const struct slotshare_connection *connection,

@@ -82,7 +82,7 @@ static bool must_yield(const slotshare *handle, struct thread *self, const struc
 /* Try under the limits that are in the segment. */
 static int try_as_it_is(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                         struct waiter *waiter, slotshare_slot *out) {
-    int result = take_gate_reason(handle, counters);
+    int result = take_stale_limits_result(handle, counters);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -276,12 +276,13 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
         note_served(handle, counters, waiter);
     }
     /* If limits were replaced during the try, the refusal is not valid. */
-    if (result == SLOTSHARE_FULL && !gate_open(handle, counters)) {
-        result = take_gate_reason(handle, counters);
+    if (result == SLOTSHARE_FULL && !limits_are_current(handle, counters)) {
+        result = take_stale_limits_result(handle, counters);
     }
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
         take_give_back(handle, self, &waiter->taking, 0);
     }
-    return result == SLOTSHARE_OK && !gate_open(handle, counters) ? take_withdraw(handle, *out)
-                                                                  : result;
+    return result == SLOTSHARE_OK && !limits_are_current(handle, counters)
+               ? take_withdraw(handle, *out)
+               : result;
 }

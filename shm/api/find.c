@@ -105,9 +105,11 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         return result;
     }
     struct ruleset_matches matches;
-    /* acquire: before the rule sets. If they change meanwhile, the gate makes the take fail. */
-    counters->rules = atomic_load_explicit(&handle->segment.header->gate, memory_order_acquire);
-    if (counters->rules == GATE_NONE) {
+    /* acquire: before the rule sets. If they change meanwhile, the limits generation makes the take
+     * fail. */
+    counters->rules =
+        atomic_load_explicit(&handle->segment.header->limits_gen, memory_order_acquire);
+    if (counters->rules == LIMITS_GEN_NONE) {
         return SLOTSHARE_EGONE;
     }
     const bool whole = earlier_describe(connection, counters);

@@ -28,7 +28,7 @@ static bool next_holder(const struct segment *segment, uint32_t *next, struct ho
         out->slot = (slotshare_slot){
             .record = (*next)++, .tag = atomic_load_explicit(&slot->word, memory_order_relaxed)};
         if (slot_state(out->slot.tag) != SLOT_HELD ||
-            atomic_load_explicit(&slot->gate, memory_order_relaxed) == GATE_NONE ||
+            atomic_load_explicit(&slot->limits_gen, memory_order_relaxed) == LIMITS_GEN_NONE ||
             slot_find_all(segment, out->slot, record) != SLOTSHARE_OK) {
             continue;
         }

@@ -172,7 +172,8 @@ static int take_one(const struct segment *segment, struct thread *self,
     if (at + 1 == slots_of(counters)) {
         earlier_note(segment, counters, record);
     } else {
-        atomic_store_explicit(&segment->slots[record].gate, GATE_NONE, memory_order_relaxed);
+        atomic_store_explicit(&segment->slots[record].limits_gen, LIMITS_GEN_NONE,
+                              memory_order_relaxed);
     }
     int result = slot_try(segment, self->owner, index, generation, record, self->known, &taken);
     if (result == SLOTSHARE_OK) {
@@ -249,7 +250,7 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
     return result == SLOTSHARE_OK ? take_each(handle, self, counters, waiter, out) : result;
 }
 
-int take_gate_reason(const slotshare *handle, const slotshare_counters *counters) {
+int take_stale_limits_result(const slotshare *handle, const slotshare_counters *counters) {
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
@@ -258,7 +259,7 @@ int take_gate_reason(const slotshare *handle, const slotshare_counters *counters
             return SLOTSHARE_EINVAL;
         }
     }
-    return gate_open(handle, counters) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
+    return limits_are_current(handle, counters) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
 }
 
 COLD int take_withdraw(slotshare *handle, slotshare_slot slot) {

@@ -80,9 +80,9 @@ static inline bool session_valid(const slotshare *handle, struct thread *self, u
 }
 
 /** Are the counters those of the present limits? seq_cst: after a take, see caps.h */
-static inline bool gate_open(const slotshare *handle, const slotshare_counters *counters) {
+static inline bool limits_are_current(const slotshare *handle, const slotshare_counters *counters) {
     return counters->rules ==
-               atomic_load_explicit(&handle->segment.header->gate, memory_order_seq_cst) &&
+               atomic_load_explicit(&handle->segment.header->limits_gen, memory_order_seq_cst) &&
            counters->counter[0].index < handle->segment.counter_max;
 }
 
@@ -132,9 +132,9 @@ bool take_have_records(slotshare *handle, struct thread *self, uint32_t count);
 int take_each(slotshare *handle, struct thread *self, const slotshare_counters *counters,
               struct waiter *waiter, slotshare_slot *out);
 
-/** Return why the gate is not open. */
-int take_gate_reason(const slotshare *handle, const slotshare_counters *counters);
+/** Return why the limits are not current. */
+int take_stale_limits_result(const slotshare *handle, const slotshare_counters *counters);
 
-/** Undo a take, because the limits have changed since the check of the gate, and other counters may
- * count this connection now. */
+/** Undo a take, because the limits have changed since the check of the limits generation, and other
+ * counters may count this connection now. */
 COLD int take_withdraw(slotshare *handle, slotshare_slot slot);

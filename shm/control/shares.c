@@ -436,7 +436,7 @@ static bool over_reserve(const struct segment *segment, uint32_t index) {
 bool control_fits(struct control *control, bool *more) {
     enum { LOOKS = 500 };
     const struct segment *segment = &control->handle->segment;
-    const uint32_t gate = (uint32_t)READ(segment->header->gate);
+    const uint32_t limits_gen = (uint32_t)READ(segment->header->limits_gen);
     uint32_t left = LOOKS;
     *more = false;
     /* Twice, because the second pass finds takes that were under way during the first. */
@@ -444,14 +444,14 @@ bool control_fits(struct control *control, bool *more) {
         find_used(control);
         for (uint32_t i = 0; i < control->used_count; i++) {
             struct sample *sample = &control->sample[control->used[i]];
-            if (sample->fits == gate) {
+            if (sample->fits == limits_gen) {
                 continue; /* It still fits, because its cap is as low. */
             }
             *more = left-- == 0;
             if (*more || is_unfit(segment, control->used[i])) {
                 return false;
             }
-            sample->fits = gate;
+            sample->fits = limits_gen;
         }
     }
     return true;

@@ -14,8 +14,8 @@
 
 /* ---- resolving ------------------------------------------------------------------------------- */
 
-/* Reloads can overwrite a set while it is read. Then the gate has moved at the end, so read again.
- * Reloads are rare, so many failed tries mean damage. */
+/* Reloads can overwrite a set while it is read. Then the limits generation has advanced at the end,
+ * so read again. Reloads are rare, so many failed tries mean damage. */
 enum { TRIES = 100 };
 
 static struct ruleset brake_rules(const struct segment *segment) {
@@ -55,16 +55,18 @@ static void add_limited(const struct ruleset *now, const struct ruleset *set,
     }
 }
 
-static bool gate_is(const struct segment *segment, uint64_t gate) {
-    /* whatever was read before is older than any change after that of the gate: see move_gate() */
+static bool limits_gen_is(const struct segment *segment, uint64_t limits_gen) {
+    /* whatever was read before is older than any change after that of the limits generation: see
+     * advance_limits_gen() */
     atomic_thread_fence(memory_order_acquire);
-    return atomic_load_explicit(&segment->header->gate, memory_order_relaxed) == gate;
+    return atomic_load_explicit(&segment->header->limits_gen, memory_order_relaxed) == limits_gen;
 }
 
 int limit_resolve(const struct segment *segment, const struct slotshare_connection *connection,
                   bool message, struct ruleset_matches *matches, uint64_t *rules) {
     for (int i = 0; i < TRIES; i++) {
-        uint64_t gate = atomic_load_explicit(&segment->header->gate, memory_order_acquire);
+        uint64_t limits_gen =
+            atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
         struct ruleset set = segment_rules(segment, rules);
         struct ruleset pending = limit_pending(segment);
         struct ruleset brake = brake_rules(segment);
@@ -73,7 +75,7 @@ int limit_resolve(const struct segment *segment, const struct slotshare_connecti
             add_limited(&set, &pending, connection, message, matches);
             add_limited(&set, &brake, connection, message, matches);
         }
-        if (gate_is(segment, gate)) {
+        if (limits_gen_is(segment, limits_gen)) {
             return result;
         }
     }
@@ -211,7 +213,7 @@ static void find_lowered(const struct segment *segment, const struct ruleset_mat
     struct conf_override lowered;
     uint32_t index;
     uint32_t generation;
-    /* relaxed: only avoids a search. The gate moves after a lowering. */
+    /* relaxed: only avoids a search. The limits generation advances after a lowering. */
     if (atomic_load_explicit(&segment->header->lowerings, memory_order_relaxed) == 0 ||
         counter_find(segment, match->counter, match->length, &index, &generation) != SLOTSHARE_OK ||
         !lowering_read(segment, index, &lowered) || !lowering_lowers(&lowered, match->limit)) {
@@ -368,14 +370,14 @@ static uint64_t deal_again(const struct segment *segment, const struct counter_s
 
 uint64_t limit_cap_now(const struct segment *segment, const struct counter_setup *setup,
                        const char *name, uint64_t cap) {
-    uint64_t gate = atomic_load_explicit(&segment->header->gate, memory_order_acquire);
-    return limit_is_settled(cap, gate) ? cap : deal_again(segment, setup, name, cap, 0);
+    uint64_t limits_gen = atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
+    return limit_is_settled(cap, limits_gen) ? cap : deal_again(segment, setup, name, cap, 0);
 }
 
 /* The values that a deal is based on. None of them occurs twice, so a process that was stopped in
  * between changes nothing. */
 struct dealing {
-    uint64_t gate, cap, brake, span;
+    uint64_t limits_gen, cap, brake, span;
 };
 
 /* Return the time of a rate. While the next set has another time, the longer one applies. */
@@ -389,7 +391,7 @@ static bool store_deal(const struct segment *segment, uint32_t index, const stru
                        const struct counter_setup *setup, uint64_t next) {
     struct counter *counter = &segment->counters[index];
     const uint32_t before = counter_enforced_share(counter, from->cap);
-    const uint64_t brake = from->gate << 32 | (setup->brake - 1);
+    const uint64_t brake = from->limits_gen << 32 | (setup->brake - 1);
     uint64_t old_brake = from->brake;
     uint64_t old_cap = from->cap;
     /* release: before the cap, which says that there is a brake */
@@ -399,10 +401,10 @@ static bool store_deal(const struct segment *segment, uint32_t index, const stru
         return false;
     }
     if (counter_is_rate(segment, counter) &&
-        !rate_set_seconds(segment, index, from->span, from->gate, seconds_now(setup))) {
+        !rate_set_seconds(segment, index, from->span, from->limits_gen, seconds_now(setup))) {
         return false;
     }
-    next |= (from->gate & CAP_DEALT) << CAP_DEALT_SHIFT;
+    next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
     if (!atomic_compare_exchange_strong_explicit(&counter->cap, &old_cap, next,
                                                  memory_order_acq_rel, memory_order_relaxed)) {
         return false;
@@ -415,21 +417,23 @@ void limit_settle_slow(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     const struct header *header = segment->header;
     for (;;) {
-        /* acquire: read the gate first. The rule sets are as old as the gate, or newer. */
-        struct dealing from = {.gate = atomic_load_explicit(&header->gate, memory_order_acquire),
+        /* acquire: read the limits generation first. The rule sets are as old as the limits
+         * generation, or newer. */
+        struct dealing from = {.limits_gen =
+                                   atomic_load_explicit(&header->limits_gen, memory_order_acquire),
                                .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
                                .brake = atomic_load_explicit(&counter->brake, memory_order_acquire),
                                .span = rate_span(segment, index)};
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
-        if (from.gate == GATE_NONE || limit_is_settled(from.cap, from.gate) ||
+        if (from.limits_gen == LIMITS_GEN_NONE || limit_is_settled(from.cap, from.limits_gen) ||
             counter_name(segment, index, name) < 0 || !limit_read(segment, name, &setup)) {
             return;
         }
         /* relaxed: a grant that raises a cap above the pending home is stored before that cap */
         uint64_t grant = atomic_load_explicit(&counter->grant, memory_order_relaxed);
         uint64_t next = deal_again(segment, &setup, name, from.cap, grant);
-        bool same = gate_is(segment, from.gate);
+        bool same = limits_gen_is(segment, from.limits_gen);
         if (same && store_deal(segment, index, &from, &setup, next)) {
             return;
         }
@@ -440,7 +444,7 @@ uint64_t limit_cap_granted(const struct segment *segment, uint32_t index, uint64
                            uint32_t share, uint64_t grant) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup = {.changes = false};
-    const uint64_t dealt = before & (uint64_t)CAP_DEALT << CAP_DEALT_SHIFT;
+    const uint64_t dealt = before & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
     if (counter_name(segment, index, name) >= 0) {
         (void)limit_read(segment, name, &setup);
     }
@@ -453,30 +457,32 @@ uint64_t limit_cap_granted(const struct segment *segment, uint32_t index, uint64
 /* Make all takes follow the current rule sets: connections find their counters again, and settle
  * them. Call it directly after a change, before another rule set is written, so that every reader
  * notices the change. needs: connections may need other counters than before. */
-static void move_gate(const struct segment *segment, bool needs) {
+static void advance_limits_gen(const struct segment *segment, bool needs) {
     struct header *header = segment->header;
-    uint64_t gate = atomic_load_explicit(&header->gate, memory_order_relaxed);
+    uint64_t limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_relaxed);
     bool moved = false;
-    while (gate != GATE_NONE && !moved) {
+    while (limits_gen != LIMITS_GEN_NONE && !moved) {
         /* A predecessor can have died between these two stores. */
         const uint64_t last = atomic_load_explicit(&header->needs, memory_order_relaxed);
-        const uint64_t next = (last > gate ? last : gate) + 1;
+        const uint64_t next = (last > limits_gen ? last : limits_gen) + 1;
         if (needs) {
-            /* relaxed: followed by the gate */
+            /* relaxed: followed by the limits generation */
             atomic_store_explicit(&header->needs, next, memory_order_relaxed);
             earlier_expect(header);
         }
-        /* seq_cst: a take that does not see the new gate is in the count already. This fails if the
-         * segment was closed, or if limit_deal_again() has moved the gate just before. */
-        moved = atomic_compare_exchange_strong_explicit(&header->gate, &gate, next,
+        /* seq_cst: a take that does not see the new limits generation is in the count already. This
+         * fails if the segment was closed, or if limit_deal_again() has advanced the limits
+         * generation just before. */
+        moved = atomic_compare_exchange_strong_explicit(&header->limits_gen, &limits_gen, next,
                                                         memory_order_seq_cst, memory_order_relaxed);
     }
-    /* Counts that are read from now on are not older than the gate, whatever their order is. */
+    /* Counts that are read from now on are not older than the limits generation, whatever their
+     * order is. */
     atomic_thread_fence(memory_order_seq_cst);
 }
 
 void limit_deal_again(const struct segment *segment) {
-    move_gate(segment, false);
+    advance_limits_gen(segment, false);
 }
 
 void limit_follow_lowering(const struct segment *segment, uint32_t index) {
@@ -493,8 +499,9 @@ void limit_follow_lowering(const struct segment *segment, uint32_t index) {
     const uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (limit_read(segment, name, &setup) &&
         counter_braked(counter, cap, UINT32_MAX) != setup.brake - 1 &&
-        limit_is_settled(cap, atomic_load_explicit(&segment->header->gate, memory_order_acquire))) {
-        move_gate(segment, false);
+        limit_is_settled(
+            cap, atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire))) {
+        advance_limits_gen(segment, false);
         limit_settle(segment, index);
         wait_wake_all(segment, counter);
     }
@@ -516,38 +523,38 @@ void limit_publish(const struct segment *segment, uint32_t me, const void *rules
         next += 2;
     }
     atomic_store_explicit(&header->published, next, memory_order_relaxed);
-    /* release: a reader of the bytes that follow also sees that the gate has moved since they were
-     * in use (gate_is()) */
+    /* release: a reader of the bytes that follow also sees that the limits generation has advanced
+     * since they were in use (limits_gen_is()) */
     atomic_thread_fence(memory_order_release);
     /* A reader of the set before the last may still use these bytes. At its end, it notices that
-     * the gate has moved (gate_is()). */
+     * the limits generation has advanced (limits_gen_is()). */
     memcpy(segment->rules[next & 1], rules, size);
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);
-    move_gate(segment, changes_needs(segment, segment_rules_at(segment, next)));
+    advance_limits_gen(segment, changes_needs(segment, segment_rules_at(segment, next)));
     (void)earlier_pass(segment, me);
 }
 
 void limit_refresh(const struct segment *segment, bool died) {
     atomic_store_explicit(&segment->header->lowers, 0, memory_order_relaxed);
-    move_gate(segment, died);
+    advance_limits_gen(segment, died);
 }
 
 void limit_brake(const struct segment *segment, uint32_t me, const void *rules, size_t size) {
     struct header *header = segment->header;
     uint32_t brake = atomic_load_explicit(&header->brake, memory_order_relaxed);
-    /* This set may be in use while its bytes change. Then the reader notices the new gate at its
-     * end. */
+    /* This set may be in use while its bytes change. Then the reader notices the new limits
+     * generation at its end. */
     const bool needs = changes_needs(segment, brake_rules(segment));
     brake += brake % 2;
     atomic_store_explicit(&header->brake, brake, memory_order_release);
-    move_gate(segment, needs);
+    advance_limits_gen(segment, needs);
     atomic_thread_fence(memory_order_release);
     if (size > 0) {
         memcpy(segment->rules[2], rules, size);
         atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
         atomic_store_explicit(&header->brake, brake + 1, memory_order_release);
-        move_gate(segment, changes_needs(segment, brake_rules(segment)));
+        advance_limits_gen(segment, changes_needs(segment, brake_rules(segment)));
     }
     (void)earlier_pass(segment, me);
 }
@@ -558,10 +565,10 @@ void limit_withdraw(const struct segment *segment) {
     if (pending == 0) {
         return;
     }
-    /* relaxed, and release: followed by the gate */
+    /* relaxed, and release: followed by the limits generation */
     atomic_store_explicit(&header->lowers, 1, memory_order_relaxed);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
-    move_gate(segment, changes_needs(segment, segment_rules_at(segment, pending)));
+    advance_limits_gen(segment, changes_needs(segment, segment_rules_at(segment, pending)));
 }
 
 int32_t limit_pending_home(const struct segment *segment, uint32_t index) {
@@ -585,14 +592,15 @@ void limit_commit(const struct segment *segment) {
     if (next == 0) {
         return;
     }
-    /* relaxed: followed by the gate */
+    /* relaxed: followed by the limits generation */
     atomic_store_explicit(&header->lowers, 0, memory_order_relaxed);
-    /* A predecessor can have died after this store, and before it moved the gate. */
+    /* A predecessor can have died after this store, and before it advanced the limits
+     * generation. */
     bool needs = next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
                  changes_needs(segment, segment_rules_at(segment, next));
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
     atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
-    move_gate(segment, needs);
+    advance_limits_gen(segment, needs);
     limit_settle_known(segment);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
 }

@@ -9,10 +9,11 @@
  * taken now (recount.h). No worker restarts.
  *
  * A change takes the same time with any number of counters, because it does not deal them. It
- * writes the rule sets and then moves the gate. Each cap has the gate under which it was dealt. A
- * process that finds a counter from an earlier gate settles it first: it looks up the counter's
- * name in the rule sets, and replaces the cap by compare-and-swap. A take that used an older cap
- * finds afterwards that the gate has moved, and releases the slot before its caller gets it.
+ * writes the rule sets and then advances the limits generation. Each cap has the limits generation
+ * under which it was dealt. A process that finds a counter from an earlier limits generation
+ * settles it first: it looks up the counter's name in the rule sets, and replaces the cap by
+ * compare-and-swap. A take that used an older cap finds afterwards that the limits generation has
+ * advanced, and releases the slot before its caller gets it.
  *
  * A new cap follows only from the old one and the rule sets. So any number of processes can settle
  * a counter at once, and can die while they do. A granted share needs more: it starts again if the
@@ -81,18 +82,18 @@ bool limit_read_match(const struct segment *segment, const char *name, struct ru
 /** Return the cap of a counter at the opening deal, and at most that of the pending set. */
 uint64_t limit_cap(const struct counter_setup *setup);
 
-/** Return whether this cap was dealt under this gate. */
-static inline bool limit_is_settled(uint64_t cap, uint64_t gate) {
-    return !(cap & CAP_UNSET) && cap_dealt(cap) == (gate & CAP_DEALT);
+/** Return whether this cap was dealt under this limits generation. */
+static inline bool limit_is_settled(uint64_t cap, uint64_t limits_gen) {
+    return !(cap & CAP_UNSET) && cap_gen(cap) == (limits_gen & CAP_GEN_MASK);
 }
 
 /** Deal a counter under the current limits, unless that was done. Call it before using its cap. */
 void limit_settle_slow(const struct segment *segment, uint32_t index);
 static inline void limit_settle(const struct segment *segment, uint32_t index) {
     /* acquire: the new cap is visible */
-    uint64_t gate = atomic_load_explicit(&segment->header->gate, memory_order_acquire);
+    uint64_t limits_gen = atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&segment->counters[index].cap, memory_order_acquire);
-    if (!limit_is_settled(cap, gate)) {
+    if (!limit_is_settled(cap, limits_gen)) {
         limit_settle_slow(segment, index);
     }
 }

@@ -150,7 +150,7 @@ struct miss {
 struct pass {
     const struct segment *segment;
     uint32_t me, number;
-    uint64_t gate;          /* connections need the same counters since this gate */
+    uint64_t limits_gen;    /* connections need the same counters since this limits generation */
     struct needs known[64]; /* of the last names, by their keys, because many connections have the
                                same */
     struct miss *miss;
@@ -167,8 +167,9 @@ static int by_age(const void *one, const void *other) {
     return a->since != b->since ? (a->since < b->since ? -1 : 1) : a->slot < b->slot ? -1 : 1;
 }
 
-/* Add the counters where the connection has no slot. gate: of its slot. @return false: no memory */
-static bool add_misses(struct pass *pass, uint32_t slot, uint64_t gate) {
+/* Add the counters where the connection has no slot. limits generation: of its slot. @return false:
+ * no memory */
+static bool add_misses(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
     const struct segment *segment = pass->segment;
     struct slot *record = &segment->slots[slot];
     const uint64_t key = atomic_load_explicit(&segment->names[slot].key, memory_order_relaxed);
@@ -195,9 +196,10 @@ static bool add_misses(struct pass *pass, uint32_t slot, uint64_t gate) {
         counter_set_add(segment->earlier, miss->counter); /* it stays in the set */
     }
     /* Compare-and-swap, because the record can have another connection now, under the current
-     * gate. */
-    atomic_compare_exchange_strong_explicit(&record->gate, &gate,
-                                            pass->misses > before ? GATE_PAST : pass->gate,
+     * limits generation. */
+    atomic_compare_exchange_strong_explicit(&record->limits_gen, &limits_gen,
+                                            pass->misses > before ? LIMITS_GEN_CARRIED_OVER
+                                                                  : pass->limits_gen,
                                             memory_order_relaxed, memory_order_relaxed);
     return true;
 }
@@ -210,9 +212,9 @@ static bool find_misses(struct pass *pass) {
         const struct slot *slot = &segment->slots[i];
         /* acquire: data that was written before the slot was taken */
         uint64_t word = atomic_load_explicit(&slot->word, memory_order_acquire);
-        uint64_t gate = atomic_load_explicit(&slot->gate, memory_order_relaxed);
-        if (slot_state(word) == SLOT_HELD && gate != GATE_NONE && gate < pass->gate &&
-            !add_misses(pass, i, gate)) {
+        uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
+        if (slot_state(word) == SLOT_HELD && limits_gen != LIMITS_GEN_NONE &&
+            limits_gen < pass->limits_gen && !add_misses(pass, i, limits_gen)) {
             return false;
         }
     }
@@ -264,8 +266,9 @@ static void mark(const struct pass *pass, const struct miss *miss, size_t count)
     const size_t above = excess_count(pass->segment, counter);
     for (size_t i = 0; i < count && i < above; i++) {
         struct slot *slot = &pass->segment->slots[miss[i].slot];
-        uint64_t past = GATE_PAST;
-        atomic_compare_exchange_strong_explicit(&slot->gate, &past, GATE_EXCESS | miss[i].counter,
+        uint64_t past = LIMITS_GEN_CARRIED_OVER;
+        atomic_compare_exchange_strong_explicit(&slot->limits_gen, &past,
+                                                LIMITS_GEN_EXCESS | miss[i].counter,
                                                 memory_order_relaxed, memory_order_relaxed);
     }
 }
@@ -306,12 +309,12 @@ static bool update_all(const struct pass *pass) {
 /* @return true: a counter counts fewer connections than before */
 static bool make_pass(const struct segment *segment, uint32_t me, uint32_t left) {
     struct header *header = segment->header;
-    /* seq_cst: a pass with a later number sees the same gate or a later one */
+    /* seq_cst: a pass with a later number sees the same limits generation or a later one */
     struct pass pass = {.segment = segment,
                         .me = me,
                         .number =
                             atomic_fetch_add_explicit(&header->pass, 1, memory_order_seq_cst) + 1,
-                        .gate = atomic_load_explicit(&header->needs, memory_order_seq_cst)};
+                        .limits_gen = atomic_load_explicit(&header->needs, memory_order_seq_cst)};
     bool fewer = false;
     if (find_misses(&pass)) {
         fewer = update_all(&pass);

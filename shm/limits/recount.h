@@ -8,11 +8,11 @@
  * They keep these slots. The other counter stores the number of such connections (counter.earlier).
  * Takes compare the sum with the limit, and what is above it is in excess.
  *
- * For this, each slot stores the names of its connection (struct slot_names), and the last gate
- * under which the connection had a slot of every counter that applies (slot.gate). After a change
- * that lowers limits, a pass reads the older slots. Reaping makes further passes until there are no
- * such connections. So one that has ended can count there for about 0.1 s more. Passes can overlap.
- * Their results have a number, and the result of the later pass stays.
+ * For this, each slot stores the names of its connection (struct slot_names), and the last limits
+ * generation under which the connection had a slot of every counter that applies (slot.limits_gen).
+ * After a change that lowers limits, a pass reads the older slots. Reaping makes further passes
+ * until there are no such connections. So one that has ended can count there for about 0.1 s more.
+ * Passes can overlap. Their results have a number, and the result of the later pass stays.
  */
 #include "shm/segment/segment.h"
 
@@ -36,7 +36,7 @@ static inline void earlier_note(const struct segment *segment, const slotshare_c
     if (atomic_load_explicit(&names->key, memory_order_relaxed) != counters->key) {
         earlier_write(names, counters);
     }
-    atomic_store_explicit(&segment->slots[slot].gate, counters->rules, memory_order_relaxed);
+    atomic_store_explicit(&segment->slots[slot].limits_gen, counters->rules, memory_order_relaxed);
 }
 
 /** Read the names of a slot's connection. text: SLOTSHARE_NAMES_MAX + 3 bytes, to which
@@ -48,7 +48,7 @@ bool earlier_names(const struct segment *segment, slotshare_slot slot, char *tex
  * the second. */
 enum { EARLIER_PASSES = 2 };
 static inline void earlier_expect(struct header *header) {
-    /* relaxed: the gate changes afterwards */
+    /* relaxed: the limits generation changes afterwards */
     atomic_store_explicit(&header->earlier, EARLIER_PASSES, memory_order_relaxed);
 }
 
@@ -60,7 +60,7 @@ bool earlier_pass(const struct segment *segment, uint32_t me);
 /** Return whether the connection of this slot is in excess of a counter where it has no slot.
  * *index: of which. relaxed: independent of other data */
 static inline bool earlier_excess(const struct slot *slot, uint32_t *index) {
-    uint64_t gate = atomic_load_explicit(&slot->gate, memory_order_relaxed);
-    *index = (uint32_t)gate;
-    return (gate & GATE_EXCESS) == GATE_EXCESS;
+    uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
+    *index = (uint32_t)limits_gen;
+    return (limits_gen & LIMITS_GEN_EXCESS) == LIMITS_GEN_EXCESS;
 }

@@ -23,7 +23,7 @@ static uint32_t count_users(const struct segment *old, int fd) {
 uint32_t old_close(const struct segment *old, int fd) {
     uint32_t users = count_users(old, fd);
     if (users == 0 && old->owner_max > 0) {
-        segment_close_gate(old);
+        segment_mark_closed(old);
         /* A process may have begun to use it just before. Its further takes fail. */
         users = count_users(old, fd);
     }

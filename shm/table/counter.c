@@ -235,7 +235,7 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
 static void fill(struct counter *counter, const struct words *name) {
     /* Values that the entry has not had before: see struct dealing in caps.c. */
     uint64_t life = atomic_load_explicit(&counter->generation, memory_order_relaxed);
-    atomic_store_explicit(&counter->cap, CAP_UNSET | (life / 2 & CAP_DEALT) << CAP_DEALT_SHIFT,
+    atomic_store_explicit(&counter->cap, CAP_UNSET | (life / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
                           memory_order_relaxed);
     atomic_store_explicit(&counter->wait, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);

@@ -64,7 +64,7 @@ static inline uint32_t counter_braked(const struct counter *counter, uint64_t ca
     }
     /* acquire: as for the cap, which was stored after it */
     uint64_t brake = atomic_load_explicit(&counter->brake, memory_order_acquire);
-    uint32_t bound = ((brake >> 32) & CAP_DEALT) == cap_dealt(cap) ? (uint32_t)brake : 0;
+    uint32_t bound = ((brake >> 32) & CAP_GEN_MASK) == cap_gen(cap) ? (uint32_t)brake : 0;
     return bound < most ? bound : most;
 }
 

@@ -15,8 +15,8 @@
  *   that the proof is gone sees the ack.
  * - cap: stored with release before slot_touch(). A take reads the word (acquire), then the cap. If
  *   it read the word from before the touch, its CAS fails. Otherwise it sees the new cap.
- * - the CAS of a take is seq_cst because the gate is read after it (caps.h). That of a release is
- *   seq_cst because a waiter's flag is read after it (wait.h).
+ * - the CAS of a take is seq_cst because the limits generation is read after it (caps.h). That of a
+ *   release is seq_cst because a waiter's flag is read after it (wait.h).
  * - a slot's word: HELD is stored with release after the CAS. Other processes read it only for
  *   recovery, after the kernel has reported the death of its writer, which orders everything. */
 

@@ -54,7 +54,7 @@ void world_create(uint32_t limit, uint32_t count) {
     WRITE(header.chunks_now, PROCESSES);
     WRITE(header.counters_now, COUNTERS);
     WRITE(header.session_end, UINT64_MAX);
-    WRITE(header.gate, GATE_OPEN);
+    WRITE(header.limits_gen, LIMITS_GEN_OPEN);
     WRITE(header.reaped, NOW);
     WRITE(header.rules_used[0], sizeof(struct rules));
     rule_sets[0].limit = rule_sets[0].again = limit;
@@ -106,7 +106,7 @@ bool world_give(uint32_t me, uint32_t slot, uint64_t tag) {
 
 int world_acquire(uint32_t me, slotshare_slot *slot, int timeout_ms) {
     slotshare_counters *found = &threads[me].found[0];
-    found->rules = GATE_OPEN;
+    found->rules = LIMITS_GEN_OPEN;
     found->count = 1;
     found->counter[0].generation = GENERATION;
     return slotshare_counters_acquire(&process[me], found, slot, timeout_ms);

@@ -99,7 +99,7 @@ PLACE_TEST(a_closed_segment_is_replaced, clustered) {
     const uint64_t before = control_incarnation(control);
     bridge_close(control);
     slotshare *handle = place_join(place);
-    segment_close_gate(&handle->segment);
+    segment_mark_closed(&handle->segment);
     place_close(handle);
     control = bridge_open(place);
     assert_true(control_incarnation(control) != before);

@@ -191,7 +191,7 @@ static uint32_t open_connections(const struct world *world) {
     uint32_t count = 0;
     for (uint32_t i = 0; i < slot_count(world->segment); i++) {
         const struct slot *slot = &world->segment->slots[i];
-        count += slot_state(slot->word) == SLOT_HELD && slot->gate != GATE_NONE;
+        count += slot_state(slot->word) == SLOT_HELD && slot->limits_gen != LIMITS_GEN_NONE;
     }
     return count;
 }
