@@ -244,7 +244,7 @@ static void note_refusal(const slotshare *handle, struct thread *self,
         if (weight > 1) {
             lowering_admit(&handle->segment, counters->counter[i].index, weight);
         }
-        limit_follow_lowering(&handle->segment, counters->counter[i].index);
+        caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
     if (counters->count > 1) {
         waiter->refused = find_obstacle(handle, self, counters, waiter);

@@ -150,7 +150,7 @@ enum state { USABLE, MISSING, STALE, OTHER_LAYOUT, OTHER_CONF };
 static bool serves(const struct segment *segment, const struct conf *conf) {
     const uint64_t digest = conf_digest(conf);
     const struct ruleset rules = segment_rules(segment, NULL);
-    const struct ruleset pending = limit_pending(segment);
+    const struct ruleset pending = caps_pending_rules(segment);
     return !segment_is_closed(segment) &&
            (ruleset_about(&rules).digest == digest || ruleset_about(&pending).digest == digest);
 }

@@ -22,10 +22,10 @@ enum shortage take_shortage(const slotshare *handle, const slotshare_counters *c
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
     if (counter_name(segment, counters->counter[at].index, name) <= 0 ||
-        !limit_read(segment, name, &setup)) {
+        !caps_setup_by_name(segment, name, &setup)) {
         return SHORT_OF_SHARE;
     }
-    const uint32_t limit = cap_number(limit_shown(&setup));
+    const uint32_t limit = cap_number(caps_effective_limit(&setup));
     const uint32_t weight = take_weight(handle, counters, at, recipients);
     const uint32_t in_use = (uint32_t)look_in_use_of_all(entry, counter_in_use(segment, entry));
     return weight > limit ? SHORT_CLOSED : in_use + weight > limit ? SHORT_FULL : SHORT_OF_SHARE;

@@ -100,7 +100,7 @@ static int excess_of(const struct segment *segment, uint32_t slot, struct excess
     if (counter == NULL) {
         return SLOTSHARE_EDAMAGED;
     }
-    limit_settle(segment, index);
+    caps_revalidate(segment, index);
     uint32_t excess = excess_slots(segment, counter);
     if (excess == 0) {
         return SLOTSHARE_OK;

@@ -37,7 +37,7 @@ static bool is_chunk_free(const struct segment *segment, uint32_t chunk) {
 static bool is_entry_free(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return !counter_is_live(counter) || (counter_in_use(segment, counter) == 0 &&
-                                         READ(counter->pinned) == 0 && !limit_has_record(counter));
+                                         READ(counter->pinned) == 0 && !counter_has_grant(counter));
 }
 
 /* Is there a slot record for a connection, and an entry for this counter? Reads a table only if it
@@ -105,21 +105,21 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     struct slotshare_detail detail;
     uint32_t index;
     uint32_t generation;
-    int result = limit_setup(segment, match, question->rules, &setup);
+    int result = caps_setup_from_match(segment, match, question->rules, &setup);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     *out = (struct slotshare_limit){.option = conf_option_name(match->option),
                                     .scope = match->scope,
                                     .seconds = match->seconds,
-                                    .limit = limit_shown(&setup)};
+                                    .limit = caps_effective_limit(&setup)};
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
     const struct ruleset set = segment_rules_at(segment, question->rules);
     ruleset_section(&set, match, out->section);
     look_detail(segment, match, &setup, &detail);
     describe_source(&detail, out->source, sizeof out->source);
     result = counter_find(segment, match->counter, match->length, &index, &generation);
-    uint64_t cap = limit_cap(&setup);
+    uint64_t cap = caps_initial(&setup);
     decisive->full = find_full(segment, result == SLOTSHARE_OK);
     decisive->of_node = conf_is_local(match->option);
     decisive->count = conf_is_recipients(match->option) && recipients > 1 ? recipients : 1;
@@ -239,7 +239,7 @@ static void write_reason(const struct segment *segment, const struct slotshare_l
         text += used;
         size -= (size_t)used;
     }
-    if (!limit->would_admit && limit_drained(segment)) {
+    if (!limit->would_admit && caps_node_is_drained(segment)) {
         (void)snprintf(text, size,
                        "this node is drained: it gets no new slots until 'slotshare resume'; %d "
                        "in use here",
@@ -365,8 +365,8 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     look_open(handle, &question.look);
     explain_begin(&question.look, out);
     for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
-        result = limit_resolve(&question.look.segment, connection, message != 0, &matches,
-                               &question.rules);
+        result = caps_resolve(&question.look.segment, connection, message != 0, &matches,
+                              &question.rules);
         for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
             result = explain_match(&question, &matches.match[i], out);
         }
@@ -395,7 +395,7 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
         return SLOTSHARE_EGONE;
     }
     look_open(handle, &question.look);
-    int result = limit_resolve_any(&question.look.segment, counter, &match, &question.rules);
+    int result = caps_resolve_counter(&question.look.segment, counter, &match, &question.rules);
     if (result == SLOTSHARE_OK) {
         explain_begin(&question.look, out);
         result = explain_match(&question, &match, out);
@@ -419,9 +419,9 @@ static int find_detail(const struct segment *segment, const char *counter, const
     uint32_t index;
     uint32_t generation;
     uint32_t in_use;
-    int result = limit_resolve_any(segment, counter, &match, &rules);
+    int result = caps_resolve_counter(segment, counter, &match, &rules);
     if (result == SLOTSHARE_OK) {
-        result = limit_setup(segment, &match, rules, &setup);
+        result = caps_setup_from_match(segment, &match, rules, &setup);
     }
     if (result != SLOTSHARE_OK) {
         return result;

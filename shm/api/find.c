@@ -89,7 +89,7 @@ int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset
         result = insert(handle, self, match, index, generation);
     }
     if (result == SLOTSHARE_OK) {
-        limit_settle(segment, *index);
+        caps_revalidate(segment, *index);
     }
     return result;
 }
@@ -121,7 +121,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         memcpy(counters->counter, known->counter, sizeof known->counter);
         return SLOTSHARE_OK;
     }
-    result = limit_resolve(&handle->segment, connection, message, &matches, NULL);
+    result = caps_resolve(&handle->segment, connection, message, &matches, NULL);
     counters->count = result == SLOTSHARE_OK ? matches.count : 0;
     counters->rates = 0;
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < counters->count; i++) {
@@ -143,8 +143,8 @@ bool find_is_too_small(const struct segment *segment, const struct ruleset_match
                        uint32_t recipients) {
     struct counter_setup setup;
     return rate_is_too_small(match, recipients) &&
-           !(limit_read(segment, match->counter, &setup) && setup.now.limit > match->limit &&
-             recipients <= (uint32_t)setup.now.limit);
+           !(caps_setup_by_name(segment, match->counter, &setup) &&
+             setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit);
 }
 
 /* Look for a limit that never has room for so many recipients, and note it as a refusal. */
@@ -152,7 +152,7 @@ static int check_recipients(slotshare *handle, const struct slotshare_connection
                             uint32_t recipients) {
     struct ruleset_matches matches;
     struct thread *self;
-    int result = limit_resolve(&handle->segment, connection, true, &matches, NULL);
+    int result = caps_resolve(&handle->segment, connection, true, &matches, NULL);
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
         uint32_t index;
         if (find_is_too_small(&handle->segment, &matches.match[i], recipients) &&

@@ -5,7 +5,7 @@
 #include "conf/ruleset/ruleset.h"
 #include "shm/api/handle.h"
 
-/** Find the counter of a limit, or create it, and settle it.
+/** Find the counter of a limit, or create it, and revalidate it.
  * @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS, SLOTSHARE_EDAMAGED */
 int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                     uint32_t *index, uint32_t *generation);

@@ -82,7 +82,7 @@ static bool is_counted(const struct segment *segment, const struct slotshare_con
                        const char *name) {
     struct ruleset_matches matches;
     for (int message = 0; message < 2; message++) {
-        if (limit_resolve(segment, connection, message != 0, &matches, NULL) != SLOTSHARE_OK) {
+        if (caps_resolve(segment, connection, message != 0, &matches, NULL) != SLOTSHARE_OK) {
             return true;
         }
         for (uint32_t i = 0; i < matches.count; i++) {

@@ -26,13 +26,13 @@ void look_close(struct look *look) {
 }
 
 bool look_session(const struct look *look) {
-    return look->rules != NULL || segment_session(&look->segment);
+    return look->rules != NULL || segment_in_session(&look->segment);
 }
 
 uint64_t look_cap(const struct look *look, const struct counter *counter, const char *name,
                   const struct counter_setup *setup) {
-    return look->rules != NULL ? limit_cap(setup)
-                               : limit_cap_now(&look->segment, setup, name, READ(counter->cap));
+    return look->rules != NULL ? caps_initial(setup)
+                               : caps_preview(&look->segment, setup, name, READ(counter->cap));
 }
 
 uint32_t look_brake(const struct counter_setup *setup) {
@@ -40,7 +40,8 @@ uint32_t look_brake(const struct counter_setup *setup) {
 }
 
 uint32_t look_part(const struct look *look, uint64_t cap) {
-    return look_session(look) ? cap_share(cap) : segment_own(&look->segment, cap, clock_boot());
+    return look_session(look) ? cap_share(cap)
+                              : segment_sessionless_share(&look->segment, cap, clock_boot());
 }
 
 int look_share(const struct look *look, uint64_t cap, const struct counter_setup *setup) {
@@ -54,7 +55,7 @@ int look_in_use_of_all(const struct counter *counter, int here) {
 
 /* Add which members have not confirmed the pending rule set, as far as the segment knows. */
 static void find_unconfirmed(const struct segment *segment, struct slotshare_detail *out) {
-    const struct ruleset pending = limit_pending(segment);
+    const struct ruleset pending = caps_pending_rules(segment);
     struct ruleset_member member;
     out->flags |= SLOTSHARE_DETAIL_UNCONFIRMED;
     for (uint32_t i = 0; ruleset_member(&pending, i, &member); i++) {
@@ -75,7 +76,7 @@ void look_detail(const struct segment *segment, const struct ruleset_match *matc
     now.base = match->overridden ? match->base : match->limit;
     now.overridden = setup->until != 0;
     ruleset_detail(&rules, &now, out);
-    out->limit = limit_shown(setup);
+    out->limit = caps_effective_limit(setup);
     out->base_limit = now.base;
     if (out->cause == SLOTSHARE_CAUSE_OVERRIDE && setup->reply[0] != '\0') {
         out->cause = SLOTSHARE_CAUSE_REPLY;

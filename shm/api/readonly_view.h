@@ -20,7 +20,7 @@ struct look {
 void look_open(slotshare *handle, struct look *out);
 void look_close(struct look *look);
 
-/** As segment_session(). With other rules than the segment's, there would be a new session. */
+/** As segment_in_session(). With other rules than the segment's, there would be a new session. */
 bool look_session(const struct look *look);
 
 /** Return the cap of a counter with this name and setup. */

@@ -47,8 +47,8 @@ int reload_publish(const struct segment *segment, uint32_t me, const struct conf
     size_t size = 0;
     const int result = reload_compile(segment, conf, &rules, &size, error);
     if (result == SLOTSHARE_OK) {
-        limit_withdraw(segment);
-        limit_publish(segment, me, rules, size);
+        caps_withdraw_pending(segment);
+        caps_publish_pending(segment, me, rules, size);
     }
     free(rules);
     return result;
@@ -159,7 +159,7 @@ static int put_in_force(const struct segment *segment, uint32_t me, const struct
     }
     const int result = reload_publish(segment, me, conf, error);
     if (result == SLOTSHARE_OK) {
-        limit_commit(segment);
+        caps_commit(segment);
     }
     set_session_end(segment, result == SLOTSHARE_OK ? end : before);
     return result;
@@ -196,7 +196,7 @@ static int make_change(struct change *change, int timeout_ms) {
         errno = ETIMEDOUT;
         return segment_error(segment->lock_path, "change limits", change->error);
     }
-    limit_commit(segment); /* of a process that died before the end */
+    caps_commit(segment); /* of a process that died before the end */
     follow_clock(segment);
     result = edit(change);
     if (result == SLOTSHARE_OK) {
@@ -370,7 +370,7 @@ static bool add_lowerings(const struct segment *segment, struct conf_changes *ch
     struct lowering_found found;
     struct counter_setup setup;
     for (uint32_t next = 0; lowering_next(segment, &next, &found);) {
-        if (!limit_read(segment, found.override.counter, &setup) || setup.lowered == 0) {
+        if (!caps_setup_by_name(segment, found.override.counter, &setup) || setup.lowered == 0) {
             continue;
         }
         struct conf_override section = found.override;

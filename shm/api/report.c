@@ -75,7 +75,7 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
                     const struct conf_override *lowering, bool received) {
     const bool stored = lowering_store(segment, index, lowering, received);
     if (stored) {
-        limit_follow_lowering(segment, index);
+        caps_apply_throttle(segment, index);
         doorbell_ring(segment->header);
     }
     return stored;
@@ -93,7 +93,7 @@ static void judge(const struct segment *segment, const struct ruleset_match *mat
     /* A closed limit says nothing about what was open before it closed. */
     if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
         (again && !conf_is_lowered(&next)) || note->at < pause_end) {
-        limit_follow_lowering(segment, index); /* if its process has died before it did so */
+        caps_apply_throttle(segment, index); /* if its process has died before it did so */
         return;
     }
     uint32_t open = count_open(segment, index);
@@ -135,7 +135,7 @@ bool back_off_review(const struct segment *segment, const struct lowering_found 
     if (next.over || !conf_is_lowered(&next)) {
         return false;
     }
-    if (limit_resolve_any(segment, next.counter, &match, &rules) != SLOTSHARE_OK ||
+    if (caps_resolve_counter(segment, next.counter, &match, &rules) != SLOTSHARE_OK ||
         match.overridden || match.observed || match.back_off.seconds == 0 ||
         !lowered_fits_window(match.seconds, next.lowered.by)) {
         next = (struct conf_override){.over = true, .last = next.last};
@@ -179,7 +179,7 @@ static unsigned find_best(const struct ruleset *rules, const struct ruleset_matc
 }
 
 /* Lower the counter that a reply is about. A rate of connections and one of messages can fit
- * equally well. Then lower both. @return SLOTSHARE_OK; as limit_resolve() */
+ * equally well. Then lower both. @return SLOTSHARE_OK; as caps_resolve() */
 static int lower(const struct segment *segment, const struct slotshare_connection *connection,
                  bool fast, const struct report *note) {
     struct ruleset_matches matches[2];
@@ -190,7 +190,7 @@ static int lower(const struct segment *segment, const struct slotshare_connectio
     for (int message = 1; message >= 0; message--) {
         uint64_t generation;
         const int result =
-            limit_resolve(segment, connection, message != 0, &matches[message], &generation);
+            caps_resolve(segment, connection, message != 0, &matches[message], &generation);
         if (result != SLOTSHARE_OK) {
             return result;
         }
@@ -229,7 +229,7 @@ static int report(slotshare *handle, const struct slotshare_connection *connecti
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
                            ? lower(segment, connection, fast, &note)
-                           : limit_resolve(segment, connection, false, &names, NULL);
+                           : caps_resolve(segment, connection, false, &names, NULL);
     if (result != SLOTSHARE_OK) {
         return result;
     }

@@ -99,11 +99,11 @@ static void cluster_stat(const struct segment *segment, const struct ruleset *ru
     out->bridge_alive = fd >= 0 && lock_probe(fd, LOCK_BRIDGE, 1) == 1;
     host_close(fd);
     uint64_t end = READ(segment->header->session_end);
-    out->session = !out->clustered || segment_session(segment);
+    out->session = !out->clustered || segment_in_session(segment);
     if (out->clustered && end != UINT64_MAX && end != 0) {
         out->session_left_ms = (int64_t)(end - clock_boot());
     }
-    out->drained = limit_drained(segment);
+    out->drained = caps_node_is_drained(segment);
     struct ruleset_member coordinator; /* -1: there is none */
     if (ruleset_member(rules, (uint32_t)READ(segment->header->coordinator), &coordinator)) {
         copy_text(out->coordinator, sizeof out->coordinator, coordinator.name);
@@ -156,13 +156,13 @@ static bool fill_counter(const struct look *look, uint32_t index,
     }
     struct counter_setup setup;
     struct ruleset_match match;
-    (void)limit_read_match(segment, out->name, &match, &setup);
+    (void)caps_setup_and_match(segment, out->name, &match, &setup);
     uint64_t cap = look_cap(look, counter, out->name, &setup);
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0';
     look_detail(segment, &match, &setup, detail);
     describe_source(detail, out->source, sizeof out->source);
-    out->limit = limit_shown(&setup);
+    out->limit = caps_effective_limit(&setup);
     out->share = look_share(look, cap, &setup);
     out->reserve = cap_limit(cap_reserve(cap));
     out->in_use = counter_in_use(segment, counter);

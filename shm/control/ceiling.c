@@ -20,8 +20,8 @@ static bool read_throttled(const struct segment *segment, uint32_t index, struct
         return false;
     }
     const struct ruleset rules = segment_rules(segment, NULL);
-    limit_settle(segment, index);
-    /* relaxed: only the bridge changes the share of a settled counter */
+    caps_revalidate(segment, index);
+    /* relaxed: only the bridge changes the share of a revalidated counter */
     out->cap = atomic_load_explicit(&counter->cap, memory_order_relaxed);
     return !(out->cap & CAP_NODE) &&
            ruleset_members(&rules, &out->members, &out->self) == SLOTSHARE_OK &&
@@ -31,7 +31,7 @@ static bool read_throttled(const struct segment *segment, uint32_t index, struct
 static void set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling) {
     if (lowering_ceiling(segment, index) != ceiling) {
         lowering_set_ceiling(segment, index, ceiling);
-        limit_follow_lowering(segment, index);
+        caps_apply_throttle(segment, index);
     }
 }
 
@@ -39,9 +39,9 @@ void control_ceiling_hold(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled(segment, index, &found)) {
-        const uint32_t usable = segment_session(segment)
+        const uint32_t usable = segment_in_session(segment)
                                     ? cap_share(found.cap)
-                                    : segment_own(segment, found.cap, clock_boot());
+                                    : segment_sessionless_share(segment, found.cap, clock_boot());
         set_ceiling(segment, index, cap_lower(usable, lowering_ceiling(segment, index)));
     }
 }
@@ -82,6 +82,6 @@ bool control_ceiling_is_reset(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    return counter_name(segment, index, name) > 0 && limit_read(segment, name, &setup) &&
+    return counter_name(segment, index, name) > 0 && caps_setup_by_name(segment, name, &setup) &&
            setup.changes;
 }

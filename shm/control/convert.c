@@ -53,13 +53,13 @@ static int convert(slotshare *handle, const struct conf *conf, struct conf_chang
                    const struct error_text *error) {
     const struct segment *segment = &handle->segment;
     struct header *header = segment->header;
-    limit_commit(segment); /* of a process that died in a change */
+    caps_commit(segment); /* of a process that died in a change */
     copy_changes(segment, changes);
     const int result = reload_publish(segment, handle->leader, conf, error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    limit_commit(segment);
+    caps_commit(segment);
     /* To the protocol this is a new incarnation (rules 6, 38 and 42): another host may have had its
      * name until now. Only the sole member has lent nothing, so it can use its reserve at once,
      * unless overrides must be restored first. Relaxed: the next store publishes it. */
@@ -70,7 +70,7 @@ static int convert(slotshare *handle, const struct conf *conf, struct conf_chang
      * workers reload. Until the second store, they take no more than they could before. */
     atomic_store(&header->clustered, 1);
     atomic_store(&header->session_end, 0);
-    limit_refresh(segment, true);
+    caps_restore_active(segment, true);
     wait_wake_everybody(segment);
     return SLOTSHARE_OK;
 }

@@ -17,7 +17,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     if (counter_name(segment, index, control->name) < 0) {
         return 0;
     }
-    (void)limit_read(segment, control->name, &setup);
+    (void)caps_setup_by_name(segment, control->name, &setup);
     control_apply_assumed(control, index, &setup);
     /* The name again, because the entry may have got another counter before this reading. */
     if (!rate_read_stored(segment, index, &rate.stored) ||
@@ -135,7 +135,7 @@ int control_rate_inherit(struct control *control, const char *name, uint32_t cou
         if (!control_pin(control, *index, name)) {
             return SLOTSHARE_ESTALE;
         }
-        (void)limit_read(segment, name, &setup);
+        (void)caps_setup_by_name(segment, name, &setup);
         control_apply_assumed(control, *index, &setup);
         result = rate_add(segment, control->me, *index, count, older, ages) ? SLOTSHARE_OK
                                                                             : SLOTSHARE_ESTALE;

@@ -42,7 +42,7 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
                                 match.seconds != 0, index, &generation);
     } while (result == SLOTSHARE_ECOUNTERS && capacity_add_counters(segment, room));
     if (result == SLOTSHARE_OK) {
-        limit_settle(segment, *index);
+        caps_revalidate(segment, *index);
     }
     return result;
 }
@@ -63,7 +63,7 @@ bool control_excess_left(const struct control *control, uint32_t index, int64_t 
     if (counter == NULL) {
         return false;
     }
-    limit_settle(segment, index);
+    caps_revalidate(segment, index);
     const uint64_t deadline =
         excess_count(segment, counter) > 0 ? excess_deadline(segment, counter) : UINT64_MAX;
     if (deadline != UINT64_MAX) {
@@ -74,7 +74,7 @@ bool control_excess_left(const struct control *control, uint32_t index, int64_t 
 
 void control_forget_if_idle(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
-    if (!limit_has_record(counter) &&
+    if (!counter_has_grant(counter) &&
         atomic_load_explicit(&counter->pinned, memory_order_relaxed) == 0) {
         atomic_fetch_and_explicit(&segment->known[index / 64], ~(UINT64_C(1) << (index % 64)),
                                   memory_order_relaxed);
@@ -260,14 +260,14 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         return SLOTSHARE_EINVAL;
     }
     struct counter_setup setup;
-    (void)limit_read(segment, control->name, &setup);
-    limit_settle(segment, index);
+    (void)caps_setup_by_name(segment, control->name, &setup);
+    caps_revalidate(segment, index);
     control_apply_assumed(control, index, &setup);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (cap & CAP_NODE) { /* also if the file no longer has the limit */
         return SLOTSHARE_EINVAL;
     }
-    const bool record = (cap & CAP_RECORD) != 0;
+    const bool record = (cap & CAP_GRANTED) != 0;
     int32_t in_use = in_use_now(segment, counter, cap);
     *out = (struct control_counter){
         .index = index,
@@ -292,16 +292,16 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
     if (counter == NULL || !counter_is_live(counter) || share < 0 || share > CONF_LIMIT_MAX) {
         return SLOTSHARE_EINVAL;
     }
-    limit_settle(segment, index);
+    caps_revalidate(segment, index);
     uint64_t before = atomic_load_explicit(&counter->cap, memory_order_relaxed);
     uint64_t after;
     counter_set_add(segment->known, index);
     /* release, and then the touch: slot.h, rule 7. The grant comes last, so that it is confirmed
-     * only when it is in force. No other process changes the cap of a settled counter.
+     * only when it is in force. No other process changes the cap of a revalidated counter.
      * A grant that raises a cap beyond the pending home comes first, because it explains that cap
      * to the next bridge. */
     do {
-        after = limit_cap_granted(segment, index, before, (uint32_t)share, grant);
+        after = caps_with_grant(segment, index, before, (uint32_t)share, grant);
         if (cap_share(after) > cap_share(before) && deal_grant_basis(grant) != 0) {
             atomic_store_explicit(&counter->grant, grant, memory_order_relaxed);
         }
@@ -320,9 +320,9 @@ void control_record_drop(struct control *control, uint32_t index) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {
         const uint64_t cap =
-            atomic_fetch_and_explicit(&counter->cap, ~CAP_RECORD, memory_order_release);
+            atomic_fetch_and_explicit(&counter->cap, ~CAP_GRANTED, memory_order_release);
         if (cap_reserve(cap) == CAP_UNLIMITED) { /* it had a share only while it was lowered */
-            limit_deal_again(&control->handle->segment);
+            caps_invalidate(&control->handle->segment);
         }
         control_forget_if_idle(&control->handle->segment, index);
     }
@@ -330,7 +330,7 @@ void control_record_drop(struct control *control, uint32_t index) {
 
 int32_t control_limit(const struct control *control, const char *name) {
     struct counter_setup setup;
-    (void)limit_read(&control->handle->segment, name, &setup);
+    (void)caps_setup_by_name(&control->handle->segment, name, &setup);
     return setup.now.limit;
 }
 
@@ -421,13 +421,13 @@ static void visit_set(struct control *control, const _Atomic uint64_t *set, want
 }
 
 static bool is_unfit(const struct segment *segment, uint32_t index) {
-    int32_t home = limit_pending_home(segment, index);
+    int32_t home = caps_pending_base_share(segment, index);
     return home >= 0 && counter_in_use(segment, &segment->counters[index]) > home;
 }
 
 static bool over_reserve(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
-    limit_settle(segment, index);
+    caps_revalidate(segment, index);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_relaxed);
     int reserve = cap_limit(cap_reserve(cap));
     return !(cap & CAP_OBSERVE) && reserve >= 0 && counter_in_use(segment, counter) > reserve;
@@ -458,7 +458,7 @@ bool control_fits(struct control *control, bool *more) {
 }
 
 static bool has_record(const struct segment *segment, uint32_t index) {
-    return limit_has_record(&segment->counters[index]);
+    return counter_has_grant(&segment->counters[index]);
 }
 
 void control_each_record(struct control *control, control_visitor visit, void *arg) {

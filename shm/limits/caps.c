@@ -62,13 +62,13 @@ static bool limits_gen_is(const struct segment *segment, uint64_t limits_gen) {
     return atomic_load_explicit(&segment->header->limits_gen, memory_order_relaxed) == limits_gen;
 }
 
-int limit_resolve(const struct segment *segment, const struct slotshare_connection *connection,
-                  bool message, struct ruleset_matches *matches, uint64_t *rules) {
+int caps_resolve(const struct segment *segment, const struct slotshare_connection *connection,
+                 bool message, struct ruleset_matches *matches, uint64_t *rules) {
     for (int i = 0; i < TRIES; i++) {
         uint64_t limits_gen =
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
         struct ruleset set = segment_rules(segment, rules);
-        struct ruleset pending = limit_pending(segment);
+        struct ruleset pending = caps_pending_rules(segment);
         struct ruleset brake = brake_rules(segment);
         int result = ruleset_resolve(&set, connection, message, matches);
         if (result == SLOTSHARE_OK) {
@@ -82,12 +82,12 @@ int limit_resolve(const struct segment *segment, const struct slotshare_connecti
     return SLOTSHARE_EDAMAGED;
 }
 
-int limit_resolve_any(const struct segment *segment, const char *name, struct ruleset_match *match,
-                      uint64_t *rules) {
+int caps_resolve_counter(const struct segment *segment, const char *name,
+                         struct ruleset_match *match, uint64_t *rules) {
     const struct ruleset now = segment_rules(segment, rules);
     int result = ruleset_counter(&now, name, match);
     for (int i = 0; result == SLOTSHARE_ENAME && i < 2; i++) {
-        struct ruleset set = i == 0 ? limit_pending(segment) : brake_rules(segment);
+        struct ruleset set = i == 0 ? caps_pending_rules(segment) : brake_rules(segment);
         struct ruleset_match found;
         if (ruleset_counter(&set, name, &found) == SLOTSHARE_OK) {
             result = match_now(&now, &found, match);
@@ -100,7 +100,7 @@ int limit_resolve_any(const struct segment *segment, const char *name, struct ru
 
 /* A counter under one rule set. */
 struct deal {
-    struct limit_part part; /* of this node */
+    struct node_limit part; /* of this node */
     struct deal_members members;
     uint64_t self;
     bool shared; /* by the nodes of a cluster */
@@ -124,7 +124,7 @@ static int32_t own_for_good(const struct ruleset_match *match) {
 static void find_parts(const struct ruleset *rules, const struct ruleset_match *match,
                        struct deal *deal) {
     const uint64_t counter = deal_hash(match->counter, match->length);
-    struct limit_part *part = &deal->part;
+    struct node_limit *part = &deal->part;
     if (ruleset_about(rules).drained) {
         part->home = part->reserve = 0; /* also if it is unlimited */
     } else if (deal->shared) {
@@ -164,8 +164,8 @@ static bool deal_by_name(const struct segment *segment, const struct ruleset *ru
 /* Return true if shares stay as they are when `next` follows `now`: if nothing changes, or only the
  * limit, to a higher one. */
 static bool keeps_shares(const struct deal *now, const struct deal *next) {
-    const struct limit_part *a = &now->part;
-    const struct limit_part *b = &next->part;
+    const struct node_limit *a = &now->part;
+    const struct node_limit *b = &next->part;
     const bool same = a->limit == b->limit && a->home == b->home && a->reserve == b->reserve;
     return (same || deal_is_raise(&now->members, a->limit, b->limit)) &&
            a->observed == b->observed && a->seconds == b->seconds &&
@@ -235,8 +235,8 @@ static bool is_raised(const struct segment *segment, const struct ruleset *pendi
                                 memory_order_relaxed) == ruleset_about(pending).digest;
 }
 
-int limit_setup(const struct segment *segment, const struct ruleset_match *match, uint64_t rules,
-                struct counter_setup *setup) {
+int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
+                          uint64_t rules, struct counter_setup *setup) {
     struct deal now;
     struct deal next;
     struct ruleset_match later;
@@ -274,7 +274,7 @@ int limit_setup(const struct segment *segment, const struct ruleset_match *match
         setup->opens = later.opens;
         setup->east = later.east;
     }
-    if (!next.part.observed && is_lower(next.part.limit, limit_shown(setup))) {
+    if (!next.part.observed && is_lower(next.part.limit, caps_effective_limit(setup))) {
         setup->reply[0] = '\0';
         setup->until = later.overridden ? later.until : 0; /* the lower limit is in force already */
         setup->waits = true;
@@ -304,26 +304,27 @@ static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uin
            (observed ? CAP_OBSERVE : 0) | (setup->node ? CAP_NODE : 0);
 }
 
-uint64_t limit_cap(const struct counter_setup *setup) {
+uint64_t caps_initial(const struct counter_setup *setup) {
     return cap_under(setup, cap_number(setup->now.home), cap_number(setup->now.reserve), 0);
 }
 
-bool limit_read_match(const struct segment *segment, const char *name, struct ruleset_match *match,
-                      struct counter_setup *setup) {
+bool caps_setup_and_match(const struct segment *segment, const char *name,
+                          struct ruleset_match *match, struct counter_setup *setup) {
     uint64_t rules;
     *setup = (struct counter_setup){.now = {.limit = -1, .home = -1, .reserve = -1},
                                     .scope = SLOTSHARE_SCOPE_NONE};
-    if (limit_resolve_any(segment, name, match, &rules) != SLOTSHARE_OK) {
+    if (caps_resolve_counter(segment, name, match, &rules) != SLOTSHARE_OK) {
         *match =
             (struct ruleset_match){.scope = SLOTSHARE_SCOPE_NONE, .limit = SLOTSHARE_UNLIMITED};
         return false;
     }
-    return limit_setup(segment, match, rules, setup) == SLOTSHARE_OK;
+    return caps_setup_from_match(segment, match, rules, setup) == SLOTSHARE_OK;
 }
 
-bool limit_read(const struct segment *segment, const char *name, struct counter_setup *setup) {
+bool caps_setup_by_name(const struct segment *segment, const char *name,
+                        struct counter_setup *setup) {
     struct ruleset_match match;
-    return limit_read_match(segment, name, &match, setup);
+    return caps_setup_and_match(segment, name, &match, setup);
 }
 
 /* Return how much of the share of a counter outlives the change to the set in force. CAP_UNLIMITED:
@@ -348,8 +349,8 @@ static uint32_t share_kept(const struct segment *segment, const struct counter_s
  * grant, so any number of processes can compute it. No grant raises the old cap here. */
 static uint64_t deal_again(const struct segment *segment, const struct counter_setup *setup,
                            const char *name, uint64_t cap, uint64_t grant) {
-    const uint64_t opening = limit_cap(setup);
-    if (cap & CAP_RECORD) {
+    const uint64_t opening = caps_initial(setup);
+    if (cap & CAP_GRANTED) {
         /* the set before is still there during a commit */
         const bool commits = setup->pending == setup->rules;
         const uint32_t share =
@@ -358,7 +359,7 @@ static uint64_t deal_again(const struct segment *segment, const struct counter_s
             return opening;
         }
         uint32_t reserve = commits ? cap_number(setup->now.reserve) : cap_reserve(cap);
-        return CAP_RECORD | cap_under(setup, share, reserve, deal_grant_basis(grant));
+        return CAP_GRANTED | cap_under(setup, share, reserve, deal_grant_basis(grant));
     }
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
@@ -368,10 +369,10 @@ static uint64_t deal_again(const struct segment *segment, const struct counter_s
     return opening;
 }
 
-uint64_t limit_cap_now(const struct segment *segment, const struct counter_setup *setup,
-                       const char *name, uint64_t cap) {
+uint64_t caps_preview(const struct segment *segment, const struct counter_setup *setup,
+                      const char *name, uint64_t cap) {
     uint64_t limits_gen = atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
-    return limit_is_settled(cap, limits_gen) ? cap : deal_again(segment, setup, name, cap, 0);
+    return cap_is_current(cap, limits_gen) ? cap : deal_again(segment, setup, name, cap, 0);
 }
 
 /* The values that a deal is based on. None of them occurs twice, so a process that was stopped in
@@ -413,7 +414,7 @@ static bool store_deal(const struct segment *segment, uint32_t index, const stru
     return true;
 }
 
-void limit_settle_slow(const struct segment *segment, uint32_t index) {
+void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     const struct header *header = segment->header;
     for (;;) {
@@ -426,8 +427,8 @@ void limit_settle_slow(const struct segment *segment, uint32_t index) {
                                .span = rate_span(segment, index)};
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
-        if (from.limits_gen == LIMITS_GEN_NONE || limit_is_settled(from.cap, from.limits_gen) ||
-            counter_name(segment, index, name) < 0 || !limit_read(segment, name, &setup)) {
+        if (from.limits_gen == LIMITS_GEN_NONE || cap_is_current(from.cap, from.limits_gen) ||
+            counter_name(segment, index, name) < 0 || !caps_setup_by_name(segment, name, &setup)) {
             return;
         }
         /* relaxed: a grant that raises a cap above the pending home is stored before that cap */
@@ -440,23 +441,23 @@ void limit_settle_slow(const struct segment *segment, uint32_t index) {
     }
 }
 
-uint64_t limit_cap_granted(const struct segment *segment, uint32_t index, uint64_t before,
-                           uint32_t share, uint64_t grant) {
+uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t before,
+                         uint32_t share, uint64_t grant) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup = {.changes = false};
     const uint64_t dealt = before & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
     if (counter_name(segment, index, name) >= 0) {
-        (void)limit_read(segment, name, &setup);
+        (void)caps_setup_by_name(segment, name, &setup);
     }
-    return CAP_RECORD | dealt |
+    return CAP_GRANTED | dealt |
            cap_under(&setup, share, cap_reserve(before), deal_grant_basis(grant));
 }
 
 /* ---- publishing and committing --------------------------------------------------------------- */
 
-/* Make all takes follow the current rule sets: connections find their counters again, and settle
- * them. Call it directly after a change, before another rule set is written, so that every reader
- * notices the change. needs: connections may need other counters than before. */
+/* Make all takes follow the current rule sets: connections find their counters again, and
+ * revalidate them. Call it directly after a change, before another rule set is written, so that
+ * every reader notices the change. needs: connections may need other counters than before. */
 static void advance_limits_gen(const struct segment *segment, bool needs) {
     struct header *header = segment->header;
     uint64_t limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_relaxed);
@@ -471,7 +472,7 @@ static void advance_limits_gen(const struct segment *segment, bool needs) {
             earlier_expect(header);
         }
         /* seq_cst: a take that does not see the new limits generation is in the count already. This
-         * fails if the segment was closed, or if limit_deal_again() has advanced the limits
+         * fails if the segment was closed, or if caps_invalidate() has advanced the limits
          * generation just before. */
         moved = atomic_compare_exchange_strong_explicit(&header->limits_gen, &limits_gen, next,
                                                         memory_order_seq_cst, memory_order_relaxed);
@@ -481,11 +482,11 @@ static void advance_limits_gen(const struct segment *segment, bool needs) {
     atomic_thread_fence(memory_order_seq_cst);
 }
 
-void limit_deal_again(const struct segment *segment) {
+void caps_invalidate(const struct segment *segment) {
     advance_limits_gen(segment, false);
 }
 
-void limit_follow_lowering(const struct segment *segment, uint32_t index) {
+void caps_apply_throttle(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     struct counter_setup setup;
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -494,15 +495,15 @@ void limit_follow_lowering(const struct segment *segment, uint32_t index) {
         counter_name(segment, index, name) < 0) {
         return;
     }
-    limit_settle(segment, index);
-    /* acquire: as in limit_settle() */
+    caps_revalidate(segment, index);
+    /* acquire: as in caps_revalidate() */
     const uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
-    if (limit_read(segment, name, &setup) &&
+    if (caps_setup_by_name(segment, name, &setup) &&
         counter_braked(counter, cap, UINT32_MAX) != setup.brake - 1 &&
-        limit_is_settled(
-            cap, atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire))) {
+        cap_is_current(cap,
+                       atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire))) {
         advance_limits_gen(segment, false);
-        limit_settle(segment, index);
+        caps_revalidate(segment, index);
         wait_wake_all(segment, counter);
     }
 }
@@ -513,7 +514,8 @@ static bool changes_needs(const struct segment *segment, struct ruleset set) {
     return set.size > 0 && !ruleset_same_needs(&now, &set);
 }
 
-void limit_publish(const struct segment *segment, uint32_t me, const void *rules, size_t size) {
+void caps_publish_pending(const struct segment *segment, uint32_t me, const void *rules,
+                          size_t size) {
     struct header *header = segment->header;
     /* Skip generations of withdrawn sets, so that no reader mistakes the new set for one of them.
      */
@@ -535,12 +537,13 @@ void limit_publish(const struct segment *segment, uint32_t me, const void *rules
     (void)earlier_pass(segment, me);
 }
 
-void limit_refresh(const struct segment *segment, bool died) {
+void caps_restore_active(const struct segment *segment, bool died) {
     atomic_store_explicit(&segment->header->lowers, 0, memory_order_relaxed);
     advance_limits_gen(segment, died);
 }
 
-void limit_brake(const struct segment *segment, uint32_t me, const void *rules, size_t size) {
+void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
+                            size_t size) {
     struct header *header = segment->header;
     uint32_t brake = atomic_load_explicit(&header->brake, memory_order_relaxed);
     /* This set may be in use while its bytes change. Then the reader notices the new limits
@@ -559,7 +562,7 @@ void limit_brake(const struct segment *segment, uint32_t me, const void *rules, 
     (void)earlier_pass(segment, me);
 }
 
-void limit_withdraw(const struct segment *segment) {
+void caps_withdraw_pending(const struct segment *segment) {
     struct header *header = segment->header;
     uint64_t pending = atomic_load_explicit(&header->pending, memory_order_relaxed);
     if (pending == 0) {
@@ -571,22 +574,22 @@ void limit_withdraw(const struct segment *segment) {
     advance_limits_gen(segment, changes_needs(segment, segment_rules_at(segment, pending)));
 }
 
-int32_t limit_pending_home(const struct segment *segment, uint32_t index) {
+int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    return counter_name(segment, index, name) >= 0 && limit_read(segment, name, &setup) &&
+    return counter_name(segment, index, name) >= 0 && caps_setup_by_name(segment, name, &setup) &&
                    !setup.node && setup.changes && !setup.keeps && !setup.next.observed
                ? setup.next.home
                : -1;
 }
 
-void limit_settle_known(const struct segment *segment) {
+void caps_revalidate_known(const struct segment *segment) {
     for (uint32_t i = 0; (i = counter_set_next(segment, segment->known, i)) != UINT32_MAX; i++) {
-        limit_settle(segment, i);
+        caps_revalidate(segment, i);
     }
 }
 
-void limit_commit(const struct segment *segment) {
+void caps_commit(const struct segment *segment) {
     struct header *header = segment->header;
     uint64_t next = atomic_load_explicit(&header->pending, memory_order_acquire);
     if (next == 0) {
@@ -601,18 +604,18 @@ void limit_commit(const struct segment *segment) {
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
     atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
     advance_limits_gen(segment, needs);
-    limit_settle_known(segment);
+    caps_revalidate_known(segment);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
 }
 
-struct ruleset limit_pending(const struct segment *segment) {
+struct ruleset caps_pending_rules(const struct segment *segment) {
     uint64_t pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
     return pending ? segment_rules_at(segment, pending) : (struct ruleset){.size = 0};
 }
 
-bool limit_drained(const struct segment *segment) {
+bool caps_node_is_drained(const struct segment *segment) {
     struct ruleset now = segment_rules(segment, NULL);
-    struct ruleset next = limit_pending(segment);
+    struct ruleset next = caps_pending_rules(segment);
     struct ruleset brake = brake_rules(segment);
     return ruleset_about(&now).drained || ruleset_about(&next).drained ||
            ruleset_about(&brake).drained;

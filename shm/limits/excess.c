@@ -44,12 +44,14 @@ static uint32_t excess_in(const struct segment *segment, const struct counter *c
                           uint32_t count) {
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     const uint32_t brake = counter_braked(counter, cap, CAP_UNLIMITED);
-    if (count <= cap_lower(brake, cap_kept(cap))) {
+    if (count <= cap_lower(brake, cap_unlent_reserve(cap))) {
         return 0; /* at any time */
     }
-    return excess_under(
-        cap, brake,
-        segment_session(segment) ? cap_share(cap) : segment_own(segment, cap, clock_boot()), count);
+    return excess_under(cap, brake,
+                        segment_in_session(segment)
+                            ? cap_share(cap)
+                            : segment_sessionless_share(segment, cap, clock_boot()),
+                        count);
 }
 
 uint32_t excess_count(const struct segment *segment, const struct counter *counter) {
@@ -73,7 +75,7 @@ uint64_t excess_deadline(const struct segment *segment, const struct counter *co
     uint64_t drain = atomic_load_explicit(&header->drain, memory_order_relaxed);
     uint64_t over = atomic_load_explicit(&counter->over, memory_order_relaxed);
     uint64_t end = atomic_load_explicit(&header->session_end, memory_order_acquire);
-    const bool session = segment_session(segment);
+    const bool session = segment_in_session(segment);
     if (over != 0 && (session || (uint32_t)counter_in_use(segment, counter) >
                                      counter_braked(counter, cap, cap_share(cap)))) {
         return over * OVER_MS + drain;

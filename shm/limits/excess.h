@@ -31,7 +31,7 @@ void excess_lowered(const struct segment *segment, struct counter *counter, uint
 void excess_grown(struct counter *counter, uint32_t before, uint32_t after);
 
 /** Return how many of `count` are above what the host can hold under this cap. brake: from
- * counter_braked(); part: from segment_own() */
+ * counter_braked(); part: from segment_sessionless_share() */
 uint32_t excess_under(uint64_t cap, uint32_t brake, uint32_t part, uint32_t count);
 
 /** Return how many slots of this counter are in use above what the host can hold now. */

@@ -104,7 +104,7 @@ static bool find_needs(const struct segment *segment, uint32_t me, uint32_t slot
     if (!read_names(segment, slot, text, &names)) {
         return false;
     }
-    if (limit_resolve(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
+    if (caps_resolve(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
         return true;
     }
     for (uint32_t i = 0; i < matches.count; i++) {
@@ -113,14 +113,14 @@ static bool find_needs(const struct segment *segment, uint32_t me, uint32_t slot
         uint32_t generation;
         uint32_t *counter = &out->counter[out->count];
         if (conf_is_rate(match->option) || /* the connection began before the limit existed */
-            limit_setup(segment, match, rules, &setup) != SLOTSHARE_OK ||
-            (cap_reserve(limit_cap(&setup)) == CAP_UNLIMITED && setup.brake == 0)) {
+            caps_setup_from_match(segment, match, rules, &setup) != SLOTSHARE_OK ||
+            (cap_reserve(caps_initial(&setup)) == CAP_UNLIMITED && setup.brake == 0)) {
             continue;
         }
         /* If the table has no room for the counter, it has no slots either. */
         if (counter_insert(segment, me, match->counter, match->length, false, counter,
                            &generation) == SLOTSHARE_OK) {
-            limit_settle(segment, *counter);
+            caps_revalidate(segment, *counter);
             out->count++;
         }
     }

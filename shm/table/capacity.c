@@ -52,7 +52,7 @@ static bool is_idle(const struct segment *segment, struct counter *counter) {
      * If this does not see the pin, the word has changed when slot_replace() compares it. */
     return same && counter_in_use(segment, counter) == 0 &&
            atomic_load_explicit(&counter->pinned, memory_order_seq_cst) == 0 &&
-           !limit_has_record(counter) &&
+           !counter_has_grant(counter) &&
            !lowering_lasts(segment, (uint32_t)(counter - segment->counters));
 }
 

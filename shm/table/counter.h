@@ -20,7 +20,7 @@
  *
  * A long name continues in up to NAME_PARTS_MAX further entries.
  *
- * A new counter has the cap CAP_UNSET. limit_settle() replaces it (caps.h).
+ * A new counter has the cap CAP_UNSET. caps_revalidate() replaces it (caps.h).
  */
 #include "shm/segment/segment.h"
 

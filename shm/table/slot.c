@@ -103,11 +103,11 @@ static inline bool admits(const struct segment *segment, const struct counter *c
     }
     /* acquire: shares that were stored before the session was extended are visible */
     uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
-    if (LIKELY(count < cap_kept(cap) && (end != 0 || !cap_is_dealt(cap)))) {
+    if (LIKELY(count < cap_unlent_reserve(cap) && (end != 0 || !cap_is_shared(cap)))) {
         *cover = COVER_RESERVE;
     } else if (count < cap_share(cap) && end > known) {
         *cover = COVER_LENT;
-    } else if (end <= known && count < segment_own(segment, cap, known)) {
+    } else if (end <= known && count < segment_sessionless_share(segment, cap, known)) {
         *cover = COVER_REGAINED;
     } else {
         *cover = COVER_NOTHING;

@@ -57,8 +57,8 @@ struct taken {
  *
  * A take up to the share and the reserve, whichever is less, is always allowed. A take above the
  * reserve is valid only while this host has a session, and one above the share only long after the
- * session (segment_own()). The caller must check the clock after the take, and undo it
- * (slot_give()) if this condition is not met. A check before the take is not enough, because the
+ * session (segment_sessionless_share()). The caller must check the clock after the take, and undo
+ * it (slot_give()) if this condition is not met. A check before the take is not enough, because the
  * thread can sleep between the two. But if `known` is after the end of the session, the take is
  * refused at once, so that an expired share does not change the count each time.
  *

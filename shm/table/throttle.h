@@ -41,7 +41,7 @@ static inline bool lowering_lowers(const struct conf_override *lowering, int32_t
 bool lowering_lasts(const struct segment *segment, uint32_t index);
 
 /**
- * Store a lowering, unless the counter has a later one. Then call limit_follow_lowering().
+ * Store a lowering, unless the counter has a later one. Then call caps_apply_throttle().
  * @param received  from another node. Otherwise it follows the one that lowering_read() has
  *                  returned with this last.version
  * @return false: it is not stored, also if LOWERINGS other counters are lowered. If so, that of an
@@ -51,14 +51,14 @@ bool lowering_store(const struct segment *segment, uint32_t index,
                     const struct conf_override *lowering, bool received);
 
 /** Raise what replies have left of a rate limit to the size of a message, which could not be sent
- * at all otherwise. Then call limit_follow_lowering(). */
+ * at all otherwise. Then call caps_apply_throttle(). */
 void lowering_admit(const struct segment *segment, uint32_t index, uint32_t recipients);
 
 /** Return how much of a lowered counter this node may use, whatever its share is: see
  * shm/control/ceiling.h. UINT32_MAX: all of it. */
 uint32_t lowering_ceiling(const struct segment *segment, uint32_t index);
 
-/** Set that, if the counter has a lowering. Then call limit_follow_lowering(). */
+/** Set that, if the counter has a lowering. Then call caps_apply_throttle(). */
 void lowering_set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling);
 
 /** A lowering with the names of its counter. */

@@ -18,7 +18,7 @@ static void acquire(uint32_t me) {
 
 static void publish(uint32_t me, uint32_t limit) {
     const struct rules rules = {limit, limit};
-    limit_publish(SEGMENT, me, &rules, sizeof rules);
+    caps_publish_pending(SEGMENT, me, &rules, sizeof rules);
 }
 
 static void close_and_count(uint32_t me) {
@@ -40,11 +40,12 @@ static void lower_limit(uint32_t me) {
 
 static void settle(uint32_t me) {
     (void)me;
-    limit_settle(SEGMENT, 0);
+    caps_revalidate(SEGMENT, 0);
     seen = cap_share(READ(entries[0].cap));
 }
 
-/* A worker settles a new counter while the limit goes from 5 to 3. The old cap does not stay. */
+/* A worker revalidates a new counter while the limit goes from 5 to 3. The old cap does not
+ * stay. */
 CHECK(settle_during_change) {
     world_create(5, 1);
     WRITE(entries[0].cap, CAP_UNSET);
@@ -55,14 +56,14 @@ CHECK(settle_during_change) {
 }
 
 static void commit_and_publish(uint32_t me) {
-    limit_commit(SEGMENT);
+    caps_commit(SEGMENT);
     publish(me, 3);
 }
 
 static void resolve(uint32_t me) {
     static struct ruleset_matches matches;
     (void)me;
-    const int result = limit_resolve(SEGMENT, NULL, false, &matches, NULL);
+    const int result = caps_resolve(SEGMENT, NULL, false, &matches, NULL);
     seen = result == SLOTSHARE_OK ? (uint32_t)matches.match[0].limit : 0;
 }
 

@@ -360,7 +360,7 @@ PLACE_TEST(damaged_rows, NODE_SMALL GOOGLE) {
             assert_true(lowering_next(&handle->segment, &next, &found));
             handle->segment.lowerings[next - 1].word[word] =
                 ((uint64_t)chance(&state) << 32 | chance(&state)) >> 8 * i;
-            limit_deal_again(&handle->segment);
+            caps_invalidate(&handle->segment);
             assert_in_range(send_all(handle, from("bad"), 9, NULL), 0, 4);
             assert_int_equal(slotshare_changes(handle, text, sizeof text), SLOTSHARE_OK);
             assert_int_equal(conf_changes_parse(text, strlen(text), &changes), 0);

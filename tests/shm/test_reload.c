@@ -496,7 +496,7 @@ PLACE_TEST(many_overrides, HOST(6)) {
         0);
     const struct error_text error = {place->error, sizeof place->error};
     assert_int_equal(reload_publish(&handle->segment, handle->leader, conf, &error), SLOTSHARE_OK);
-    limit_commit(&handle->segment);
+    caps_commit(&handle->segment);
     assert_int_equal(slotshare_explain(handle, &one, &why), SLOTSHARE_OK);
     assert_int_equal(why.counter[0].limit, 1);
     assert_int_equal(slotshare_override_set(handle, &(struct slotshare_section){.host = one.host},

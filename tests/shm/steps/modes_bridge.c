@@ -44,15 +44,15 @@ static void check_cap(struct world *world, uint32_t index, bool committed) {
         return;
     }
     uint64_t cap = world_cap(world, index);
-    (void)limit_read(world->segment, name, &setup);
+    (void)caps_setup_by_name(world->segment, name, &setup);
     bool falls = index != world->heal.counter[0].index &&
                  index != world->idle_long.counter[0].index &&
                  index != world->full.counter[0].index;
     uint32_t share = cap_share(cap);
-    bool record = (cap & CAP_RECORD) != 0;
+    bool record = (cap & CAP_GRANTED) != 0;
     bool good =
         record ? !(falls && committed) && share <= (index == world->hot.counter[0].index ? 8 : 1)
-               : cap == limit_cap(&setup);
+               : cap == caps_initial(&setup);
     if (!good || cap_reserve(cap) > (uint32_t)setup.now.reserve) {
         mistake(world, "%s has %s share of %u and a reserve of %u; home %d, reserve %d", name,
                 record ? "a recorded" : "the", share, cap_reserve(cap), setup.now.home,

@@ -142,11 +142,11 @@ const struct op more_ops[] = {
     {.name = "take-stale", prepare_warm, run_take_stale},
     {.name = "take-late", prepare_late, run_take_late},
     {.name = "grow", prepare_warm, run_insert_new, .begin = (begin)capacity_add_counters},
-    /* Start at limit_publish(). Compiling the limits before it changes nothing, and needs more
-     * steps than a track has. */
-    {.name = "reload", prepare_warm, run_reload, .begin = (begin)limit_publish},
-    {.name = "publish", prepare_warm, run_publish, .begin = (begin)limit_publish},
-    {.name = "replace", prepare_pending, run_publish, .begin = (begin)limit_withdraw},
+    /* Start at caps_publish_pending(). Compiling the limits before it changes nothing, and needs
+     * more steps than a track has. */
+    {.name = "reload", prepare_warm, run_reload, .begin = (begin)caps_publish_pending},
+    {.name = "publish", prepare_warm, run_publish, .begin = (begin)caps_publish_pending},
+    {.name = "replace", prepare_pending, run_publish, .begin = (begin)caps_withdraw_pending},
     {.name = "commit", prepare_pending, run_commit},
     {.name = "withdraw", prepare_pending, run_withdraw},
     {.name = "share", prepare_warm, run_share},
