@@ -109,7 +109,7 @@ static bool all_know_basis(const struct core *core, uint64_t now, const struct r
 void row_number_grant(struct core *core, const struct row *row, struct entry *entry) {
     core->grant_sequence += DEAL_GRANT_STEP;
     entry->grant = core->grant_sequence - (uint64_t)row->basis;
-    entry->ceiling = entry->basis == row->basis ? entry->ceiling : INT32_MAX;
+    entry->pending_cap = entry->basis == row->basis ? entry->pending_cap : INT32_MAX;
     entry->basis = row->basis;
     entry->held = core_max(entry->held, entry->share);
     entry->confirmed = false;
@@ -374,7 +374,7 @@ struct row *row_make(struct core *core, uint64_t now, uint32_t key) {
         const struct peer *peer = &core->peer[i];
         struct entry *entry = &row->entry[i];
         *entry = (struct entry){
-            .confirmed = true, .ceiling = INT32_MAX, .limit = -1, .resend = CORE_NEVER};
+            .confirmed = true, .pending_cap = INT32_MAX, .limit = -1, .resend = CORE_NEVER};
         if (peer->lead.state != PEER_NONE) {
             entry->home = table_home(core, counter, peer->hash, false);
             entry->reserve = table_reserve(core, counter, peer->hash, false);

@@ -344,7 +344,7 @@ static void gather(const struct core *core, const struct row *row, int64_t left,
         if (entry->peer == NULL || !takes_part(entry->peer)) {
             continue;
         }
-        int32_t most = entry->ceiling;
+        int32_t most = entry->pending_cap;
         if (entry->peer->lead.proposed != core->memory.raised) {
             most = core_min(most, limit); /* it refuses more than the limit in its file */
         }
@@ -377,7 +377,7 @@ static void keep_to_lowered(const struct row *row, struct table *table) {
 
 /* Return its home, or less if a pending file of the member allows less. */
 static int32_t home_of(const struct claim *claim) {
-    return core_min(claim->home, claim->entry->ceiling);
+    return core_min(claim->home, claim->entry->pending_cap);
 }
 
 /* If no member has wanted more than its share for a while, return all shares to the homes, and then

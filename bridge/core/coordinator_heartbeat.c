@@ -80,9 +80,9 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
             /* Do not grant again what a pending file of that member refuses. An earlier file may
              * have refused an earlier grant. */
             if (held < entry->share && peer->lead.proposed != 0 && entry->recorded) {
-                entry->ceiling = held;
-            } else if (held > entry->ceiling) {
-                entry->ceiling = INT32_MAX;
+                entry->pending_cap = held;
+            } else if (held > entry->pending_cap) {
+                entry->pending_cap = INT32_MAX;
             }
             int32_t floor = least(core, heartbeat, row, peer);
             if (row_is_young(now, counter, peer)) {
@@ -400,7 +400,7 @@ static void note_config(struct core *core, uint64_t now, const struct core_heart
         peer->lead.grant_proposed = core->grant_sequence;
         for (uint32_t i = 0; i < core->rows; i++) {
             struct entry *entry = row_entry(core, &core->row[i], peer);
-            entry->ceiling = INT32_MAX;
+            entry->pending_cap = INT32_MAX;
             entry->recorded = false;
             row_touch(core, &core->row[i]);
         }

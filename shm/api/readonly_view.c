@@ -35,8 +35,8 @@ uint64_t look_cap(const struct look *look, const struct counter *counter, const 
                                : caps_preview(&look->segment, setup, name, READ(counter->cap));
 }
 
-uint32_t look_brake(const struct counter_setup *setup) {
-    return setup->brake != 0 ? setup->brake - 1 : (uint32_t)CAP_UNLIMITED;
+uint32_t look_ceiling(const struct counter_setup *setup) {
+    return setup->ceiling != 0 ? setup->ceiling - 1 : (uint32_t)CAP_UNLIMITED;
 }
 
 uint32_t look_part(const struct look *look, uint64_t cap) {
@@ -45,7 +45,7 @@ uint32_t look_part(const struct look *look, uint64_t cap) {
 }
 
 int look_share(const struct look *look, uint64_t cap, const struct counter_setup *setup) {
-    return cap_limit(cap_lower(look_part(look, cap), look_brake(setup)));
+    return cap_limit(cap_lower(look_part(look, cap), look_ceiling(setup)));
 }
 
 int look_in_use_of_all(const struct counter *counter, int here) {

@@ -27,10 +27,10 @@ bool look_session(const struct look *look);
 uint64_t look_cap(const struct look *look, const struct counter *counter, const char *name,
                   const struct counter_setup *setup);
 
-/** Return the most slots that a brake allows; CAP_UNLIMITED: there is none. */
-uint32_t look_brake(const struct counter_setup *setup);
+/** Return the most slots that a ceiling allows; CAP_UNLIMITED: there is none. */
+uint32_t look_ceiling(const struct counter_setup *setup);
 
-/** Return how many slots the host can hold now under this cap, without and with the brake. */
+/** Return how many slots the host can hold now under this cap, without and with the ceiling. */
 uint32_t look_part(const struct look *look, uint64_t cap);
 int look_share(const struct look *look, uint64_t cap, const struct counter_setup *setup);
 

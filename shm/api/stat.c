@@ -176,7 +176,7 @@ static bool fill_counter(const struct look *look, uint32_t index,
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_span(segment, index);
     out->excess =
-        (int)excess_under(cap, look_brake(&setup), look_part(look, cap), (uint32_t)out->in_use);
+        (int)excess_under(cap, look_ceiling(&setup), look_part(look, cap), (uint32_t)out->in_use);
     uint64_t deadline = out->excess ? excess_deadline(segment, counter) : UINT64_MAX;
     out->excess_left_ms = deadline == UINT64_MAX ? 0 : (int64_t)(deadline - clock_boot());
     return true;

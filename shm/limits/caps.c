@@ -18,9 +18,9 @@
  * so read again. Reloads are rare, so many failed tries mean damage. */
 enum { TRIES = 100 };
 
-static struct ruleset brake_rules(const struct segment *segment) {
-    const uint32_t brake = atomic_load_explicit(&segment->header->brake, memory_order_acquire);
-    return brake % 2 != 0 ? segment_rules_in(segment, 2) : (struct ruleset){.size = 0};
+static struct ruleset ceiling_rules(const struct segment *segment) {
+    const uint32_t ceiling = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
+    return ceiling % 2 != 0 ? segment_rules_in(segment, 2) : (struct ruleset){.size = 0};
 }
 
 /* Return what the set in force says about a counter of another set. If it does not have that
@@ -69,11 +69,11 @@ int caps_resolve(const struct segment *segment, const struct slotshare_connectio
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
         struct ruleset set = segment_rules(segment, rules);
         struct ruleset pending = caps_pending_rules(segment);
-        struct ruleset brake = brake_rules(segment);
+        struct ruleset ceiling = ceiling_rules(segment);
         int result = ruleset_resolve(&set, connection, message, matches);
         if (result == SLOTSHARE_OK) {
             add_limited(&set, &pending, connection, message, matches);
-            add_limited(&set, &brake, connection, message, matches);
+            add_limited(&set, &ceiling, connection, message, matches);
         }
         if (limits_gen_is(segment, limits_gen)) {
             return result;
@@ -87,7 +87,7 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
     const struct ruleset now = segment_rules(segment, rules);
     int result = ruleset_counter(&now, name, match);
     for (int i = 0; result == SLOTSHARE_ENAME && i < 2; i++) {
-        struct ruleset set = i == 0 ? caps_pending_rules(segment) : brake_rules(segment);
+        struct ruleset set = i == 0 ? caps_pending_rules(segment) : ceiling_rules(segment);
         struct ruleset_match found;
         if (ruleset_counter(&set, name, &found) == SLOTSHARE_OK) {
             result = match_now(&now, &found, match);
@@ -183,11 +183,11 @@ static bool is_lower(int32_t limit, int32_t than) {
     return (uint32_t)limit < (uint32_t)than;
 }
 
-/* Set counter_setup.brake: what the third rule set lowers this counter to. If that is an override,
- * set its end. */
-static void find_brake(const struct segment *segment, const char *name,
-                       const struct ruleset *in_force, struct counter_setup *setup) {
-    struct ruleset rules = brake_rules(segment);
+/* Set counter_setup.ceiling: what the third rule set lowers this counter to. If that is an
+ * override, set its end. */
+static void find_ceiling(const struct segment *segment, const char *name,
+                         const struct ruleset *in_force, struct counter_setup *setup) {
+    struct ruleset rules = ceiling_rules(segment);
     struct ruleset_match lower;
     struct deal deal;
     if (!deal_by_name(segment, &rules, name, &lower, &deal) || deal.part.observed) {
@@ -198,8 +198,8 @@ static void find_brake(const struct segment *segment, const char *name,
     const bool lowers = about.foreign ? is_lower(deal.part.reserve, setup->now.reserve)
                                       : is_lower(deal.part.limit, setup->now.limit);
     const bool drains = about.drained && !ruleset_about(in_force).drained;
-    setup->brake = lowers || drains ? (uint32_t)most + 1 : 0;
-    setup->braked = !about.foreign && lowers ? (uint32_t)deal.part.limit + 1 : 0;
+    setup->ceiling = lowers || drains ? (uint32_t)most + 1 : 0;
+    setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)deal.part.limit + 1 : 0;
     setup->until = lowers && lower.overridden ? lower.until : setup->until;
     if (lowers && lower.opens != 0) { /* a member closes its hours by this set */
         setup->opens = lower.opens;
@@ -207,7 +207,7 @@ static void find_brake(const struct segment *segment, const char *name,
     }
 }
 
-/* If this counter is lowered, that is a brake, too. */
+/* If this counter is lowered, that is a ceiling, too. */
 static void find_lowered(const struct segment *segment, const struct ruleset_match *match,
                          struct counter_setup *setup) {
     struct conf_override lowered;
@@ -223,7 +223,7 @@ static void find_lowered(const struct segment *segment, const struct ruleset_mat
     setup->until = lowered.until;
     memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
     const uint32_t most = cap_lower(setup->lowered - 1, lowering_ceiling(segment, index)) + 1;
-    setup->brake = setup->brake != 0 ? cap_lower(setup->brake, most) : most;
+    setup->ceiling = setup->ceiling != 0 ? cap_lower(setup->ceiling, most) : most;
 }
 
 /* Return true if the cluster uses the higher limits of the pending rule set already. Relaxed: only
@@ -253,7 +253,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         return SLOTSHARE_EDAMAGED;
     }
     setup->now = now.part;
-    find_brake(segment, match->counter, &set, setup);
+    find_ceiling(segment, match->counter, &set, setup);
     find_lowered(segment, match, setup);
     struct ruleset pending = segment_rules_at(segment, setup->pending);
     /* If the pending set does not have this counter, no connection will take its slots. Until then,
@@ -270,7 +270,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         find_parts(&pending, &later, &next);
     }
     setup->next = next.part;
-    if (setup->braked == 0 || setup->opens == 0) {
+    if (setup->ceiling_limit == 0 || setup->opens == 0) {
         setup->opens = later.opens;
         setup->east = later.east;
     }
@@ -278,7 +278,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         setup->reply[0] = '\0';
         setup->until = later.overridden ? later.until : 0; /* the lower limit is in force already */
         setup->waits = true;
-        setup->braked = 0;
+        setup->ceiling_limit = 0;
     }
     if (!setup->node && !setup->changes && next.part.limit > now.part.limit &&
         is_raised(segment, &pending)) {
@@ -300,7 +300,7 @@ static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uin
         share = cap_lower(share, cap_number(part ? basis : setup->next.home));
         reserve = cap_lower(reserve, cap_number(setup->next.reserve));
     }
-    return cap_make(share, reserve) | (setup->brake != 0 ? CAP_BRAKED : 0) |
+    return cap_make(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |
            (observed ? CAP_OBSERVE : 0) | (setup->node ? CAP_NODE : 0);
 }
 
@@ -378,7 +378,7 @@ uint64_t caps_preview(const struct segment *segment, const struct counter_setup 
 /* The values that a deal is based on. None of them occurs twice, so a process that was stopped in
  * between changes nothing. */
 struct dealing {
-    uint64_t limits_gen, cap, brake, span;
+    uint64_t limits_gen, cap, ceiling, span;
 };
 
 /* Return the time of a rate. While the next set has another time, the longer one applies. */
@@ -392,12 +392,12 @@ static bool store_deal(const struct segment *segment, uint32_t index, const stru
                        const struct counter_setup *setup, uint64_t next) {
     struct counter *counter = &segment->counters[index];
     const uint32_t before = counter_enforced_share(counter, from->cap);
-    const uint64_t brake = from->limits_gen << 32 | (setup->brake - 1);
-    uint64_t old_brake = from->brake;
+    const uint64_t ceiling = from->limits_gen << 32 | (setup->ceiling - 1);
+    uint64_t old_ceiling = from->ceiling;
     uint64_t old_cap = from->cap;
-    /* release: before the cap, which says that there is a brake */
-    if (setup->brake != 0 && brake != old_brake &&
-        !atomic_compare_exchange_strong_explicit(&counter->brake, &old_brake, brake,
+    /* release: before the cap, which says that there is a ceiling */
+    if (setup->ceiling != 0 && ceiling != old_ceiling &&
+        !atomic_compare_exchange_strong_explicit(&counter->ceiling, &old_ceiling, ceiling,
                                                  memory_order_release, memory_order_relaxed)) {
         return false;
     }
@@ -420,11 +420,11 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
     for (;;) {
         /* acquire: read the limits generation first. The rule sets are as old as the limits
          * generation, or newer. */
-        struct dealing from = {.limits_gen =
-                                   atomic_load_explicit(&header->limits_gen, memory_order_acquire),
-                               .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
-                               .brake = atomic_load_explicit(&counter->brake, memory_order_acquire),
-                               .span = rate_span(segment, index)};
+        struct dealing from = {
+            .limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_acquire),
+            .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
+            .ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire),
+            .span = rate_span(segment, index)};
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
         if (from.limits_gen == LIMITS_GEN_NONE || cap_is_current(from.cap, from.limits_gen) ||
@@ -499,7 +499,7 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
     /* acquire: as in caps_revalidate() */
     const uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (caps_setup_by_name(segment, name, &setup) &&
-        counter_braked(counter, cap, UINT32_MAX) != setup.brake - 1 &&
+        counter_apply_ceiling(counter, cap, UINT32_MAX) != setup.ceiling - 1 &&
         cap_is_current(cap,
                        atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire))) {
         advance_limits_gen(segment, false);
@@ -545,19 +545,19 @@ void caps_restore_active(const struct segment *segment, bool died) {
 void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
                             size_t size) {
     struct header *header = segment->header;
-    uint32_t brake = atomic_load_explicit(&header->brake, memory_order_relaxed);
+    uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
     /* This set may be in use while its bytes change. Then the reader notices the new limits
      * generation at its end. */
-    const bool needs = changes_needs(segment, brake_rules(segment));
-    brake += brake % 2;
-    atomic_store_explicit(&header->brake, brake, memory_order_release);
+    const bool needs = changes_needs(segment, ceiling_rules(segment));
+    ceiling += ceiling % 2;
+    atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
     advance_limits_gen(segment, needs);
     atomic_thread_fence(memory_order_release);
     if (size > 0) {
         memcpy(segment->rules[2], rules, size);
         atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
-        atomic_store_explicit(&header->brake, brake + 1, memory_order_release);
-        advance_limits_gen(segment, changes_needs(segment, brake_rules(segment)));
+        atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
+        advance_limits_gen(segment, changes_needs(segment, ceiling_rules(segment)));
     }
     (void)earlier_pass(segment, me);
 }
@@ -616,7 +616,7 @@ struct ruleset caps_pending_rules(const struct segment *segment) {
 bool caps_node_is_drained(const struct segment *segment) {
     struct ruleset now = segment_rules(segment, NULL);
     struct ruleset next = caps_pending_rules(segment);
-    struct ruleset brake = brake_rules(segment);
+    struct ruleset ceiling = ceiling_rules(segment);
     return ruleset_about(&now).drained || ruleset_about(&next).drained ||
-           ruleset_about(&brake).drained;
+           ruleset_about(&ceiling).drained;
 }

@@ -37,12 +37,12 @@ struct node_limit {
 /** The same by all rule sets. */
 struct counter_setup {
     struct node_limit now;
-    bool node;       /* a limit of this node alone */
-    uint32_t line;   /* of the limit in the config file */
-    uint64_t until;  /* end of the override that sets the limit (UTC, s); 0: no override */
-    bool waits;      /* a lower limit, of that override or of a file, is not committed yet */
-    uint32_t braked; /* a lower limit that cannot be proposed yet, + 1; 0: none */
-    uint32_t opens;  /* as in struct conf_limit, like east; also before the commit */
+    bool node;              /* a limit of this node alone */
+    uint32_t line;          /* of the limit in the config file */
+    uint64_t until;         /* end of the override that sets the limit (UTC, s); 0: no override */
+    bool waits;             /* a lower limit, of that override or of a file, is not committed yet */
+    uint32_t ceiling_limit; /* a lower limit that cannot be proposed yet, + 1; 0: none */
+    uint32_t opens;         /* as in struct conf_limit, like east; also before the commit */
     int32_t east;
     enum slotshare_scope scope;
     uint64_t rules;         /* generation of the rule set in force */
@@ -54,7 +54,7 @@ struct counter_setup {
     uint32_t lowered;       /* what a lowering has left of the limit, + 1; 0: there is none */
     char reply[CONF_REPLY_MAX + 1]; /* that has caused it; "": an operator has */
     uint32_t
-        brake; /* most slots in use by the third rule set, + 1; 0: it does not lower the limit */
+        ceiling; /* most slots in use by the third rule set, + 1; 0: it does not lower the limit */
 };
 
 /** Return the limit of the counter in this match, by all rule sets. rules: generation of the set
@@ -68,8 +68,9 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
 static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
     const int32_t limit = setup->lowered != 0 ? (int32_t)setup->lowered - 1 : setup->now.limit;
     const int32_t next = setup->waits ? setup->next.limit : limit;
-    return setup->braked != 0 && setup->braked - 1 < (uint32_t)next ? (int32_t)setup->braked - 1
-                                                                    : next;
+    return setup->ceiling_limit != 0 && setup->ceiling_limit - 1 < (uint32_t)next
+               ? (int32_t)setup->ceiling_limit - 1
+               : next;
 }
 
 /** Return the limit of a counter by its name and the current rule sets. If none of them has a
@@ -104,7 +105,7 @@ static inline void caps_revalidate(const struct segment *segment, uint32_t index
  * pending rule set, because it has reported shares that this set lowered. */
 void caps_revalidate_known(const struct segment *segment);
 
-/** Return the cap that caps_revalidate() would set, for observers. Without the brake, which is in
+/** Return the cap that caps_revalidate() would set, for observers. Without the ceiling, which is in
  * setup. */
 uint64_t caps_preview(const struct segment *segment, const struct counter_setup *setup,
                       const char *name, uint64_t cap);

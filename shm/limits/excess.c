@@ -34,8 +34,8 @@ void excess_lowered(const struct segment *segment, struct counter *counter, uint
     }
 }
 
-uint32_t excess_under(uint64_t cap, uint32_t brake, uint32_t part, uint32_t count) {
-    const uint32_t most = cap_lower(brake, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
+uint32_t excess_under(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
+    const uint32_t most = cap_lower(ceiling, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
     return !(cap & CAP_UNSET) && count > most ? count - most : 0;
 }
 
@@ -43,11 +43,11 @@ uint32_t excess_under(uint64_t cap, uint32_t brake, uint32_t part, uint32_t coun
 static uint32_t excess_in(const struct segment *segment, const struct counter *counter,
                           uint32_t count) {
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
-    const uint32_t brake = counter_braked(counter, cap, CAP_UNLIMITED);
-    if (count <= cap_lower(brake, cap_unlent_reserve(cap))) {
+    const uint32_t ceiling = counter_apply_ceiling(counter, cap, CAP_UNLIMITED);
+    if (count <= cap_lower(ceiling, cap_unlent_reserve(cap))) {
         return 0; /* at any time */
     }
-    return excess_under(cap, brake,
+    return excess_under(cap, ceiling,
                         segment_in_session(segment)
                             ? cap_share(cap)
                             : segment_sessionless_share(segment, cap, clock_boot()),
@@ -77,7 +77,7 @@ uint64_t excess_deadline(const struct segment *segment, const struct counter *co
     uint64_t end = atomic_load_explicit(&header->session_end, memory_order_acquire);
     const bool session = segment_in_session(segment);
     if (over != 0 && (session || (uint32_t)counter_in_use(segment, counter) >
-                                     counter_braked(counter, cap, cap_share(cap)))) {
+                                     counter_apply_ceiling(counter, cap, cap_share(cap)))) {
         return over * OVER_MS + drain;
     }
     /* above the reserve, since the session ended */

@@ -30,9 +30,9 @@ void excess_lowered(const struct segment *segment, struct counter *counter, uint
 /** The same when a counter counts more connections (recount.h). Any process can call it. */
 void excess_grown(struct counter *counter, uint32_t before, uint32_t after);
 
-/** Return how many of `count` are above what the host can hold under this cap. brake: from
- * counter_braked(); part: from segment_sessionless_share() */
-uint32_t excess_under(uint64_t cap, uint32_t brake, uint32_t part, uint32_t count);
+/** Return how many of `count` are above what the host can hold under this cap. ceiling: from
+ * counter_apply_ceiling(); part: from segment_sessionless_share() */
+uint32_t excess_under(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
 
 /** Return how many slots of this counter are in use above what the host can hold now. */
 uint32_t excess_count(const struct segment *segment, const struct counter *counter);

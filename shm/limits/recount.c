@@ -114,7 +114,7 @@ static bool find_needs(const struct segment *segment, uint32_t me, uint32_t slot
         uint32_t *counter = &out->counter[out->count];
         if (conf_is_rate(match->option) || /* the connection began before the limit existed */
             caps_setup_from_match(segment, match, rules, &setup) != SLOTSHARE_OK ||
-            (cap_reserve(caps_initial(&setup)) == CAP_UNLIMITED && setup.brake == 0)) {
+            (cap_reserve(caps_initial(&setup)) == CAP_UNLIMITED && setup.ceiling == 0)) {
             continue;
         }
         /* If the table has no room for the counter, it has no slots either. */

@@ -247,7 +247,7 @@ static void fill(struct counter *counter, const struct words *name) {
     atomic_store_explicit(&counter->peak, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->swept, UINT32_MAX, memory_order_relaxed);
     atomic_store_explicit(&counter->hash, name->hash, memory_order_relaxed);
-    atomic_store_explicit(&counter->brake, life, memory_order_relaxed);
+    atomic_store_explicit(&counter->ceiling, life, memory_order_relaxed);
     atomic_store_explicit(&counter->grant, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->lowering, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->first, 0, memory_order_relaxed);

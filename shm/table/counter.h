@@ -54,24 +54,25 @@ static inline uint64_t counter_key(const struct segment *segment, uint32_t index
 bool counter_is_live(const struct counter *counter);
 
 /**
- * Limit `most` by the counter's brake, if this cap has one. The brake applies a lower limit that
- * the cluster has not agreed on yet, without changing the share that other nodes know. While the
- * brake changes, it is 0, so every take under this cap fails.
+ * Limit `most` by the counter's ceiling, if this cap has one. The ceiling applies a lower limit
+ * that the cluster has not agreed on yet, without changing the share that other nodes know. While
+ * the ceiling changes, it is 0, so every take under this cap fails.
  */
-static inline uint32_t counter_braked(const struct counter *counter, uint64_t cap, uint32_t most) {
-    if (!(cap & CAP_BRAKED)) {
+static inline uint32_t counter_apply_ceiling(const struct counter *counter, uint64_t cap,
+                                             uint32_t most) {
+    if (!(cap & CAP_HAS_CEILING)) {
         return most;
     }
     /* acquire: as for the cap, which was stored after it */
-    uint64_t brake = atomic_load_explicit(&counter->brake, memory_order_acquire);
-    uint32_t bound = ((brake >> 32) & CAP_GEN_MASK) == cap_gen(cap) ? (uint32_t)brake : 0;
+    uint64_t ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire);
+    uint32_t bound = ((ceiling >> 32) & CAP_GEN_MASK) == cap_gen(cap) ? (uint32_t)ceiling : 0;
     return bound < most ? bound : most;
 }
 
 /** Return the share that takes must keep to while the session is valid. */
 static inline uint32_t counter_enforced_share(const struct counter *counter, uint64_t cap) {
-    return counter_braked(counter, cap,
-                          cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : cap_share(cap));
+    return counter_apply_ceiling(counter, cap,
+                                 cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : cap_share(cap));
 }
 
 /** Return how many connections it counts in addition to its slots (recount.h). acquire: as for the

@@ -98,7 +98,7 @@ static int refused(uint64_t word) {
 /* Is there a free slot above `count`? *cover: why. */
 static inline bool admits(const struct segment *segment, const struct counter *counter,
                           uint64_t cap, uint32_t count, uint64_t known, enum slot_cover *cover) {
-    if (count >= counter_braked(counter, cap, COUNT_MAX)) {
+    if (count >= counter_apply_ceiling(counter, cap, COUNT_MAX)) {
         return false;
     }
     /* acquire: shares that were stored before the session was extended are visible */

@@ -8,7 +8,7 @@
  *
  * A lowering is no part of the configuration, and never above the limit there. So nobody has to
  * agree on it. Bridges send each other their lowerings, and the later one of a counter counts. Each
- * node keeps to it by a brake (caps.h), and the coordinator divides it (rule 20 in protocol.md).
+ * node keeps to it by a ceiling (caps.h), and the coordinator divides it (rule 20 in protocol.md).
  * One that was ended early stays as a tombstone (`over`) until an hour after its own end, so that
  * neither a late message nor a node that was down restores it.
  *

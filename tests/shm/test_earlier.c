@@ -191,20 +191,20 @@ PLACE_TEST(more_than_fit, CLUSTER) {
 }
 
 /* A lower limit applies at once, even while another change is pending. */
-PLACE_TEST(a_brake_on_one_host, CLUSTER) {
+PLACE_TEST(a_ceiling_on_one_host, CLUSTER) {
     slotshare_slot slot[3];
     struct control *control = start_bridge(place);
     slotshare *handle = place_join(place);
     struct conf *pending = place_conf(place, CLUSTER "[host \"z\"]\n"
                                                      "cluster_max_outbound_connections = 9\n");
-    struct conf *brake = place_conf(place, CLUSTER HOST(2)); /* 1 here */
+    struct conf *ceiling = place_conf(place, CLUSTER HOST(2)); /* 1 here */
     assert_int_equal(take(handle, "d", "mx", &slot[0]), SLOTSHARE_OK);
     bridge_propose(place, control, pending);
     assert_int_equal(take(handle, "d", "mx", &slot[1]), SLOTSHARE_OK);
-    assert_int_equal(control_brake(control, brake, place->error, 1024), SLOTSHARE_OK);
+    assert_int_equal(control_set_ceiling_rules(control, ceiling, place->error, 1024), SLOTSHARE_OK);
     assert_int_equal(take(handle, "d", "mx", &slot[2]), SLOTSHARE_FULL);
     assert_int_equal(slotshare_excess(handle, slot[0], NULL), SLOTSHARE_EXCESS);
     assert_int_equal(slotshare_excess(handle, slot[1], NULL), SLOTSHARE_OK);
-    assert_int_equal(control_brake(control, NULL, place->error, 1024), SLOTSHARE_OK);
+    assert_int_equal(control_set_ceiling_rules(control, NULL, place->error, 1024), SLOTSHARE_OK);
     take_soon(handle, "d", "mx", &slot[2]);
 }

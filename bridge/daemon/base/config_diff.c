@@ -141,7 +141,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     }
     if (foreign) { /* it may have lower limits */
         edition_move(&daemon->configs.foreign, &theirs);
-        daemon->due.brake = true;
+        daemon->due.ceiling = true;
     }
     edition_free(&theirs);
 }

@@ -200,7 +200,7 @@ static int32_t make_changes(struct daemon *daemon, const struct conf_changes *ne
         daemon_record_changes(daemon, new, &before, from);
         settle(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
-        daemon_brake(daemon);
+        daemon_apply_ceiling(daemon);
         daemon->due.list = true;
         changes->send_next = daemon->now;
     }
@@ -271,7 +271,7 @@ static const char *merge_changes(struct daemon *daemon, struct conf_changes *sai
         spare_last_node(daemon);
         daemon->due.changes = true;
         changes->load_next = daemon->now;
-        daemon->due.brake = true;
+        daemon->due.ceiling = true;
     }
     settle(daemon, &before);
     return NULL;
@@ -355,7 +355,7 @@ static bool end_overrides(struct daemon *daemon) {
         struct conf_override *override = &now->override[i];
         if (!override->over && override->ms <= daemon->now) {
             daemon_log_ended(daemon, override);
-            override->over = ended = daemon->due.brake = true;
+            override->over = ended = daemon->due.ceiling = true;
         }
     }
     return ended;
@@ -399,7 +399,7 @@ static bool change_minute(struct daemon *daemon) {
      */
     if (changes->ahead != 0 && (changes->closed_at / 60 != changes->now.minute / 60 ||
                                 hours_differ(conf, changes->closed_at, changes->now.minute))) {
-        daemon->due.brake = true;
+        daemon->due.ceiling = true;
     }
     const uint32_t wanted = daemon_hours_minute(daemon, conf);
     return !daemon->due.changes &&
@@ -412,7 +412,7 @@ void daemon_changes_tick(struct daemon *daemon) {
     change_day(daemon);
     if (change_minute(daemon)) {
         changes->now.version += changes->now.version == 0 ? 1 : 0;
-        daemon->due.list = daemon->due.brake = true;
+        daemon->due.list = daemon->due.ceiling = true;
         changes->send_next = daemon->now;
         try_to_load(daemon, "hours begin or end");
     }
