@@ -40,7 +40,7 @@ static void handle_message(struct daemon *daemon, struct member *member,
         break;
     case WIRE_CHANGES:
         daemon_changes_receive(daemon, member, &message->changes);
-        daemon_lowerings_receive(daemon, message->changes.lowerings);
+        daemon_throttles_receive(daemon, message->changes.lowerings);
         break;
     case WIRE_FILE:
         if (message->file.load == 0) {

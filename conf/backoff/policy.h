@@ -9,8 +9,9 @@
  * the middle between the two. So the search ends close to the number that the receiver accepts. The
  * limit stays there for the whole time, and then tries a little more.
  *
- * A lowered counter is described by an override of that counter. shm/table/throttle.h stores these.
- * Earlier versions made overrides of sections instead. Those are read, and end after their step.
+ * A throttled counter is described by an override of that counter. shm/table/throttle.h stores
+ * these. Earlier versions made overrides of sections instead. Those are read, and end after their
+ * step.
  *
  * All functions are thread-safe on different objects; those on rule sets as in ruleset.h.
  */
@@ -31,15 +32,15 @@ struct back_off_report {
 /** Copy the beginning of a reply, without bytes that have a meaning in a log, a terminal or an INI
  * file.
  * @param out  CONF_REPLY_MAX + 1 bytes; never empty afterwards */
-void lowered_write_reply(char *out, const char *reply);
+void back_off_sanitize_reply(char *out, const char *reply);
 
-enum { LOWERED_WINDOW_MAX_S = 60 };
+enum { BACK_OFF_WINDOW_MAX_S = 60 };
 
 /** Return whether replies can lower a limit with this window. One of more than a minute is a quota,
  * not a speed. Half of what it has counted would stop the mail, and only back_off = 0% may do so.
  */
-static inline bool lowered_fits_window(uint32_t seconds, struct conf_back_off back_off) {
-    return seconds <= LOWERED_WINDOW_MAX_S || conf_closes(back_off);
+static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back_off back_off) {
+    return seconds <= BACK_OFF_WINDOW_MAX_S || conf_back_off_closes(back_off);
 }
 
 /**
@@ -54,18 +55,19 @@ static inline bool lowered_fits_window(uint32_t seconds, struct conf_back_off ba
  * @return 0: replies lower nothing here, because back_off = no, because the counter does not
  *         depend on the receiver, or because of its window
  */
-unsigned lowered_rank(const struct ruleset *rules, const struct ruleset_match *match, bool fast);
+unsigned back_off_rank_limit(const struct ruleset *rules, const struct ruleset_match *match,
+                             bool fast);
 
 /** Return how long the current step of a lowered limit lasts. */
-uint64_t lowered_step_ms(const struct conf_override *override);
+uint64_t back_off_step_ms(const struct conf_override *override);
 
 /** Return whether the current step is above one that caused no such replies. */
-bool lowered_is_trying(const struct conf_override *override);
+bool back_off_is_probing(const struct conf_override *override);
 
 /** Lower an override, or the limit that it has from the file, because `open` connections were too
  * many. UINT32_MAX: as many as the limit. The times of the override do not change. */
-void lowered_set(struct conf_override *override, uint32_t open);
+void back_off_decrease(struct conf_override *override, uint32_t open);
 
 /** At the end of an override's step, raise it to the next one, which begins at that time.
  * @return false: the next step is the former limit, so the override ends; it is unchanged. */
-bool lowered_climb(struct conf_override *override);
+bool back_off_recover_step(struct conf_override *override);

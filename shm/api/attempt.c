@@ -242,7 +242,7 @@ static void note_refusal(const slotshare *handle, struct thread *self,
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t weight = take_weight(handle, counters, i, waiter->recipients);
         if (weight > 1) {
-            lowering_admit(&handle->segment, counters->counter[i].index, weight);
+            throttle_fit_message(&handle->segment, counters->counter[i].index, weight);
         }
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }

@@ -30,7 +30,7 @@ int reload_compile(const struct segment *segment, const struct conf *conf, void 
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
-    const uint32_t room = segment->rules_bytes - LOWERINGS_BYTES;
+    const uint32_t room = segment->rules_bytes - THROTTLES_BYTES;
     if (*size > room) {
         error_set(error,
                   "%s: %zu bytes of limits do not fit the %u that the segment has room for: end "
@@ -206,8 +206,8 @@ static int make_change(struct change *change, int timeout_ms) {
     life_unclaim(&segment->header->changing);
     pthread_mutex_unlock(&handle->mutex);
     if (result == SLOTSHARE_OK) {
-        struct lowering_found found;
-        for (uint32_t next = 0; lowering_next(segment, &next, &found);) {
+        struct throttle_entry found;
+        for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
             (void)back_off_review(segment, &found);
         }
         wait_wake_everybody(segment);
@@ -323,18 +323,19 @@ int slotshare_override_set(slotshare *handle, const struct slotshare_section *se
     change.override.limit = limit;
     change.override.until = (uint64_t)time(NULL) + seconds;
     change.override.ms = clock_boot() + UINT64_C(1000) * seconds;
-    return by_hand_is_of_counter(section) ? by_hand_lower(handle, section, &change.override, &error)
-                                          : change_section(&change, section);
+    return override_names_one_counter(section)
+               ? override_counter_set(handle, section, &change.override, &error)
+               : change_section(&change, section);
 }
 
 int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
                              size_t size) {
     const struct error_text error = {.text = text, .size = size};
     struct change change = {.handle = handle, .edit = clear_override, .error = &error};
-    const bool counter = section != NULL && by_hand_is_of_counter(section);
+    const bool counter = section != NULL && override_names_one_counter(section);
     uint32_t ended = 0;
     if (handle == NULL || counter) {
-        return by_hand_end(handle, section, &ended, &error);
+        return override_counter_clear(handle, section, &ended, &error);
     }
     const int result =
         section != NULL ? change_section(&change, section) : change_by_operator(&change);
@@ -343,7 +344,7 @@ int slotshare_override_clear(slotshare *handle, const struct slotshare_section *
                                  ? result == SLOTSHARE_OK
                                  : result == SLOTSHARE_ECONFIG || result == SLOTSHARE_ENAME;
     if (of_counters && (result == SLOTSHARE_ENAME || !segment_is_clustered(&handle->segment))) {
-        (void)by_hand_end(handle, section, &ended, &nowhere);
+        (void)override_counter_clear(handle, section, &ended, &nowhere);
     }
     return ended > 0 ? SLOTSHARE_OK : result;
 }
@@ -365,11 +366,11 @@ int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
     return SLOTSHARE_OK;
 }
 
-/* Add the lowerings in force. If possible, name each by a section. @return false: out of memory */
-static bool add_lowerings(const struct segment *segment, struct conf_changes *changes) {
-    struct lowering_found found;
+/* Add the throttles in force. If possible, name each by a section. @return false: out of memory */
+static bool add_throttles(const struct segment *segment, struct conf_changes *changes) {
+    struct throttle_entry found;
     struct counter_setup setup;
-    for (uint32_t next = 0; lowering_next(segment, &next, &found);) {
+    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
         if (!caps_setup_by_name(segment, found.override.counter, &setup) || setup.lowered == 0) {
             continue;
         }
@@ -399,7 +400,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
         drop_ended(&changes);
     }
     char *text =
-        add_lowerings(&handle->segment, &changes) ? conf_changes_text(&changes, false) : NULL;
+        add_throttles(&handle->segment, &changes) ? conf_changes_text(&changes, false) : NULL;
     conf_changes_free(&changes);
     if (text == NULL) {
         return SLOTSHARE_ESYSTEM;

@@ -59,11 +59,11 @@ static bool is_refused(const struct segment *segment, uint64_t counter, uint64_t
     return tags >= (*open <= FEW ? REFUSED_OF_FEW : REFUSED);
 }
 
-/* Return since when replies count after this lowering. */
+/* Return since when replies count after this throttle. */
 static uint64_t counts_since(const struct conf_override *found, bool observed) {
-    const uint64_t step = found->over ? lowering_over_ms(found) : lowered_step_ms(found);
+    const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
-    if (found->over || lowered_is_trying(found)) {
+    if (found->over || back_off_is_probing(found)) {
         return began + (observed ? PAUSE_MS : 0);
     }
     const uint32_t times = found->lowered.times < SLOWEST ? found->lowered.times : SLOWEST;
@@ -72,8 +72,8 @@ static uint64_t counts_since(const struct conf_override *found, bool observed) {
 }
 
 bool back_off_apply(const struct segment *segment, uint32_t index,
-                    const struct conf_override *lowering, bool received) {
-    const bool stored = lowering_store(segment, index, lowering, received);
+                    const struct conf_override *throttle, bool received) {
+    const bool stored = throttle_store(segment, index, throttle, received);
     if (stored) {
         caps_apply_throttle(segment, index);
         doorbell_ring(segment->header);
@@ -82,17 +82,17 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
 }
 
 /* Store a reply to a counter, and lower that if there are enough. Of a limit that is only observed,
- * store a lowering that is over, for the log. @param node  that got the reply */
+ * store a throttle that is over, for the log. @param node  that got the reply */
 static void judge(const struct segment *segment, const struct ruleset_match *match, uint32_t index,
                   const char *node, struct report *note) {
     struct conf_override next;
-    const bool known = lowering_read(segment, index, &next);
+    const bool known = throttle_read(segment, index, &next);
     const bool again = known && !next.over;
     const uint64_t now = clock_boot();
     const uint64_t pause_end = known ? counts_since(&next, match->observed) : 0;
     /* A closed limit says nothing about what was open before it closed. */
     if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
-        (again && !conf_is_lowered(&next)) || note->at < pause_end) {
+        (again && !conf_is_back_off(&next)) || note->at < pause_end) {
         caps_apply_throttle(segment, index); /* if its process has died before it did so */
         return;
     }
@@ -117,32 +117,32 @@ static void judge(const struct segment *segment, const struct ruleset_match *mat
     next.lowered.by = match->back_off;
     next.lowered.goal = match->limit;
     /* A limit that was lowered before follows from what was open then. */
-    lowered_set(&next, again ? UINT32_MAX : cap_lower(open, CONF_LIMIT_MAX));
+    back_off_decrease(&next, again ? UINT32_MAX : cap_lower(open, CONF_LIMIT_MAX));
     next.over = match->observed;
     next.lowered.at = (uint64_t)time(NULL);
-    next.ms = now + lowered_step_ms(&next);
-    next.until = next.lowered.at + lowered_step_ms(&next) / 1000;
+    next.ms = now + back_off_step_ms(&next);
+    next.until = next.lowered.at + back_off_step_ms(&next) / 1000;
     (void)snprintf(next.lowered.node, sizeof next.lowered.node, "%.*s", SLOTSHARE_BINDING_MAX,
                    node);
     memcpy(next.lowered.reply, note->reply, sizeof note->reply);
     (void)back_off_apply(segment, index, &next, false);
 }
 
-bool back_off_review(const struct segment *segment, const struct lowering_found *found) {
+bool back_off_review(const struct segment *segment, const struct throttle_entry *found) {
     struct conf_override next = found->override;
     struct ruleset_match match;
     uint64_t rules;
-    if (next.over || !conf_is_lowered(&next)) {
+    if (next.over || !conf_is_back_off(&next)) {
         return false;
     }
     if (caps_resolve_counter(segment, next.counter, &match, &rules) != SLOTSHARE_OK ||
         match.overridden || match.observed || match.back_off.seconds == 0 ||
-        !lowered_fits_window(match.seconds, next.lowered.by)) {
+        !back_off_applies_to_window(match.seconds, next.lowered.by)) {
         next = (struct conf_override){.over = true, .last = next.last};
         return back_off_apply(segment, found->index, &next, false);
     }
     const bool recent = next.lowered.times == 1 && next.lowered.bad == 0 &&
-                        next.ms + SUM_MS > clock_boot() + lowered_step_ms(&next);
+                        next.ms + SUM_MS > clock_boot() + back_off_step_ms(&next);
     if (!recent) {
         return false;
     }
@@ -163,14 +163,14 @@ static unsigned find_best(const struct ruleset *rules, const struct ruleset_matc
     unsigned most = 0;
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
-        const bool quota =
-            match->back_off.seconds != 0 && !lowered_fits_window(match->seconds, match->back_off);
+        const bool quota = match->back_off.seconds != 0 &&
+                           !back_off_applies_to_window(match->seconds, match->back_off);
         *limited = *limited || (match->limit >= 0 && !quota);
     }
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         const bool may = match->limit >= 0 || (!*limited && match->option == CONF_OPEN);
-        const unsigned rank = may ? lowered_rank(rules, match, fast) : 0;
+        const unsigned rank = may ? back_off_rank_limit(rules, match, fast) : 0;
         const bool shorter = rank == most && rank > 0 && match->seconds < (*best)->seconds;
         *best = rank > most || shorter ? match : *best;
         most = rank > most ? rank : most;
@@ -225,7 +225,7 @@ static int report(slotshare *handle, const struct slotshare_connection *connecti
     const enum reply_meaning means = reply_read(&now, reply, NULL);
     const bool fast = means == REPLY_TOO_FAST;
     struct report note = {.tag = tag, .at = clock_boot()};
-    lowered_write_reply(note.reply, reply);
+    back_off_sanitize_reply(note.reply, reply);
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
                            ? lower(segment, connection, fast, &note)
@@ -265,8 +265,8 @@ int slotshare_report_closed(slotshare *handle, const struct slotshare_connection
 
 /* ---- in a cluster ---- */
 
-void back_off_each(const struct segment *segment, uint64_t *seen, back_off_visitor visit,
-                   void *arg) {
+void back_off_each_report(const struct segment *segment, uint64_t *seen, back_off_visitor visit,
+                          void *arg) {
     /* relaxed: a report that is still being written is lost, like a message */
     const uint64_t last = atomic_load_explicit(&segment->header->reports, memory_order_relaxed);
     const uint64_t now = clock_boot();
@@ -290,8 +290,8 @@ void back_off_each(const struct segment *segment, uint64_t *seen, back_off_visit
     *seen = last;
 }
 
-void back_off_add(const struct segment *segment, uint32_t index, const char *node,
-                  const struct back_off_report *report) {
+void back_off_add_report(const struct segment *segment, uint32_t index, const char *node,
+                         const struct back_off_report *report) {
     const uint64_t now = clock_boot();
     const struct ruleset rules = segment_rules(segment, NULL);
     struct ruleset_match match;
@@ -299,9 +299,9 @@ void back_off_add(const struct segment *segment, uint32_t index, const char *nod
                           .at = now > report->age_ms ? now - report->age_ms : 0,
                           .node = 1,
                           .in_use = report->in_use};
-    lowered_write_reply(note.reply, report->reply);
+    back_off_sanitize_reply(note.reply, report->reply);
     if (ruleset_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
-        lowered_rank(&rules, &match, true) > 0) {
+        back_off_rank_limit(&rules, &match, true) > 0) {
         judge(segment, &match, index, node, &note);
     }
 }

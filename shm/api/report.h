@@ -16,24 +16,24 @@
 #include "conf/backoff/policy.h"
 #include "shm/table/throttle.h"
 
-/** Store a lowering as lowering_store() does, apply it to takes, and wake the bridge. */
+/** Store a throttle as throttle_store() does, apply it to takes, and wake the bridge. */
 bool back_off_apply(const struct segment *segment, uint32_t index,
-                    const struct conf_override *lowering, bool received);
+                    const struct conf_override *throttle, bool received);
 
 /**
- * Correct the lowering of a reply. End it if the limits no longer let replies lower its counter.
+ * Correct the throttle of a reply. End it if the limits no longer let replies lower its counter.
  * Raise it if it is new, and the other nodes had more connections open than this one knew.
  * @return whether it has changed
  */
-bool back_off_review(const struct segment *segment, const struct lowering_found *found);
+bool back_off_review(const struct segment *segment, const struct throttle_entry *found);
 
 /** Visit the reports of workers after number *seen, and advance *seen. */
 typedef void (*back_off_visitor)(const struct back_off_report *report, void *arg);
-void back_off_each(const struct segment *segment, uint64_t *seen, back_off_visitor visit,
-                   void *arg);
+void back_off_each_report(const struct segment *segment, uint64_t *seen, back_off_visitor visit,
+                          void *arg);
 
 /** Add a report that a bridge has read or received, and lower its counter if there are enough.
  * @param index  of its counter
  * @param node   that got the reply */
-void back_off_add(const struct segment *segment, uint32_t index, const char *node,
-                  const struct back_off_report *report);
+void back_off_add_report(const struct segment *segment, uint32_t index, const char *node,
+                         const struct back_off_report *report);

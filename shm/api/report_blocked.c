@@ -55,12 +55,12 @@ void blocked_add(const struct segment *segment, const struct slotshare_connectio
         row = (struct blocked){.key = key, .since = now};
         memcpy(row.name, name, sizeof name);
     }
-    lowered_write_reply(row.reply, reply);
+    back_off_sanitize_reply(row.reply, reply);
     /* The name of a blocklist is often late in the reply, so continue it after the name's NUL. */
     char rest[sizeof row.reply] = "";
     const size_t used = strnlen(row.name, sizeof row.name - 1) + 1;
     if (strlen(reply) > CONF_REPLY_MAX) {
-        lowered_write_reply(rest, reply + strlen(row.reply));
+        back_off_sanitize_reply(rest, reply + strlen(row.reply));
     }
     (void)snprintf(row.name + used, sizeof row.name - used, "%s", rest);
     row.last = now;

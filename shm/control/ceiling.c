@@ -7,7 +7,7 @@
 #include "shm/table/throttle.h"
 
 struct throttled {
-    struct conf_override lowering;
+    struct conf_override throttle;
     struct deal_members members;
     uint64_t self, cap;
 };
@@ -15,8 +15,8 @@ struct throttled {
 /* @return false: the counter gets no ceiling */
 static bool read_throttled(const struct segment *segment, uint32_t index, struct throttled *out) {
     const struct counter *counter = counter_at(segment, index);
-    if (counter == NULL || !lowering_lasts(segment, index) || counter_is_rate(segment, counter) ||
-        !lowering_read(segment, index, &out->lowering) || out->lowering.over) {
+    if (counter == NULL || !throttle_exists(segment, index) || counter_is_rate(segment, counter) ||
+        !throttle_read(segment, index, &out->throttle) || out->throttle.over) {
         return false;
     }
     const struct ruleset rules = segment_rules(segment, NULL);
@@ -29,8 +29,8 @@ static bool read_throttled(const struct segment *segment, uint32_t index, struct
 }
 
 static void set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling) {
-    if (lowering_ceiling(segment, index) != ceiling) {
-        lowering_set_ceiling(segment, index, ceiling);
+    if (throttle_ceiling(segment, index) != ceiling) {
+        throttle_set_ceiling(segment, index, ceiling);
         caps_apply_throttle(segment, index);
     }
 }
@@ -42,7 +42,7 @@ void control_ceiling_hold(struct control *control, uint32_t index) {
         const uint32_t usable = segment_in_session(segment)
                                     ? cap_share(found.cap)
                                     : segment_sessionless_share(segment, found.cap, clock_boot());
-        set_ceiling(segment, index, cap_lower(usable, lowering_ceiling(segment, index)));
+        set_ceiling(segment, index, cap_lower(usable, throttle_ceiling(segment, index)));
     }
 }
 
@@ -50,10 +50,10 @@ void control_ceiling_reserve(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled(segment, index, &found)) {
-        const int32_t reserve = deal_reserve(&found.members, found.self, found.lowering.limit);
+        const int32_t reserve = deal_reserve(&found.members, found.self, found.throttle.limit);
         /* A reply slows mail down, but never stops it. */
         set_ceiling(segment, index,
-                    reserve == 0 && conf_is_lowered(&found.lowering) ? 1 : (uint32_t)reserve);
+                    reserve == 0 && conf_is_back_off(&found.throttle) ? 1 : (uint32_t)reserve);
     }
 }
 
@@ -64,7 +64,7 @@ void control_ceiling_lift(struct control *control, uint32_t index) {
 void control_ceiling_grant(struct control *control, uint32_t index, int32_t share) {
     struct throttled found;
     if (read_throttled(&control->handle->segment, index, &found) &&
-        (uint32_t)share > cap_share(found.cap) && share <= found.lowering.limit) {
+        (uint32_t)share > cap_share(found.cap) && share <= found.throttle.limit) {
         control_ceiling_lift(control, index);
     }
 }
@@ -74,7 +74,7 @@ bool control_ceiling_is_idle(const struct control *control, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     struct throttled found;
     return read_throttled(segment, index, &found) &&
-           cap_share(found.cap) <= (uint32_t)found.lowering.limit &&
+           cap_share(found.cap) <= (uint32_t)found.throttle.limit &&
            look_in_use_of_all(counter, counter_in_use(segment, counter)) == 0;
 }
 

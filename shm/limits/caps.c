@@ -213,16 +213,17 @@ static void find_lowered(const struct segment *segment, const struct ruleset_mat
     struct conf_override lowered;
     uint32_t index;
     uint32_t generation;
-    /* relaxed: only avoids a search. The limits generation advances after a lowering. */
-    if (atomic_load_explicit(&segment->header->lowerings, memory_order_relaxed) == 0 ||
+    /* relaxed: only avoids a search. The limits generation advances after a throttle. */
+    if (atomic_load_explicit(&segment->header->throttles, memory_order_relaxed) == 0 ||
         counter_find(segment, match->counter, match->length, &index, &generation) != SLOTSHARE_OK ||
-        !lowering_read(segment, index, &lowered) || !lowering_lowers(&lowered, match->limit)) {
+        !throttle_read(segment, index, &lowered) ||
+        !throttle_is_effective(&lowered, match->limit)) {
         return;
     }
     setup->lowered = cap_lower((uint32_t)lowered.limit, cap_number(match->limit)) + 1;
     setup->until = lowered.until;
     memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
-    const uint32_t most = cap_lower(setup->lowered - 1, lowering_ceiling(segment, index)) + 1;
+    const uint32_t most = cap_lower(setup->lowered - 1, throttle_ceiling(segment, index)) + 1;
     setup->ceiling = setup->ceiling != 0 ? cap_lower(setup->ceiling, most) : most;
 }
 
@@ -490,8 +491,8 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     struct counter_setup setup;
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    /* relaxed: the process that has stored a lowering calls this, too */
-    if (atomic_load_explicit(&counter->lowering, memory_order_relaxed) == 0 ||
+    /* relaxed: the process that has stored a throttle calls this, too */
+    if (atomic_load_explicit(&counter->throttle, memory_order_relaxed) == 0 ||
         counter_name(segment, index, name) < 0) {
         return;
     }

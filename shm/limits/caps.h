@@ -51,7 +51,7 @@ struct counter_setup {
     struct node_limit next; /* like this, */
     bool keeps;             /* but shares stay, because it is a rate */
     bool absent;            /* and some members have no part of it */
-    uint32_t lowered;       /* what a lowering has left of the limit, + 1; 0: there is none */
+    uint32_t lowered;       /* what a throttle has left of the limit, + 1; 0: there is none */
     char reply[CONF_REPLY_MAX + 1]; /* that has caused it; "": an operator has */
     uint32_t
         ceiling; /* most slots in use by the third rule set, + 1; 0: it does not lower the limit */
@@ -63,7 +63,7 @@ struct counter_setup {
 int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                           uint64_t rules, struct counter_setup *setup);
 
-/** Return the limit to display. A lowering, and an override or a file that lowers, apply before
+/** Return the limit to display. A throttle, and an override or a file that lowers, apply before
  * any commit. */
 static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
     const int32_t limit = setup->lowered != 0 ? (int32_t)setup->lowered - 1 : setup->now.limit;
@@ -155,7 +155,7 @@ void caps_commit(const struct segment *segment);
 /** Let all counters be recomputed. Any process can call this. */
 void caps_invalidate(const struct segment *segment);
 
-/** Do so if the lowering of this counter has begun, risen or ended since the counter was
+/** Do so if the throttle of this counter has begun, risen or ended since the counter was
  * computed. */
 void caps_apply_throttle(const struct segment *segment, uint32_t index);
 

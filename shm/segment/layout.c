@@ -58,7 +58,7 @@ void layout_plan(struct parts *parts, uint32_t owners, uint32_t slots, uint32_t 
     parts->buckets = buckets_for(parts->counters);
     /* Twice the present size, so that a larger rule set can be loaded later. Also room for
      * overrides with names of up to 64 characters. */
-    enum { SPARE = 65536 + CONF_OVERRIDES_MAX * 336 + LOWERINGS_BYTES };
+    enum { SPARE = 65536 + CONF_OVERRIDES_MAX * 336 + THROTTLES_BYTES };
     parts->rules_bytes = (uint32_t)round_up(2 * (uint64_t)rules_bytes + SPARE, CACHE_LINE);
     place(parts);
 }
@@ -68,7 +68,7 @@ static int numbers_sane(const struct parts *parts) {
            parts->slots <= UINT32_C(1) << 27 && parts->slots % SLOTS_PER_CHUNK == 0 &&
            parts->chunks == parts->slots / SLOTS_PER_CHUNK && parts->counters > 0 &&
            parts->counters <= UINT32_C(1) << 27 && parts->counters % 64 == 0 &&
-           parts->buckets == buckets_for(parts->counters) && parts->rules_bytes > LOWERINGS_BYTES &&
+           parts->buckets == buckets_for(parts->counters) && parts->rules_bytes > THROTTLES_BYTES &&
            parts->rules_bytes <= UINT32_C(1) << 30 && parts->rules_bytes % CACHE_LINE == 0;
 }
 

@@ -53,7 +53,7 @@ static bool is_idle(const struct segment *segment, struct counter *counter) {
     return same && counter_in_use(segment, counter) == 0 &&
            atomic_load_explicit(&counter->pinned, memory_order_seq_cst) == 0 &&
            !counter_has_grant(counter) &&
-           !lowering_lasts(segment, (uint32_t)(counter - segment->counters));
+           !throttle_exists(segment, (uint32_t)(counter - segment->counters));
 }
 
 static bool retire_one(const struct segment *segment, uint32_t me, uint32_t index) {

@@ -249,7 +249,7 @@ static void fill(struct counter *counter, const struct words *name) {
     atomic_store_explicit(&counter->hash, name->hash, memory_order_relaxed);
     atomic_store_explicit(&counter->ceiling, life, memory_order_relaxed);
     atomic_store_explicit(&counter->grant, 0, memory_order_relaxed);
-    atomic_store_explicit(&counter->lowering, 0, memory_order_relaxed);
+    atomic_store_explicit(&counter->throttle, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->first, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->turns, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->length, name->length, memory_order_relaxed);

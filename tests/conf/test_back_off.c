@@ -9,9 +9,9 @@
 
 TEST(a_reply_to_display) {
     char out[CONF_REPLY_MAX + 1];
-    lowered_write_reply(out, "421 \xfe\xfe\xfe");
+    back_off_sanitize_reply(out, "421 \xfe\xfe\xfe");
     assert_string_equal(out, "421");
-    lowered_write_reply(out, "\x1b;\r\n");
+    back_off_sanitize_reply(out, "\x1b;\r\n");
     assert_string_equal(out, "?");
 }
 
@@ -58,7 +58,7 @@ TEST(sections) {
             k++;
         }
         assert_int_not_equal(k, all.count);
-        if (lowered_rank(&rules, &all.match[k], false) > 0) {
+        if (back_off_rank_limit(&rules, &all.match[k], false) > 0) {
             assert_true(conf_override_name_counter(&override, rows[i].counter));
             conf_override_section(&override, section);
             assert_int_equal(all.match[k].back_off.percent, 30);
@@ -73,16 +73,16 @@ TEST(climbs_to_what_it_was) {
     struct conf_override override = {
         .limit = 1, .ms = 1000, .until = 10, .lowered = {.by = {50, 40}, .goal = 20, .times = 2}};
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
-        assert_true(lowered_climb(&override));
+        assert_true(back_off_recover_step(&override));
         assert_int_equal(override.limit, steps[i]);
         assert_int_equal(override.ms, 1000 + 10000 * (i + 1));
         assert_int_equal(override.until, 10 + 10 * (i + 1));
         assert_int_equal(override.lowered.times, 0);
     }
-    assert_false(lowered_climb(&override));
+    assert_false(back_off_recover_step(&override));
     assert_int_equal(override.limit, 20);
     override = (struct conf_override){.limit = 1};
-    assert_false(lowered_climb(&override)); /* an operator's */
+    assert_false(back_off_recover_step(&override)); /* an operator's */
 }
 
 /* With 0%, the limit is closed for the whole time, and then begins at 1. */
@@ -90,16 +90,16 @@ TEST(closes_for_a_while) {
     static const int32_t steps[] = {1, 2, 3, 4, 6, 9};
     struct conf_override override = {
         .limit = 20, .ms = 1000, .lowered = {.by = {0, 7200}, .goal = 20}};
-    assert_true(conf_is_lowered(&override));
-    lowered_set(&override, 5);
+    assert_true(conf_is_back_off(&override));
+    back_off_decrease(&override, 5);
     assert_int_equal(override.limit, 0);
-    assert_int_equal(lowered_step_ms(&override), 7200000);
+    assert_int_equal(back_off_step_ms(&override), 7200000);
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
-        assert_true(lowered_climb(&override));
+        assert_true(back_off_recover_step(&override));
         assert_int_equal(override.limit, steps[i]);
         assert_int_equal(override.ms, 1000 + 1800000 * (i + 1));
     }
-    lowered_set(&override, UINT32_MAX); /* 9 was too many, and 6 was not */
+    back_off_decrease(&override, UINT32_MAX); /* 9 was too many, and 6 was not */
     assert_int_equal(override.limit, 6);
 }
 
@@ -113,7 +113,7 @@ struct receiver {
 
 /* Each change needs a minute of refusals. */
 static void use_receiver(struct receiver *to, int32_t limit, uint32_t percent) {
-    const struct conf_lowered first = {.by = {percent, 3600}, .goal = limit};
+    const struct conf_back_off_state first = {.by = {percent, 3600}, .goal = limit};
     struct conf_override override = {.limit = limit, .lowered = first};
     double step_ends = 0;
     to->could = to->used = to->refusals = 0;
@@ -122,14 +122,14 @@ static void use_receiver(struct receiver *to, int32_t limit, uint32_t percent) {
         to->could += accepts;
         to->used += override.limit < accepts ? override.limit : accepts;
         if (override.limit > accepts) {
-            lowered_set(&override, UINT32_MAX);
+            back_off_decrease(&override, UINT32_MAX);
             to->refusals++;
-        } else if (minute >= step_ends && !lowered_climb(&override)) {
+        } else if (minute >= step_ends && !back_off_recover_step(&override)) {
             override.lowered = first; /* the file's limit */
         } else if (minute < step_ends) {
             continue;
         }
-        step_ends = minute + (double)lowered_step_ms(&override) / 60000;
+        step_ends = minute + (double)back_off_step_ms(&override) / 60000;
     }
 }
 
@@ -189,7 +189,7 @@ TEST(the_reason_is_kept) {
     assert_int_equal(back->limit[0].limit, 8);
     assert_int_equal(back->limit[0].back_off.percent, 25);
     assert_string_equal(back->replies, conf->replies);
-    const struct conf_lowered *lowered = &back->changes.override[0].lowered;
+    const struct conf_back_off_state *lowered = &back->changes.override[0].lowered;
     assert_int_equal(lowered->by.seconds, 7200);
     assert_int_equal(lowered->goal, 8);
     assert_int_equal(lowered->good, 2);

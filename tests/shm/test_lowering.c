@@ -229,7 +229,7 @@ PLACE_TEST(no_reply_stops_a_large_message, NULL) {
 PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
     struct control *control = bridge_open(place);
     slotshare *handle = place_join(place);
-    struct lowering_found found;
+    struct throttle_entry found;
     session_until(control, UINT64_MAX);
     ahead += 600;
     assert_int_equal(send_all(handle, from("a"), 4, MANY), 4);
@@ -237,15 +237,15 @@ PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX 
     ahead -= 600; /* however slow this machine is */
     for (int32_t sum = 12; sum <= 20; sum += 8) {
         uint32_t next = 0;
-        assert_true(control_next_lowering(control, &next, &found));
+        assert_true(control_next_throttle(control, &next, &found));
         control_cluster_in_use(control, found.index, sum);
-        assert_int_equal(control_review_lowering(control, &found), sum == 12);
+        assert_int_equal(control_review_throttle(control, &found), sum == 12);
         assert_lowered(handle, "host:mx=6 ");
         ahead += 700;
     }
 }
 
-/* Of the lowerings that members send, the later one counts, in any order. */
+/* Of the throttles that members send, the later one counts, in any order. */
 PLACE_TEST(from_members, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
     static const struct {
         uint64_t version;
@@ -263,7 +263,7 @@ PLACE_TEST(from_members, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n")
                                      .until = 1,
                                      .last = {rows[i].version, "mta2"}};
         assert_true(conf_override_name_counter(&sent, "host:mx"));
-        control_add_lowering(control, &sent);
+        control_add_throttle(control, &sent);
         assert_int_equal(stat_of(handle, "host:mx").limit, rows[i].then);
     }
 }
@@ -325,10 +325,10 @@ PLACE_TEST(many_at_once, NULL) {
     const struct slotshare_section first = {.limit = "g", .binding = "ip0"};
     slotshare *handle = open_with(place, GOOGLE);
     char name[64];
-    for (int i = 0; i <= LOWERINGS; i++) {
+    for (int i = 0; i <= THROTTLES_MAX; i++) {
         (void)snprintf(name, sizeof name, "ip%d", i);
         assert_int_equal(send_all(handle, from(name), 9, i == 0 ? FAST : MANY), 4);
-        assert_int_equal(send_all(handle, from(name), 9, NULL), i < LOWERINGS ? 2 : 4);
+        assert_int_equal(send_all(handle, from(name), 9, NULL), i < THROTTLES_MAX ? 2 : 4);
     }
     assert_non_null(strstr(stat_of(handle, "limit:g,binding:ip0").source, FAST));
     assert_int_equal(slotshare_override_clear(handle, &first, NULL, 0), SLOTSHARE_OK);
@@ -349,16 +349,16 @@ PLACE_TEST(damaged_rows, NODE_SMALL GOOGLE) {
     const struct slotshare_section bad = {.limit = "g", .binding = "bad"};
     slotshare *handle = place_open(place);
     uint32_t state = 1;
-    for (size_t word = 1; word < sizeof(struct lowering) / 8; word++) {
+    for (size_t word = 1; word < sizeof(struct throttle) / 8; word++) {
         for (int i = 0; i < 8; i++) {
-            struct lowering_found found;
+            struct throttle_entry found;
             struct conf_changes changes;
             uint32_t next = 0;
             assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
             ahead += 1;
             assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
-            assert_true(lowering_next(&handle->segment, &next, &found));
-            handle->segment.lowerings[next - 1].word[word] =
+            assert_true(throttle_next(&handle->segment, &next, &found));
+            handle->segment.throttles[next - 1].word[word] =
                 ((uint64_t)chance(&state) << 32 | chance(&state)) >> 8 * i;
             caps_invalidate(&handle->segment);
             assert_in_range(send_all(handle, from("bad"), 9, NULL), 0, 4);

@@ -237,7 +237,7 @@ void brief_begin(struct sim *sim, uint64_t seed) {
 
     draw.n = (int)PICK(&draw, 3, 3, 3, 4, 4, 5);
     kinds[seed % 8](&draw, seed, limit);
-    draw_lowering(&draw, 2, kinds[seed % 8] == shares ? 4.2 : draw.seconds);
+    draw_throttle(&draw, 2, kinds[seed % 8] == shares ? 4.2 : draw.seconds);
 }
 
 /* The same, with callers that go first on some members. They come and go. */

@@ -101,7 +101,7 @@ void draw_reload(struct draw *draw, double from, double to) {
     }
 }
 
-void draw_lowering(struct draw *draw, double from, double to) {
+void draw_throttle(struct draw *draw, double from, double to) {
     /* Its own random numbers, so that it changes no other step. */
     struct draw own = {.sim = draw->sim, .random = sim_mix(draw->random)};
     uint64_t key = sim_draw(&own.random, (uint64_t)own.sim->keys);

@@ -81,7 +81,7 @@ static void chaos_begin(struct sim *sim, uint64_t seed) {
                  .05);
     chaos_demands(&draw, .5);
     faults(&draw, draw_uniform(&draw, 3, 9), PICK(&draw, 2, 4), chaos_fault);
-    draw_lowering(&draw, 0, draw.seconds);
+    draw_throttle(&draw, 0, draw.seconds);
     draw_sets(&draw);
 }
 
@@ -177,7 +177,7 @@ static void nasty_begin(struct sim *sim, uint64_t seed) {
                  slow_action);
     nasty_demands(&draw);
     faults(&draw, draw_uniform(&draw, 3, 8), PICK(&draw, 2, 4), nasty_fault);
-    draw_lowering(&draw, 0, draw.seconds);
+    draw_throttle(&draw, 0, draw.seconds);
     draw_sets(&draw);
 }
 
@@ -265,7 +265,7 @@ static void churn_begin(struct sim *sim, uint64_t seed) {
         churn_isolate(&draw, at, 2 * (5 + 4 + 1) + 6);
     }
     churn_kills(&draw);
-    draw_lowering(&draw, 0, draw.seconds);
+    draw_throttle(&draw, 0, draw.seconds);
     draw_sets(&draw);
 }
 

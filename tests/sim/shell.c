@@ -157,7 +157,7 @@ static void feed_counters(struct sim *sim, int node) {
 
     for (int key = 0; key < sim->keys; key++) {
         if (sim->lowers) {
-            core_counter_lower(n->core, now, (uint32_t)key, sim->lowered[key] - 1);
+            core_counter_throttle(n->core, now, (uint32_t)key, sim->lowered[key] - 1);
             shell_perform_all(sim, node);
             if (n->busy) {
                 return;

@@ -17,7 +17,7 @@ struct standing {
 
 struct listing {
     struct daemon *daemon;
-    json_t *live;     /* by id: overrides, lowerings and drains that have not ended */
+    json_t *live;     /* by id: overrides, throttles and drains that have not ended */
     json_t *covered;  /* by "of": one of them that is in force */
     json_t *later;    /* by subject: the oldest entry of those that were judged */
     char waits[1024]; /* what the pending configuration waits for; "": there is none */
@@ -88,13 +88,13 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
     }
 }
 
-static void add_lowerings(struct listing *listing) {
+static void add_throttles(struct listing *listing) {
     const struct daemon *daemon = listing->daemon;
-    struct lowering_found found;
-    for (uint32_t next = 0; control_next_lowering(daemon->control, &next, &found);) {
+    struct throttle_entry found;
+    for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         const struct conf_override *one = &found.override;
-        const bool climbs = conf_is_lowered(one) && one->lowered.times == 0;
-        if (lowering_lowers(one, control_limit(daemon->control, one->counter))) {
+        const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
+        if (throttle_is_effective(one, control_limit(daemon->control, one->counter))) {
             add_live(listing, record_override(daemon, one),
                      stands(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
                             climbs ? log_int(one->limit).text : ""));
@@ -111,7 +111,7 @@ static void find_live(struct listing *listing) {
                      stands(CHANGE_IN_FORCE, "", ""));
         }
     }
-    add_lowerings(listing);
+    add_throttles(listing);
     if (!daemon->conf->clustered) {
         return;
     }

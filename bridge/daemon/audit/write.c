@@ -58,11 +58,11 @@ static void write_counter(const struct conf_override *override, char *out) {
 
 /* A single host has no stamps, so its entries differ by their content. */
 json_t *record_override(const struct daemon *daemon, const struct conf_override *override) {
-    const bool lowering = override->counter[0] != '\0';
-    const bool reply = conf_is_lowered(override);
+    const bool throttle = override->counter[0] != '\0';
+    const bool reply = conf_is_back_off(override);
     const uint64_t version = override->last.version;
-    const char *node = version == 0 || (lowering && override->over) ? daemon->conf->node
-                       : lowering                                   ? override->lowered.node
+    const char *node = version == 0 || (throttle && override->over) ? daemon->conf->node
+                       : throttle                                   ? override->lowered.node
                                                                     : override->last.author;
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
@@ -210,13 +210,13 @@ void daemon_record_changes(struct daemon *daemon, const struct conf_changes *new
     }
 }
 
-/* ---- lowerings ---- */
+/* ---- throttles ---- */
 
-void daemon_record_lowering(struct daemon *daemon, const struct conf_override *lowering) {
+void daemon_record_throttle(struct daemon *daemon, const struct conf_override *throttle) {
     /* An older one was found at the start, or is too old for the journal. */
-    if (!lowering->over && lowering->last.version + RECENT_S >= (uint64_t)time(NULL)) {
-        json_t *entry = record_override(daemon, lowering);
-        set(entry, "from", json_integer(lowering->lowered.before));
+    if (!throttle->over && throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
+        json_t *entry = record_override(daemon, throttle);
+        set(entry, "from", json_integer(throttle->lowered.before));
         add_entry(daemon, entry);
     }
 }
@@ -230,17 +230,17 @@ static const struct conf_note *note_for(const struct signature *signature, const
                : NULL;
 }
 
-/* Record the lowerings that an operator has just made or ended. An end does not store its user. */
-static void record_lowerings(struct daemon *daemon, const struct signature *signature) {
-    struct lowering_found found;
-    for (uint32_t next = 0; control_next_lowering(daemon->control, &next, &found);) {
+/* Record the throttles that an operator has just made or ended. An end does not store its user. */
+static void record_throttles(struct daemon *daemon, const struct signature *signature) {
+    struct throttle_entry found;
+    for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         struct conf_override whole = found.override;
         char of[CONF_SECTION_TEXT];
         whole.counter[0] = '\0';
         if (!found.received) {
-            daemon_record_lowering(daemon, &found.override);
+            daemon_record_throttle(daemon, &found.override);
         }
-        if (whole.over && !conf_is_lowered(&whole) && !found.received &&
+        if (whole.over && !conf_is_back_off(&whole) && !found.received &&
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
             note_for(signature, "clear", conf_override_section(&whole, of)) != NULL) {
             found.override.note = signature->note;
@@ -521,7 +521,7 @@ static void look_if_settled(struct daemon *daemon) {
 
 void daemon_record_signed(struct daemon *daemon, const struct signature *signature) {
     if (daemon->recorder != NULL) {
-        record_lowerings(daemon, signature);
+        record_throttles(daemon, signature);
         if (!daemon->conf->clustered) {
             record_segment(daemon, signature, "");
         }

@@ -46,8 +46,8 @@ int32_t daemon_limit_applied(const struct daemon *daemon, const struct conf_over
 void daemon_record_changes(struct daemon *daemon, const struct conf_changes *new,
                            const struct conf_changes *before, int32_t from);
 
-/** Record a lowering that was made on this node. */
-void daemon_record_lowering(struct daemon *daemon, const struct conf_override *lowering);
+/** Record a throttle that was made on this node. */
+void daemon_record_throttle(struct daemon *daemon, const struct conf_override *throttle);
 
 /** Record how the file that was just loaded differs from the last one.
  * @param note  NULL: no user is known

@@ -15,22 +15,22 @@ static bool is_admitted(const struct daemon *daemon) {
 
 static void hold(struct daemon *daemon, uint32_t index) {
     control_ceiling_hold(daemon->control, index);
-    daemon->lowerings.held_at = daemon->now;
+    daemon->throttles.held_at = daemon->now;
 }
 
 void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t share) {
     if (!is_admitted(daemon)) {
         hold(daemon, index);
-    } else if (share >= 0 && daemon->now >= daemon->lowerings.held_at + daemon->timers.session) {
+    } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session) {
         /* Earlier, a new coordinator may be dividing the part of a member that has not joined. */
         control_ceiling_grant(daemon->control, index, share);
     }
 }
 
 void daemon_ceilings_before_commit(struct daemon *daemon) {
-    struct lowering_found found;
+    struct throttle_entry found;
     for (uint32_t next = 0;
-         daemon->serving && control_next_lowering(daemon->control, &next, &found);) {
+         daemon->serving && control_next_throttle(daemon->control, &next, &found);) {
         if (control_ceiling_is_reset(daemon->control, found.index)) {
             hold(daemon, found.index);
         }
@@ -39,7 +39,7 @@ void daemon_ceilings_before_commit(struct daemon *daemon) {
 
 /* After the drain time, no node has more open than its share, so the shares are safe again. */
 void daemon_ceiling_review(struct daemon *daemon, uint32_t index) {
-    struct lowerings *state = &daemon->lowerings;
+    struct throttles *state = &daemon->throttles;
     const uint64_t drained = daemon->timers.drain + USAGE_MS;
     if (state->admitted_at == 0) { /* an earlier bridge may have left ceilings */
         state->admitted_at = state->held_at = daemon->now;

@@ -152,7 +152,7 @@ static void settle(struct daemon *daemon, struct conf_changes *before) {
         const bool same = after != NULL && conf_stamp_order(&old->last, &after->last) == 0;
         if (same && after->over && !old->over) {
             daemon_log_ended(daemon, after); /* earlier than on this node */
-        } else if (after != NULL && !same && !conf_is_lowered(old)) {
+        } else if (after != NULL && !same && !conf_is_back_off(old)) {
             note_replaced(daemon, &old->last, conf_override_section(old, section),
                           after->last.author);
         }
@@ -549,7 +549,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     /* The names of a section mean its counters only if the section has no override itself. */
     const bool of_counters = all || (clears && check_override(daemon, new.override) != NULL);
     const bool ended = good && of_counters && daemon->serving &&
-                       control_end_lowerings(daemon->control, all ? NULL : new.override);
+                       control_end_throttles(daemon->control, all ? NULL : new.override);
     if (ended) {
         char of[CONF_SECTION_TEXT];
         daemon_record_signed(
@@ -559,7 +559,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     if (all) {
         clear_all(daemon, &new);
     } else if (ended) {
-        new.overrides = 0; /* only a lowering had these names */
+        new.overrides = 0; /* only a throttle had these names */
     }
     good = good && complete(daemon, &new, reply);
     if (good) {

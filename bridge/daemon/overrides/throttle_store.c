@@ -18,22 +18,22 @@ static void log_failure(struct daemon *daemon, const char *event, const char *er
               NULL);
 }
 
-void daemon_lowerings_store(struct daemon *daemon) {
-    struct lowerings *state = &daemon->lowerings;
+void daemon_throttles_store(struct daemon *daemon) {
+    struct throttles *state = &daemon->throttles;
     struct conf_changes list = {.version = 1};
-    struct lowering_found found;
+    struct throttle_entry found;
     char error[1024] = "out of memory";
     bool whole = true;
     if (!state->unstored || daemon->now < state->store_next) {
         return;
     }
-    for (uint32_t next = 0; control_next_lowering(daemon->control, &next, &found);) {
+    for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         found.override.ms = daemon_left_ms(daemon, found.override.ms);
         whole = whole && (conf_is_local(found.override.option) ||
                           conf_override_put(&list, &found.override) != NULL);
     }
     char *text = whole ? conf_changes_text(&list, true) : NULL;
-    state->unstored = text == NULL || state_store(daemon->state, STATE_LOWERINGS,
+    state->unstored = text == NULL || state_store(daemon->state, STATE_THROTTLES,
                                                   (uint64_t)time(NULL), incarnation_of(daemon),
                                                   text, strlen(text), error, sizeof error) != 0;
     state->store_next = daemon->now + (state->unstored ? COMPLAIN_MS : STORE_MS);
@@ -44,22 +44,22 @@ void daemon_lowerings_store(struct daemon *daemon) {
     conf_changes_free(&list);
 }
 
-/* Take the steps that a lowering would have taken in this time. @return false: it has ended */
-static bool advance(struct conf_override *lowering, uint64_t ms) {
-    while (lowering->ms <= ms) {
-        if (lowering->over || !lowered_climb(lowering)) {
+/* Take the steps that a throttle would have taken in this time. @return false: it has ended */
+static bool advance(struct conf_override *throttle, uint64_t ms) {
+    while (throttle->ms <= ms) {
+        if (throttle->over || !back_off_recover_step(throttle)) {
             return false;
         }
     }
-    lowering->ms -= ms;
+    throttle->ms -= ms;
     return true;
 }
 
-void daemon_lowerings_restore(struct daemon *daemon) {
+void daemon_throttles_restore(struct daemon *daemon) {
     struct state_saved saved = {0};
     struct conf_changes list = {0};
     char error[1024] = "the stored list is invalid";
-    const int found = state_load(daemon->state, STATE_LOWERINGS, &saved, error, sizeof error);
+    const int found = state_load(daemon->state, STATE_THROTTLES, &saved, error, sizeof error);
     if (found < 0 || (found > 0 && saved.digest != incarnation_of(daemon) &&
                       conf_changes_parse(saved.text, saved.size, &list) != 0)) {
         log_failure(daemon, "lowerings_not_restored", error);
@@ -68,10 +68,10 @@ void daemon_lowerings_restore(struct daemon *daemon) {
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t passed_ms = clock > saved.epoch ? 1000 * (clock - saved.epoch) : 0;
     for (uint32_t i = 0; i < list.overrides; i++) {
-        struct conf_override *lowering = &list.override[i];
-        if (lowering->limit >= 0 && advance(lowering, passed_ms)) {
-            lowering->ms += daemon->now;
-            control_add_lowering(daemon->control, lowering);
+        struct conf_override *throttle = &list.override[i];
+        if (throttle->limit >= 0 && advance(throttle, passed_ms)) {
+            throttle->ms += daemon->now;
+            control_add_throttle(daemon->control, throttle);
         }
     }
     conf_changes_free(&list);

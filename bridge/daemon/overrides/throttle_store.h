@@ -5,7 +5,7 @@
 #include "bridge/daemon/internal.h"
 
 /** Write them if one has changed, at most once a second. */
-void daemon_lowerings_store(struct daemon *daemon);
+void daemon_throttles_store(struct daemon *daemon);
 
 /** Put those that have not ended into a new segment. Call it before the node has a session. */
-void daemon_lowerings_restore(struct daemon *daemon);
+void daemon_throttles_restore(struct daemon *daemon);

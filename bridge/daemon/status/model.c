@@ -124,11 +124,11 @@ static void list_overrides(struct daemon *daemon) {
 static void list_throttles(struct daemon *daemon) {
     struct status *status = &daemon->status;
     struct conf_override *copy = status->throttle;
-    struct lowering_found found;
-    for (uint32_t next = 0; copy < status->throttle + LOWERINGS &&
-                            control_next_lowering(daemon->control, &next, &found);) {
-        if (lowering_lowers(&found.override,
-                            control_limit(daemon->control, found.override.counter))) {
+    struct throttle_entry found;
+    for (uint32_t next = 0; copy < status->throttle + THROTTLES_MAX &&
+                            control_next_throttle(daemon->control, &next, &found);) {
+        if (throttle_is_effective(&found.override,
+                                  control_limit(daemon->control, found.override.counter))) {
             *copy = found.override;
             status->override[status->overrides++] = (struct override_status){
                 .override = copy, .throttle = true, .author = copy->lowered.node};

@@ -79,9 +79,9 @@ struct status {
     size_t listed_count;
     bool majority; /**< most of these are not down */
 
-    struct override_status override[CONF_OVERRIDES_ROOM + LOWERINGS];
+    struct override_status override[CONF_OVERRIDES_ROOM + THROTTLES_MAX];
     size_t overrides;
-    struct conf_override throttle[LOWERINGS]; /**< copies from the segment, for `override` */
+    struct conf_override throttle[THROTTLES_MAX]; /**< copies from the segment, for `override` */
 
     bool raises;          /**< higher limits of the pending configuration apply already */
     char waits_for[1024]; /**< the members that delay its commit, with reasons; "": none */

@@ -6,8 +6,8 @@
 
 /* Say why a receiver's reply has set an override. @return NULL: an operator has set it */
 static json_t *lowered_json(const struct conf_override *override) {
-    const struct conf_lowered *lowered = &override->lowered;
-    return !conf_is_lowered(override)
+    const struct conf_back_off_state *lowered = &override->lowered;
+    return !conf_is_back_off(override)
                ? NULL
                : json_pack("{s:o, s:I, s:o, s:i, s:b}", "node", text_json(lowered->node), "at",
                            (json_int_t)lowered->at, "reply", text_json(lowered->reply), "from",
@@ -18,7 +18,7 @@ json_t *override_json(const struct conf_override *override) {
     char section[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     memcpy(counter, override->counter, sizeof counter);
-    if (counter[0] == '\0' && conf_is_lowered(override)) {
+    if (counter[0] == '\0' && conf_is_back_off(override)) {
         name_of_section(override->scope, override->binding, override->name, override->option,
                         counter);
     }

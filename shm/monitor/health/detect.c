@@ -12,7 +12,7 @@
 #include "shm/util/text.h"
 
 enum { FULL_PERCENT = 90, DAY_S = 86400 };
-enum { LOWERINGS = 512, BLOCKED = 10 }; /* rows of these tables in a segment */
+enum { THROTTLES_MAX = 512, BLOCKED = 10 }; /* rows of these tables in a segment */
 
 static int64_t time_before(int64_t ms) {
     return time(NULL) - ms / 1000;
@@ -195,7 +195,7 @@ static const struct trouble_table owners = {"owners", "the mail of further proce
                                             "raise owners in [node]" NEXT_BOOT};
 static const struct trouble_table counters = {"counters", "mail to further receivers waits",
                                               "raise counters_max in [node]" NEXT_BOOT};
-static const struct trouble_table lowerings = {
+static const struct trouble_table throttles = {
     "lowerings", "replies lower no further counter",
     "put the limits of 'slotshare override list' into the file, and clear them"};
 
@@ -218,7 +218,7 @@ static void add_tables(const struct snapshot *snapshot, struct troubles *out) {
     trouble_add_table(out, &slots, stat->slots_used, stat->slots_max);
     trouble_add_table(out, &owners, stat->owners_used, stat->owners_max);
     trouble_add_table(out, &counters, stat->counters_used, stat->counters_max);
-    trouble_add_table(out, &lowerings, snapshot->lowered, LOWERINGS);
+    trouble_add_table(out, &throttles, snapshot->lowered, THROTTLES_MAX);
     if (snapshot->blocked_count >= BLOCKED) {
         facts = (struct trouble_facts){.kind = TROUBLE_TABLE,
                                        .level = TROUBLE_WARNING,
