@@ -209,7 +209,7 @@ static void distrust_reads(struct core *core, uint64_t now) {
 static void distrust_unwatched(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
-        counter->in_use = core_max(counter->in_use, counter->watch == 0 ? counter->home : 0);
+        counter->in_use = core_max(counter->in_use, counter->watch == 0 ? counter->base_share : 0);
     }
 }
 
@@ -338,19 +338,19 @@ static bool store_commit(struct core *core, uint64_t epoch, const struct core_me
     return true;
 }
 
-/* Follow the segment. At a commit, all counters that change start again from their homes. So do
- * counters without a record in the segment if their limit rises. Rule 23. */
+/* Follow the segment. At a commit, all counters that change start again from their base shares. So
+ * do counters without a record in the segment if their limit rises. Rule 23. */
 static void forget_changed(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         bool absent = counter->record != RECORD_STORED;
         if (table_keeps(core, counter)) {
-            counter->share =
-                absent ? counter->pending_home : core_min(counter->share, counter->pending_home);
+            counter->share = absent ? counter->pending_base_share
+                                    : core_min(counter->share, counter->pending_base_share);
         } else if (table_changes(core, counter)) {
             counter->record = RECORD_NONE;
         } else if (absent) {
-            counter->share = core_max(counter->share, counter->pending_home);
+            counter->share = core_max(counter->share, counter->pending_base_share);
         }
     }
 }

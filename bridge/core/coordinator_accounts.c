@@ -43,19 +43,19 @@ int32_t row_next_basis(const struct core *core, const struct counter *counter) {
     return lowers || row_raises(core, counter) ? counter->pending.slots : 0;
 }
 
-int32_t row_home(const struct core *core, const struct row *row, const struct peer *peer) {
+int32_t row_base_share(const struct core *core, const struct row *row, const struct peer *peer) {
     const struct counter *counter = row->counter;
-    int32_t home = row_entry(core, row, peer)->home;
+    int32_t base_share = row_entry(core, row, peer)->base_share;
 
     if (!table_lowers(core, counter)) {
-        return home;
+        return base_share;
     }
-    return core_min(
-        home, deal_home(&core->slots.present, peer->hash, counter->hash, counter->pending.slots));
+    return core_min(base_share, base_share_of(&core->slots.present, peer->hash, counter->hash,
+                                              counter->pending.slots));
 }
 
 /* Members without a session count with their new reserves, and absent ones with nothing. Unknown
- * members count with their new homes, and M covers what they have borrowed. Rule 50. */
+ * members count with their new base shares, and M covers what they have borrowed. Rule 50. */
 int64_t row_lowered_free(const struct core *core, const struct row *row) {
     int64_t left = row->basis;
 
@@ -66,11 +66,11 @@ int64_t row_lowered_free(const struct core *core, const struct row *row) {
         const struct peer *peer = &core->peer[i];
         int32_t held = row->entry[i].held;
         if (peer->lead.state == PEER_UNKNOWN) {
-            left -= row_home(core, row, peer);
+            left -= row_base_share(core, row, peer);
         } else if (peer->lead.state == PEER_LIVE && peer->lead.reported) {
             left -= held;
         } else if (!peer->absent) {
-            left -= core_max(held, deal_reserve(&core->slots.present, peer->hash, row->basis));
+            left -= core_max(held, base_reserve_of(&core->slots.present, peer->hash, row->basis));
         }
     }
     return left;
@@ -127,7 +127,7 @@ int32_t row_after_raise(const struct core *core, const struct row *row, const st
     if (entry->peer->lead.state != PEER_LIVE) {
         least = table_reserve(core, row->counter, member, true);
     } else if (!entry->recorded) {
-        least = table_home(core, row->counter, member, true);
+        least = table_base_share(core, row->counter, member, true);
     }
     return core_max(entry->out, least);
 }
@@ -254,14 +254,15 @@ void row_shrink_all(struct core *core, uint64_t now) {
     }
 }
 
-/* Return true if a member can have more than its home of the lower basis, as a loan. Rule 50. */
+/* Return true if a member can have more than its base share of the lower basis, as a loan. Rule
+ * 50. */
 static bool has_loans(const struct core *core, const struct row *row) {
     bool lowered = table_lowers(core, row->counter) && row->basis == row->counter->pending.slots;
 
     for (int i = 0; lowered && i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->lead.proposed == core->pending.digest &&
-            row->entry[i].held > row_home(core, row, peer)) {
+            row->entry[i].held > row_base_share(core, row, peer)) {
             return true;
         }
     }
@@ -317,10 +318,10 @@ void row_touch(struct core *core, struct row *row) {
     core->dirty = true;
 }
 
-/* The member has reported nothing about this counter. Can it have its home in use? Otherwise it has
- * at most its reserve. Rule 41. */
-static bool was_at_home(const struct core *core, uint64_t now, const struct counter *counter,
-                        const struct peer *peer) {
+/* The member has reported nothing about this counter. Can it have its base share in use? Otherwise
+ * it has at most its reserve. Rule 41. */
+static bool was_at_base_share(const struct core *core, uint64_t now, const struct counter *counter,
+                              const struct peer *peer) {
     if (peer->lead.state == PEER_GONE) { /* its starts may still count */
         return table_lingers(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
                now <= peer->lead.ended + row_expiry(core, counter);
@@ -333,7 +334,7 @@ static bool was_at_home(const struct core *core, uint64_t now, const struct coun
 static int32_t own_starts(const struct entry *entry) {
     enum core_join joined = entry->peer->lead.joined;
 
-    return joined == CORE_JOIN_VALID     ? entry->home
+    return joined == CORE_JOIN_VALID     ? entry->base_share
            : joined == CORE_JOIN_EXPIRED ? entry->reserve
                                          : 0;
 }
@@ -342,14 +343,14 @@ static int32_t own_starts(const struct entry *entry) {
  * @return the slots that are not part of M Rule 13. */
 static int32_t count_unreported(const struct core *core, uint64_t now,
                                 const struct counter *counter, struct entry *entry) {
-    bool home = was_at_home(core, now, counter, entry->peer);
+    bool base_share = was_at_base_share(core, now, counter, entry->peer);
 
-    entry->lingers = home && entry->peer->lead.state == PEER_GONE;
-    entry->out = entry->share = home ? entry->home : entry->reserve;
+    entry->lingers = base_share && entry->peer->lead.state == PEER_GONE;
+    entry->out = entry->share = base_share ? entry->base_share : entry->reserve;
     entry->wants = entry->out; /* until it reports, keep what it may use */
     entry->first = 0;
     /* Unknown members may have what a proposal has lowered, and a reserve without a session. */
-    int32_t known = home && entry->peer->lead.proposed == 0 ? entry->out : 0;
+    int32_t known = base_share && entry->peer->lead.proposed == 0 ? entry->out : 0;
     bool new = table_lingers(counter) != 0 && row_is_new(core, now, counter);
     return new ? core_min(own_starts(entry), known) : known;
 }
@@ -376,11 +377,11 @@ struct row *row_make(struct core *core, uint64_t now, uint32_t key) {
         *entry = (struct entry){
             .confirmed = true, .pending_cap = INT32_MAX, .limit = -1, .resend = CORE_NEVER};
         if (peer->lead.state != PEER_NONE) {
-            entry->home = table_home(core, counter, peer->hash, false);
+            entry->base_share = table_base_share(core, counter, peer->hash, false);
             entry->reserve = table_reserve(core, counter, peer->hash, false);
             entry->peer = coordinator_is_unknown(peer) ? NULL : peer;
             mass -= entry->peer != NULL ? count_unreported(core, now, counter, entry) : 0;
-            entry->held = core_min(entry->out, row_home(core, row, peer));
+            entry->held = core_min(entry->out, row_base_share(core, row, peer));
         }
     }
     row->mass = mass > 0 ? (int32_t)mass : 0;

@@ -5,8 +5,8 @@
 /* A member among which slots are divided. */
 struct claim {
     struct entry *entry;
-    int32_t home, most; /* its home, and the most that it takes */
-    int32_t asks;       /* on the level that is divided, above its target */
+    int32_t base_share, most; /* its base share, and the most that it takes */
+    int32_t asks;             /* on the level that is divided, above its target */
     int32_t target;
     int32_t first; /* part of the target that is for callers that go first */
     bool odd;      /* the target has a slot that does not divide */
@@ -348,15 +348,17 @@ static void gather(const struct core *core, const struct row *row, int64_t left,
         if (entry->peer->lead.proposed != core->memory.raised) {
             most = core_min(most, limit); /* it refuses more than the limit in its file */
         }
-        int32_t home = entry->home;
+        int32_t base_share = entry->base_share;
         if (row_is_lowered(row)) {
-            home = row_home(core, row, entry->peer);
+            base_share = row_base_share(core, row, entry->peer);
             /* Its first grant of this basis must not raise its cap. */
-            int32_t cap = entry->basis == row->basis ? entry->held : core_min(entry->held, home);
+            int32_t cap =
+                entry->basis == row->basis ? entry->held : core_min(entry->held, base_share);
             entry->share = core_min(entry->share, cap);
-            most = entry->peer->absent ? 0 : table->recalls ? core_min(most, home) : most;
+            most = entry->peer->absent ? 0 : table->recalls ? core_min(most, base_share) : most;
         }
-        table->claim[table->count++] = (struct claim){.entry = entry, .home = home, .most = most};
+        table->claim[table->count++] =
+            (struct claim){.entry = entry, .base_share = base_share, .most = most};
         table->cap += counted(core, row, entry);
         lowered += entry->held;
     }
@@ -375,24 +377,25 @@ static void keep_to_lowered(const struct row *row, struct table *table) {
     table->lowered = most < table->lowered ? most : table->lowered;
 }
 
-/* Return its home, or less if a pending file of the member allows less. */
-static int32_t home_of(const struct claim *claim) {
-    return core_min(claim->home, claim->entry->pending_cap);
+/* Return its base share, or less if a pending file of the member allows less. */
+static int32_t effective_base_share(const struct claim *claim) {
+    return core_min(claim->base_share, claim->entry->pending_cap);
 }
 
-/* If no member has wanted more than its share for a while, return all shares to the homes, and then
- * drop the row. @return true: the row was dropped. Rules 19, 44. */
-static bool return_home(struct core *core, uint64_t now, struct row *row, struct table *table) {
+/* If no member has wanted more than its share for a while, return all shares to the base shares,
+ * and then drop the row. @return true: the row was dropped. Rules 19, 44. */
+static bool return_to_base_shares(struct core *core, uint64_t now, struct row *row,
+                                  struct table *table) {
     int64_t left = table->cap;
     bool hungry = deal_limit(core, row) < row->counter->limit.slots || row->counter->lowered != 0;
-    bool home = true, all = true;
+    bool base_share = true, all = true;
 
     for (int i = 0; i < table->count; i++) {
         const struct entry *entry = table->claim[i].entry;
-        hungry = hungry || entry->wants > entry->share || entry->wants > table->claim[i].home;
-        home = home && entry->out == home_of(&table->claim[i]) && entry->confirmed &&
-               entry->basis == row->basis;
-        left -= entry->home;
+        hungry = hungry || entry->wants > entry->share || entry->wants > table->claim[i].base_share;
+        base_share = base_share && entry->out == effective_base_share(&table->claim[i]) &&
+                     entry->confirmed && entry->basis == row->basis;
+        left -= entry->base_share;
     }
     if (hungry) {
         row->calm_since = CORE_NEVER;
@@ -410,13 +413,13 @@ static bool return_home(struct core *core, uint64_t now, struct row *row, struct
     }
     /* M can include starts of former members. A new row would not know of them. */
     bool forgets = left < 0;
-    if (home && all && !forgets) {
+    if (base_share && all && !forgets) {
         row_drop(core, row);
         core->whole_due = core_first(core->whole_due, now + WHOLE_LESS_MS);
         return true;
     }
     for (int i = 0; i < table->count; i++) {
-        table->claim[i].target = home_of(&table->claim[i]);
+        table->claim[i].target = effective_base_share(&table->claim[i]);
     }
     return false;
 }
@@ -570,7 +573,7 @@ void deal_row(struct core *core, uint64_t now, struct row *row) {
     row->recall = room < 0 || table.lowered < 0 ? row->recall : CORE_NEVER;
     keep_to_lowered(row, &table);
     set_targets(core, now, row, &table);
-    if (return_home(core, now, row, &table)) {
+    if (return_to_base_shares(core, now, row, &table)) {
         return;
     }
     bool all = ask_all(&table, table.lowered < room ? table.lowered : room) || table.recalls;

@@ -16,7 +16,7 @@ static bool add_grant(struct core *core, struct core_part *part, uint32_t *used,
 }
 
 /* Add the records of an admission: all counters with a grant in this leadership. The others are at
- * home. */
+ * their base shares. */
 static bool fill_admission(struct core *core, const struct peer *peer, struct core_part *part,
                            uint32_t *used) {
     part->admission = true;

@@ -69,8 +69,8 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
         int32_t basis = deal_grant_basis(record->grant);
         if (counter->row == NULL && record->wants <= (rate ? record->cap : held) &&
             (basis == 0 || basis == row_next_basis(core, counter)) &&
-            held == table_home(core, counter, peer->hash, false)) {
-            continue; /* at home, and content with that: needs no row */
+            held == table_base_share(core, counter, peer->hash, false)) {
+            continue; /* at its base share, and content with that: needs no row */
         }
         struct row *row = row_make(core, now, record->key);
         struct entry *entry = row_entry(core, row, peer);
@@ -115,8 +115,8 @@ static int32_t not_in_mass(const struct core_heartbeat *heartbeat, const struct 
     int32_t reported = row->joins != NULL ? reported_part(row) : 0;
     bool rate = table_lingers(row->counter) != 0;
 
-    /* Earlier, it may have reported less than its home or reserve. Then unknown members may have
-     * the rest. */
+    /* Earlier, it may have reported less than its base share or reserve. Then unknown members may
+     * have the rest. */
     if ((heartbeat->proposed != 0 || (rate && row->joins != NULL)) && reported < held) {
         held = reported;
     }
@@ -155,14 +155,16 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
     struct entry *entry = row_entry(core, row, peer);
     const struct core_record *record = row->joins;
     bool valid = heartbeat->join == CORE_JOIN_VALID;
-    int32_t held = record != NULL ? core_clamp(record->held) : valid ? entry->home : entry->reserve;
-    int32_t has = record != NULL ? held : valid ? row_home(core, row, peer) : 0;
+    int32_t held = record != NULL ? core_clamp(record->held)
+                   : valid        ? entry->base_share
+                                  : entry->reserve;
+    int32_t has = record != NULL ? held : valid ? row_base_share(core, row, peer) : 0;
 
     int32_t floor = valid ? least(core, heartbeat, row, peer) : entry->reserve;
     bool behind = valid && heartbeat->epoch != core->committed.epoch;
-    if (behind && floor < entry->home) {
-        floor = entry->home; /* it has promised this configuration, and goes to its home when it
-                                learns of the commit */
+    if (behind && floor < entry->base_share) {
+        floor = entry->base_share; /* it has promised this configuration, and goes to its base share
+                                when it learns of the commit */
     }
     held = core_max(held, floor); /* it may be about to learn of a commit */
     entry->recorded = false;
@@ -209,7 +211,7 @@ static void count_all(struct core *core, uint64_t now, const struct core_heartbe
  * Rule 39. */
 static int32_t own_part(const struct core_heartbeat *heartbeat, const struct row *row,
                         const struct entry *entry) {
-    int32_t held = row->joins != NULL ? reported_part(row) : entry->home;
+    int32_t held = row->joins != NULL ? reported_part(row) : entry->base_share;
 
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
@@ -217,15 +219,15 @@ static int32_t own_part(const struct core_heartbeat *heartbeat, const struct row
     return core_min(held, entry->reserve);
 }
 
-/* Return the most that an admission gives of a lower basis: the new home, if that is free. In a
- * session, the member keeps what it has, unless too much is out. Rule 50. */
+/* Return the most that an admission gives of a lower basis: the new base share, if that is free. In
+ * a session, the member keeps what it has, unless too much is out. Rule 50. */
 static int32_t lowered_part(const struct core *core, const struct row *row,
                             const struct peer *peer) {
-    int32_t held = row_entry(core, row, peer)->held, home = row_home(core, row, peer);
-    int32_t own = peer->lead.reported ? core_min(held, home) : 0;
+    int32_t held = row_entry(core, row, peer)->held, base_share = row_base_share(core, row, peer);
+    int32_t own = peer->lead.reported ? core_min(held, base_share) : 0;
     int64_t most = held + row_lowered_free(core, row);
 
-    return core_max(own, core_min((int32_t)most, core_max(held, home)));
+    return core_max(own, core_min((int32_t)most, core_max(held, base_share)));
 }
 
 /* A member that has lost its state takes all that it may have used as its share, and counts that as
@@ -250,7 +252,7 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
     for (uint32_t i = 0; i < core->rows; i++) {
         struct entry *entry = row_entry(core, &core->row[i], peer);
         int64_t left = deal_free(core, &core->row[i]);
-        int64_t up = entry->home - entry->out;
+        int64_t up = entry->base_share - entry->out;
         int64_t room = deal_room(core, &core->row[i]);
         up = up < room ? up : room;
         if (up > 0) {
@@ -270,7 +272,8 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
             entry->share = core_min(entry->share, lowered_part(core, &core->row[i], peer));
         }
         if (core->row[i].counter->lowered != 0) {
-            /* Its home is a part of the whole limit, and others may have all that is left. Rule 20.
+            /* Its base share is a part of the whole limit, and others may have all that is left.
+             * Rule 20.
              */
             bool keeps = heartbeat->join == CORE_JOIN_VALID && core->row[i].joins != NULL;
             entry->share = core_min(entry->share, keeps ? reported_part(&core->row[i]) : 0);

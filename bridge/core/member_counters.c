@@ -7,24 +7,24 @@ struct counter *table_find(const struct core *core, uint32_t key) {
     return key < core->keys && core->counter[key].defined ? &core->counter[key] : NULL;
 }
 
-/* ---- homes ---- */
+/* ---- base shares ---- */
 
 static const struct parts *parts_of(const struct core *core, const struct counter *counter) {
     return table_lingers(counter) != 0 ? &core->rates : &core->slots;
 }
 
-int32_t table_home(const struct core *core, const struct counter *counter, uint64_t member,
-                   bool pending) {
+int32_t table_base_share(const struct core *core, const struct counter *counter, uint64_t member,
+                         bool pending) {
     const struct parts *parts = parts_of(core, counter);
-    return deal_home(pending ? &parts->pending : &parts->committed, member, counter->hash,
-                     pending ? counter->pending.slots : counter->limit.slots);
+    return base_share_of(pending ? &parts->pending : &parts->committed, member, counter->hash,
+                         pending ? counter->pending.slots : counter->limit.slots);
 }
 
 int32_t table_reserve(const struct core *core, const struct counter *counter, uint64_t member,
                       bool pending) {
     const struct parts *parts = parts_of(core, counter);
-    return deal_reserve(pending ? &parts->pending : &parts->committed, member,
-                        pending ? counter->pending.slots : counter->limit.slots);
+    return base_reserve_of(pending ? &parts->pending : &parts->committed, member,
+                           pending ? counter->pending.slots : counter->limit.slots);
 }
 
 /* ---- what this node can take ---- */
@@ -100,11 +100,12 @@ void table_deal(struct core *core, struct counter *counter) {
     const struct deal_members *next =
         table_changes(core, counter) ? &parts->present : &parts->pending;
 
-    counter->home = table_home(core, counter, core->self, false);
-    counter->share = counter->record != RECORD_NONE ? counter->share : counter->home;
+    counter->base_share = table_base_share(core, counter, core->self, false);
+    counter->share = counter->record != RECORD_NONE ? counter->share : counter->base_share;
     counter->reserve = table_reserve(core, counter, core->self, false);
-    counter->pending_home = deal_home(next, core->self, counter->hash, counter->pending.slots);
-    counter->pending_reserve = deal_reserve(next, core->self, counter->pending.slots);
+    counter->pending_base_share =
+        base_share_of(next, core->self, counter->hash, counter->pending.slots);
+    counter->pending_reserve = base_reserve_of(next, core->self, counter->pending.slots);
 }
 
 /* Return what the node can take without a session: the part of its reserve that is not lent. It
@@ -132,7 +133,7 @@ static int32_t cap_with(const struct core *core, uint64_t now, const struct coun
     if (table_changes(core, counter) && pending_refuses(core, counter)) {
         int32_t basis = deal_grant_basis(grant);
         bool part = basis != 0 && basis == counter->pending.slots && has_absent(core);
-        int32_t most = part ? basis : counter->pending_home;
+        int32_t most = part ? basis : counter->pending_base_share;
         cap = core_min(cap, valid ? most : counter->pending_reserve);
     }
     return cap;
@@ -176,7 +177,7 @@ uint64_t table_grant(const struct core *core, const struct counter *counter) {
 
 void table_watch(struct core *core, uint64_t now, struct counter *counter) {
     bool need = counter->record != RECORD_NONE || counter->applying || counter->contended ||
-                counter->offline != 0 || counter->in_use > counter->home ||
+                counter->offline != 0 || counter->in_use > counter->base_share ||
                 counter->wants > table_usable(core, now, counter) ||
                 (counter->in_use > counter->reserve && !core_in_session(core, now));
 
@@ -227,7 +228,7 @@ void table_drop_record(struct core *core, struct counter *counter) {
         return;
     }
     counter->record = RECORD_NONE;
-    counter->share = counter->home;
+    counter->share = counter->base_share;
 }
 
 void table_read(struct core *core, const struct counter *counter) {

@@ -74,7 +74,7 @@ void offline_on_deal(struct core *core, uint64_t now, const struct core_deal *de
         table_watch(core, now, counter);
     }
     core->offline.complete = true;
-    core->offline.at_home = note->at_home;
+    core->offline.at_base_share = note->at_base_share;
     core->offline.since = (int64_t)now - (int64_t)core_first(note->age, UINT32_MAX);
 }
 
@@ -84,7 +84,7 @@ struct core_offline offline_to_pass_on(const struct core *core, uint64_t now) {
     if (!note->complete) {
         return (struct core_offline){.id = note->id};
     }
-    return (struct core_offline){note->id, note->members, note->at_home,
+    return (struct core_offline){note->id, note->members, note->at_base_share,
                                  (uint64_t)((int64_t)now - note->since)};
 }
 
@@ -126,7 +126,7 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
     core->inherited =
         (struct offline){.id = note->id,
                          .members = note->members,
-                         .at_home = note->at_home,
+                         .at_base_share = note->at_base_share,
                          .since = (int64_t)now - (int64_t)core_first(note->age, UINT32_MAX)};
     for (uint32_t i = 0; i < core->rows; i++) {
         const struct core_record *record = core->row[i].joins;
@@ -153,8 +153,8 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct row *r
         const struct peer *peer = &core->peer[i];
         if (peer->holds && offline_covers(core, peer)) {
             some = true;
-            bound += is_named(core->inherited.at_home, peer) ? row->entry[i].home
-                                                             : row->entry[i].reserve;
+            bound += is_named(core->inherited.at_base_share, peer) ? row->entry[i].base_share
+                                                                   : row->entry[i].reserve;
         }
     }
     return some && row->offline != 0 ? row->offline - 1 : bound;
@@ -162,9 +162,10 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct row *r
 
 /* ---- the coordinator that publishes a note ---- */
 
-/* Return true if members that have not joined hold at most their homes of counters without a row.
- * That is so if all others have joined in a session, and thus have kept their own homes. */
-static bool unknown_at_home(const struct core *core, uint64_t now) {
+/* Return true if members that have not joined hold at most their base shares of counters without a
+ * row. That is so if all others have joined in a session, and thus have kept their own base
+ * shares. */
+static bool unknown_at_base_share(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds && peer->lead.joined != CORE_JOIN_VALID &&
@@ -184,7 +185,7 @@ static bool is_offline(const struct core *core, uint64_t now, const struct peer 
         return peer->committed && peer->hash != core->self && !core_in_contact(core, now, peer);
     }
     return offline_covers(core, peer) ||
-           (coordinator_is_unknown(peer) && unknown_at_home(core, now)) ||
+           (coordinator_is_unknown(peer) && unknown_at_base_share(core, now)) ||
            ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
             lead->joined != CORE_JOIN_NO && !lead->lost_state &&
             (peer->last.leaving || !core_in_contact(core, now, peer)));
@@ -204,12 +205,12 @@ void offline_publish(struct core *core, uint64_t now) {
         note.members |= peer->bit;
         if (peer->holds) {
             const bool covered = offline_covers(core, peer);
-            const bool home =
-                covered ? is_named(core->inherited.at_home, peer)
+            const bool base_share =
+                covered ? is_named(core->inherited.at_base_share, peer)
                         : coordinator_is_unknown(peer) || (!lead->left && lead->ended != 0);
             const int64_t since =
                 covered ? core->inherited.since : (int64_t)core_last(lead->ended, core->since);
-            note.at_home |= home ? peer->bit : 0;
+            note.at_base_share |= base_share ? peer->bit : 0;
             note.age = core_first(note.age, (uint64_t)((int64_t)now - since));
             holders = true;
         }

@@ -62,8 +62,8 @@ static uint32_t rank(const struct deal_members *members, uint64_t member, uint64
     return before;
 }
 
-int32_t deal_home(const struct deal_members *members, uint64_t member, uint64_t counter,
-                  int32_t limit) {
+int32_t base_share_of(const struct deal_members *members, uint64_t member, uint64_t counter,
+                      int32_t limit) {
     if (limit < 0) {
         return limit;
     }
@@ -84,7 +84,7 @@ static int32_t reserve_each(const struct deal_members *members, int32_t limit) {
     return (int32_t)(part == 0 && enough ? 1 : part);
 }
 
-int32_t deal_reserve(const struct deal_members *members, uint64_t member, int32_t limit) {
+int32_t base_reserve_of(const struct deal_members *members, uint64_t member, int32_t limit) {
     if (limit < 0) {
         return limit;
     }
@@ -95,9 +95,9 @@ bool deal_is_raise(const struct deal_members *members, int32_t from, int32_t to)
     if (from < 0 || to <= from || to == CONF_LIMIT_MAX || members->count == 0) {
         return false; /* CONF_LIMIT_MAX: the core's number for an unlimited counter */
     }
-    /* Members that are at home, or cut off, have more after the raise. If all are, they have their
-     * new homes at most. Otherwise the others must fit into what is added: their homes do, but
-     * their reserves can grow by one slot more. */
+    /* Members that are at their base shares, or cut off, have more after the raise. If all are,
+     * they have their new base shares at most. Otherwise the others must fit into what is added:
+     * their base shares do, but their reserves can grow by one slot more. */
     const int64_t more = reserve_each(members, to) - reserve_each(members, from);
     return more * (members->count - 1) <= to - from;
 }

@@ -27,22 +27,22 @@ struct deal_members {
 };
 
 /**
- * Return the home of a member: its part of `limit` at the opening deal. It is limit / count, and
- * one more for some members if there is a remainder. These are the first ones by highest random
+ * Return the base share of a member: its part of `limit` at the opening deal. It is limit / count,
+ * and one more for some members if there is a remainder. These are the first ones by highest random
  * weight (Thaler and Ravishankar, "A name-based mapping scheme for rendezvous", 1996), so they
- * differ between counters. All homes add up to `limit`, less the parts that nobody has.
+ * differ between counters. All base shares add up to `limit`, less the parts that nobody has.
  * @return `limit` if it is negative; 0 for a hash that is no member, or whose part is vacant.
  */
-int32_t deal_home(const struct deal_members *members, uint64_t member, uint64_t counter,
-                  int32_t limit);
+int32_t base_share_of(const struct deal_members *members, uint64_t member, uint64_t counter,
+                      int32_t limit);
 
 /**
  * Return the reserve of a member: its part of `limit` when it is cut off. It is floor(reserve% x
  * limit / count), but at least 1 if there is one for each member and reserve% is not 0. It never
- * exceeds the home.
- * @return as deal_home()
+ * exceeds the base share.
+ * @return as base_share_of()
  */
-int32_t deal_reserve(const struct deal_members *members, uint64_t member, int32_t limit);
+int32_t base_reserve_of(const struct deal_members *members, uint64_t member, int32_t limit);
 
 /** Divide among these nodes, too, but let nobody have their parts. */
 void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t count);
@@ -50,7 +50,8 @@ void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t co
 /** Divide among the others only. The last member stays. */
 void deal_leave_out(struct deal_members *members, uint64_t member);
 
-/** Return true if both give the same homes and reserves, whatever the order of their members. */
+/** Return true if both give the same base shares and reserves, whatever the order of their
+ * members. */
 bool deal_same(const struct deal_members *one, const struct deal_members *other);
 
 /**

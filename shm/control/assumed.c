@@ -26,8 +26,8 @@ void control_apply_assumed(struct control *control, uint32_t index,
     if (setup->now.seconds == 0 || setup->now.limit <= 0) {
         return;
     }
-    if (assumed->homes && !setup->node) {
-        raise_to(control, index, (uint32_t)setup->now.home, assumed->homes_since);
+    if (assumed->base_shares && !setup->node) {
+        raise_to(control, index, (uint32_t)setup->now.base_share, assumed->base_shares_since);
     }
     if (assumed->unlisted) {
         raise_to(control, index, rate_unlisted((uint32_t)setup->now.limit, setup->now.seconds),
@@ -37,5 +37,6 @@ void control_apply_assumed(struct control *control, uint32_t index,
 
 void control_rate_assume(struct control *control, uint32_t index, uint32_t count) {
     const struct control_assumed *assumed = &control->assumed;
-    raise_to(control, index, count, assumed->homes ? assumed->homes_since : (int64_t)clock_boot());
+    raise_to(control, index, count,
+             assumed->base_shares ? assumed->base_shares_since : (int64_t)clock_boot());
 }

@@ -50,7 +50,7 @@ void control_ceiling_reserve(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled(segment, index, &found)) {
-        const int32_t reserve = deal_reserve(&found.members, found.self, found.throttle.limit);
+        const int32_t reserve = base_reserve_of(&found.members, found.self, found.throttle.limit);
         /* A reply slows mail down, but never stops it. */
         set_ceiling(segment, index,
                     reserve == 0 && conf_is_back_off(&found.throttle) ? 1 : (uint32_t)reserve);

@@ -25,7 +25,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
         return 0;
     }
     rate.limit = setup.now.limit;
-    rate.home = setup.now.home;
+    rate.base_share = setup.now.base_share;
     rate.local = setup.node;
     control->sample[index].visited = (uint64_t)rate.stored.generation << 32 | rate.stored.next;
     return visit(&rate, arg);

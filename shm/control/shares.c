@@ -274,7 +274,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .name = control->name,
         .limit = setup.now.limit,
         .lowered = (int32_t)setup.lowered - 1,
-        .home = setup.now.home,
+        .base_share = setup.now.base_share,
         .reserve = cap_limit(cap_reserve(cap)),
         .share = cap_limit(cap_share(cap)),
         .record = record,
@@ -298,8 +298,8 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
     counter_set_add(segment->known, index);
     /* release, and then the touch: slot.h, rule 7. The grant comes last, so that it is confirmed
      * only when it is in force. No other process changes the cap of a revalidated counter.
-     * A grant that raises a cap beyond the pending home comes first, because it explains that cap
-     * to the next bridge. */
+     * A grant that raises a cap beyond the pending base share comes first, because it explains that
+     * cap to the next bridge. */
     do {
         after = caps_with_grant(segment, index, before, (uint32_t)share, grant);
         if (cap_share(after) > cap_share(before) && deal_grant_basis(grant) != 0) {
@@ -421,8 +421,8 @@ static void visit_set(struct control *control, const _Atomic uint64_t *set, want
 }
 
 static bool is_unfit(const struct segment *segment, uint32_t index) {
-    int32_t home = caps_pending_base_share(segment, index);
-    return home >= 0 && counter_in_use(segment, &segment->counters[index]) > home;
+    int32_t base_share = caps_pending_base_share(segment, index);
+    return base_share >= 0 && counter_in_use(segment, &segment->counters[index]) > base_share;
 }
 
 static bool over_reserve(const struct segment *segment, uint32_t index) {

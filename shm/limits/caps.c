@@ -120,18 +120,18 @@ static int32_t own_for_good(const struct ruleset_match *match) {
     return raised ? match->base : match->limit;
 }
 
-/* Set the home and the reserve of this node. */
+/* Set the base share and the reserve of this node. */
 static void find_parts(const struct ruleset *rules, const struct ruleset_match *match,
                        struct deal *deal) {
     const uint64_t counter = deal_hash(match->counter, match->length);
     struct node_limit *part = &deal->part;
     if (ruleset_about(rules).drained) {
-        part->home = part->reserve = 0; /* also if it is unlimited */
+        part->base_share = part->reserve = 0; /* also if it is unlimited */
     } else if (deal->shared) {
-        part->home = deal_home(&deal->members, deal->self, counter, match->limit);
-        part->reserve = deal_reserve(&deal->members, deal->self, match->limit);
+        part->base_share = base_share_of(&deal->members, deal->self, counter, match->limit);
+        part->reserve = base_reserve_of(&deal->members, deal->self, match->limit);
     } else {
-        part->home = match->limit;
+        part->base_share = match->limit;
         part->reserve =
             match->has_hours && !ruleset_about(rules).clustered ? 0 : own_for_good(match);
     }
@@ -166,14 +166,15 @@ static bool deal_by_name(const struct segment *segment, const struct ruleset *ru
 static bool keeps_shares(const struct deal *now, const struct deal *next) {
     const struct node_limit *a = &now->part;
     const struct node_limit *b = &next->part;
-    const bool same = a->limit == b->limit && a->home == b->home && a->reserve == b->reserve;
+    const bool same =
+        a->limit == b->limit && a->base_share == b->base_share && a->reserve == b->reserve;
     return (same || deal_is_raise(&now->members, a->limit, b->limit)) &&
            a->observed == b->observed && a->seconds == b->seconds &&
            deal_same(&now->members, &next->members);
 }
 
 /* Return true for a rate. It could take long until all starts fit another limit, so shares stay,
- * but are at most the new homes. */
+ * but are at most the new base shares. */
 static bool keeps_rate(const struct deal *now, const struct deal *next) {
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
@@ -194,7 +195,7 @@ static void find_ceiling(const struct segment *segment, const char *name,
         return;
     }
     const struct ruleset_about about = ruleset_about(&rules);
-    const int32_t most = about.foreign ? deal.part.reserve : deal.part.home;
+    const int32_t most = about.foreign ? deal.part.reserve : deal.part.base_share;
     const bool lowers = about.foreign ? is_lower(deal.part.reserve, setup->now.reserve)
                                       : is_lower(deal.part.limit, setup->now.limit);
     const bool drains = about.drained && !ruleset_about(in_force).drained;
@@ -291,14 +292,14 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
 /* Lower a cap to the pending set, unless that only observes. Nothing is refused if both sets only
  * observe. So a file that enforces acts at once, and one that only observes acts after its commit.
  * basis: of the grant. While members are absent, a share that is a part of the pending limit can
- * exceed the home there. Rule 50. */
+ * exceed the base share there. Rule 50. */
 static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uint32_t reserve,
                           int32_t basis) {
     const bool changes = setup->changes && !setup->next.observed;
     const bool observed = setup->now.observed && !changes && setup->lowered == 0;
     if (changes) {
         const bool part = setup->absent && basis == setup->next.limit && basis != 0;
-        share = cap_lower(share, cap_number(part ? basis : setup->next.home));
+        share = cap_lower(share, cap_number(part ? basis : setup->next.base_share));
         reserve = cap_lower(reserve, cap_number(setup->next.reserve));
     }
     return cap_make(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |
@@ -306,13 +307,13 @@ static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uin
 }
 
 uint64_t caps_initial(const struct counter_setup *setup) {
-    return cap_under(setup, cap_number(setup->now.home), cap_number(setup->now.reserve), 0);
+    return cap_under(setup, cap_number(setup->now.base_share), cap_number(setup->now.reserve), 0);
 }
 
 bool caps_setup_and_match(const struct segment *segment, const char *name,
                           struct ruleset_match *match, struct counter_setup *setup) {
     uint64_t rules;
-    *setup = (struct counter_setup){.now = {.limit = -1, .home = -1, .reserve = -1},
+    *setup = (struct counter_setup){.now = {.limit = -1, .base_share = -1, .reserve = -1},
                                     .scope = SLOTSHARE_SCOPE_NONE};
     if (caps_resolve_counter(segment, name, match, &rules) != SLOTSHARE_OK) {
         *match =
@@ -329,7 +330,7 @@ bool caps_setup_by_name(const struct segment *segment, const char *name,
 }
 
 /* Return how much of the share of a counter outlives the change to the set in force. CAP_UNLIMITED:
- * the counter starts again from its home. */
+ * the counter starts again from its base share. */
 static uint32_t share_kept(const struct segment *segment, const struct counter_setup *setup,
                            const char *name, uint32_t share) {
     struct ruleset old = segment_rules_at(segment, setup->rules - 1);
@@ -342,7 +343,7 @@ static uint32_t share_kept(const struct segment *segment, const struct counter_s
         return CAP_UNLIMITED;
     }
     return keeps_shares(&before, &now) ? share
-           : keeps_rate(&before, &now) ? cap_lower(share, cap_number(now.part.home))
+           : keeps_rate(&before, &now) ? cap_lower(share, cap_number(now.part.base_share))
                                        : (uint32_t)CAP_UNLIMITED;
 }
 
@@ -432,7 +433,8 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
             counter_name(segment, index, name) < 0 || !caps_setup_by_name(segment, name, &setup)) {
             return;
         }
-        /* relaxed: a grant that raises a cap above the pending home is stored before that cap */
+        /* relaxed: a grant that raises a cap above the pending base share is stored before that
+         * cap */
         uint64_t grant = atomic_load_explicit(&counter->grant, memory_order_relaxed);
         uint64_t next = deal_again(segment, &setup, name, from.cap, grant);
         bool same = limits_gen_is(segment, from.limits_gen);
@@ -580,7 +582,7 @@ int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
     struct counter_setup setup;
     return counter_name(segment, index, name) >= 0 && caps_setup_by_name(segment, name, &setup) &&
                    !setup.node && setup.changes && !setup.keeps && !setup.next.observed
-               ? setup.next.home
+               ? setup.next.base_share
                : -1;
 }
 

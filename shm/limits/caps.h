@@ -28,7 +28,7 @@
 /** The limit of a counter on this node, by one rule set. -1: unlimited */
 struct node_limit {
     int32_t limit;
-    int32_t home; /* share at the opening deal */
+    int32_t base_share; /* share at the opening deal */
     int32_t reserve;
     uint32_t seconds; /* of a rate; else 0 */
     bool observed;    /* the limit refuses nothing */
@@ -144,12 +144,12 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
 void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
                             size_t size);
 
-/** Return the home of a counter under the pending rule set. -1: unlimited, only observed, or
+/** Return the base share of a counter under the pending rule set. -1: unlimited, only observed, or
  * unchanged there; or a limit of this node alone, which does not matter to other nodes. */
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index);
 
 /** Put the pending rule set in force. Counters that it deals differently start again from their
- * home, without a record. Continues where a predecessor died. */
+ * base share, without a record. Continues where a predecessor died. */
 void caps_commit(const struct segment *segment);
 
 /** Let all counters be recomputed. Any process can call this. */

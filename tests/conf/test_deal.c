@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The opening deal: the homes of all members add up to the limit, and every member computes the
- * same. */
+/* The opening deal: the base shares of all members add up to the limit, and every member computes
+ * the same. */
 #include "tests/conf/support.h"
 
 #include <stdio.h>
@@ -17,31 +17,32 @@ static void fill(struct deal_members *members, uint32_t count, uint32_t percent)
     }
 }
 
-TEST(homes_sum_to_the_limit) {
+TEST(base_shares_sum_to_the_limit) {
     static const int32_t big[] = {1000, 4095, 65535, 1000003, CONF_LIMIT_MAX};
     for (uint32_t count = 1; count <= CONF_MEMBERS_MAX; count++) {
         struct deal_members members;
         fill(&members, count, 100);
         for (int32_t i = 0; i < 205; i++) {
             const int32_t limit = i < 200 ? i : big[i - 200];
-            int64_t homes = 0;
+            int64_t base_shares = 0;
             int64_t reserves = 0;
             for (uint32_t j = 0; j < count; j++) {
-                const int32_t home = deal_home(&members, members.hash[j], 17 + (uint64_t)i, limit);
+                const int32_t base_share =
+                    base_share_of(&members, members.hash[j], 17 + (uint64_t)i, limit);
                 const int32_t least = limit / (int32_t)count;
-                assert_in_range(home, least, least + 1);
-                homes += home;
+                assert_in_range(base_share, least, least + 1);
+                base_shares += base_share;
                 for (uint32_t percent = 0; percent <= 100; percent += 5) {
                     members.reserve_percent = percent;
-                    const int32_t reserve = deal_reserve(&members, members.hash[j], limit);
-                    assert_in_range(reserve, 0, home);
+                    const int32_t reserve = base_reserve_of(&members, members.hash[j], limit);
+                    assert_in_range(reserve, 0, base_share);
                     const int64_t part = (int64_t)limit * percent / (100 * (int64_t)count);
                     const bool one = part == 0 && percent > 0 && limit >= (int32_t)count;
                     assert_int_equal(reserve, one ? 1 : part);
                 }
-                reserves += deal_reserve(&members, members.hash[j], limit);
+                reserves += base_reserve_of(&members, members.hash[j], limit);
             }
-            assert_int_equal(homes, limit);
+            assert_int_equal(base_shares, limit);
             assert_true(reserves <= limit);
         }
     }
@@ -57,8 +58,8 @@ TEST(the_order_of_the_list_does_not_matter) {
     }
     for (uint64_t counter = 1; counter < 500; counter++) {
         for (uint32_t i = 0; i < 7; i++) {
-            assert_int_equal(deal_home(&members, members.hash[i], counter, 3),
-                             deal_home(&turned, members.hash[i], counter, 3));
+            assert_int_equal(base_share_of(&members, members.hash[i], counter, 3),
+                             base_share_of(&turned, members.hash[i], counter, 3));
         }
     }
 }
@@ -75,7 +76,7 @@ TEST(remainders_go_to_different_members) {
         const int length = snprintf(name, sizeof name, "domain:d%d.example", counter);
         const uint64_t hash = deal_hash(name, (size_t)length);
         for (uint32_t i = 0; i < 5; i++) {
-            won[i] += deal_home(&members, members.hash[i], hash, 1);
+            won[i] += base_share_of(&members, members.hash[i], hash, 1);
         }
     }
     for (uint32_t i = 0; i < 5; i++) {
@@ -91,25 +92,25 @@ TEST(a_member_less_moves_only_its_own) {
     fill(&rest, 5, 25);
     for (uint64_t counter = 1; counter < 1000; counter++) {
         for (uint32_t i = 0; i < 5; i++) {
-            assert_true(deal_home(&rest, rest.hash[i], counter, 1) >=
-                        deal_home(&all, all.hash[i], counter, 1));
+            assert_true(base_share_of(&rest, rest.hash[i], counter, 1) >=
+                        base_share_of(&all, all.hash[i], counter, 1));
         }
     }
 }
 
 /* Return the most slots that all members but one can have more after a raise. Each of them may be
- * at home, or cut off with its reserve. */
+ * at its base share, or cut off with its reserve. */
 static int32_t most_growth(const struct deal_members *members, int32_t from, int32_t to) {
     int32_t sum = 0;
     int32_t least = INT32_MAX;
     for (uint32_t i = 0; i < members->count; i++) {
         const uint64_t member = members->hash[i];
-        const int32_t home =
-            deal_home(members, member, 1, to) - deal_home(members, member, 1, from);
+        const int32_t base_share =
+            base_share_of(members, member, 1, to) - base_share_of(members, member, 1, from);
         const int32_t reserve =
-            deal_reserve(members, member, to) - deal_reserve(members, member, from);
-        const int32_t growth = home > reserve ? home : reserve;
-        assert_true(home >= 0);
+            base_reserve_of(members, member, to) - base_reserve_of(members, member, from);
+        const int32_t growth = base_share > reserve ? base_share : reserve;
+        assert_true(base_share >= 0);
         sum += growth;
         least = growth < least ? growth : least;
     }
@@ -141,25 +142,25 @@ TEST(a_raise_has_room_for_all) {
 TEST(unlimited_strangers_and_empty_lists) {
     struct deal_members members;
     fill(&members, 3, 25);
-    assert_int_equal(deal_home(&members, members.hash[0], 1, -1), -1);
-    assert_int_equal(deal_reserve(&members, members.hash[0], -1), -1);
-    assert_int_equal(deal_home(&members, 0, 1, 100), 0);
-    assert_int_equal(deal_reserve(&members, 0, 100), 0);
-    assert_int_equal(deal_home(&members, deal_hash("other", 5), 1, 100), 0);
+    assert_int_equal(base_share_of(&members, members.hash[0], 1, -1), -1);
+    assert_int_equal(base_reserve_of(&members, members.hash[0], -1), -1);
+    assert_int_equal(base_share_of(&members, 0, 1, 100), 0);
+    assert_int_equal(base_reserve_of(&members, 0, 100), 0);
+    assert_int_equal(base_share_of(&members, deal_hash("other", 5), 1, 100), 0);
     members.count = 0;
-    assert_int_equal(deal_home(&members, members.hash[0], 1, 100), 0);
-    assert_int_equal(deal_reserve(&members, members.hash[0], 100), 0);
+    assert_int_equal(base_share_of(&members, members.hash[0], 1, 100), 0);
+    assert_int_equal(base_reserve_of(&members, members.hash[0], 100), 0);
 }
 
 /* Nodes of different versions must agree, so these numbers must never change. */
-TEST(hashes_and_homes_are_fixed) {
+TEST(hashes_and_base_shares_are_fixed) {
     struct deal_members members;
     fill(&members, 3, 25);
     assert_int_equal(deal_hash("", 0), UINT64_C(0x2d06800538d394c2));
     assert_int_equal(deal_hash("mta1", 4), UINT64_C(0x88ca7ca5920eefa5));
     assert_int_equal(deal_hash("domain:yahoo.com", 16), UINT64_C(0x87048aa1fd4116f2));
     const uint64_t counter = deal_hash("domain:yahoo.com", 16);
-    assert_int_equal(deal_home(&members, members.hash[0], counter, 10), 3);
-    assert_int_equal(deal_home(&members, members.hash[1], counter, 10), 3);
-    assert_int_equal(deal_home(&members, members.hash[2], counter, 10), 4);
+    assert_int_equal(base_share_of(&members, members.hash[0], counter, 10), 3);
+    assert_int_equal(base_share_of(&members, members.hash[1], counter, 10), 3);
+    assert_int_equal(base_share_of(&members, members.hash[2], counter, 10), 4);
 }

@@ -90,9 +90,9 @@ void cluster_begin(struct cluster *cluster, struct input *input, int nodes, unsi
             host->demand[key] = CONF_LIMIT_MAX; /* until the input changes it */
             for (int file = 0; file < FILES; file++) {
                 int32_t limit = cluster->limit[file][key];
-                host->home[file][key] =
-                    deal_home(&deal, host->hash, KEY_HASH + (uint64_t)key, limit);
-                host->reserve[file][key] = deal_reserve(&deal, host->hash, limit);
+                host->base_share[file][key] =
+                    base_share_of(&deal, host->hash, KEY_HASH + (uint64_t)key, limit);
+                host->reserve[file][key] = base_reserve_of(&deal, host->hash, limit);
             }
         }
         define(cluster, host);
@@ -136,10 +136,11 @@ static bool changes(const struct cluster *cluster, const struct host *host, int 
 
 static int32_t cap_of(const struct cluster *cluster, const struct host *host, int key) {
     bool valid = cluster->now < host->memory.session_end;
-    int32_t cap = host->record[key] ? host->share[key] : host->home[host->file][key];
+    int32_t cap = host->record[key] ? host->share[key] : host->base_share[host->file][key];
     cap = valid ? cap : own_part(cluster, host, cap, host->reserve[host->file][key]);
     if (changes(cluster, host, host->loaded, key)) {
-        int32_t next = valid ? host->home[host->loaded][key] : host->reserve[host->loaded][key];
+        int32_t next =
+            valid ? host->base_share[host->loaded][key] : host->reserve[host->loaded][key];
         cap = next < cap ? next : cap;
     }
     return cap;
@@ -196,7 +197,7 @@ static void set_share(struct cluster *cluster, int at, const struct core_action 
     core_share_applied(host->core, cluster->now, key, action->share.grant, host->in_use[key]);
 }
 
-/* Counters that change with the file start again from their homes. */
+/* Counters that change with the file start again from their base shares. */
 static void commit(const struct cluster *cluster, struct host *host, uint64_t digest) {
     int file = (int)digest - 1;
 
@@ -264,7 +265,7 @@ static void feed(struct cluster *cluster, int at) {
     bool fits = host->loaded != host->file;
     for (int key = 0; key < KEYS; key++) {
         fits = fits && (!changes(cluster, host, host->loaded, key) ||
-                        host->in_use[key] <= host->home[host->loaded][key]);
+                        host->in_use[key] <= host->base_share[host->loaded][key]);
     }
     if (fits) {
         core_config_fits(host->core, cluster->now);

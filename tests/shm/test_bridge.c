@@ -56,7 +56,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         assert_true(counter.record);
         assert_int_equal(counter.share, 10 + round);
         assert_int_equal(counter.grant, 50 + round);
-        assert_int_equal(counter.home, 12);
+        assert_int_equal(counter.base_share, 12);
         assert_int_equal(counter.reserve, 3); /* 25% of 24 in two parts: a witness holds none */
         control_memory_load(control, &memory);
         assert_int_equal(memory.generation, 2 * round);

@@ -59,9 +59,9 @@ PLACE_TEST(the_opening_deal_adds_up, clustered) {
             assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
             assert_int_equal(counter.limit, 14);
             assert_int_equal(counter.reserve, 1); /* 25% of 14, in three parts */
-            assert_int_equal(counter.share, counter.home);
+            assert_int_equal(counter.share, counter.base_share);
             assert_false(counter.record);
-            sum[i] += counter.home;
+            sum[i] += counter.base_share;
         }
         uint32_t none;
         const char *never[] = {"host:edge", "binding:b", "domain:", "", "domain:a b", "edge"};
@@ -147,7 +147,7 @@ PLACE_TEST(shares_go_up_and_down, clustered) {
     assert_int_equal(control_share_set(control, index, 3, 6), 20);
     struct control_counter counter = read_edge(control);
     assert_int_equal(counter.share, 3);
-    assert_int_equal(counter.home, 8);
+    assert_int_equal(counter.base_share, 8);
     assert_int_equal(counter.in_use, 20);
     assert_int_equal(counter.grant, 6);
     assert_true(counter.record);

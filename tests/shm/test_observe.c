@@ -323,7 +323,7 @@ PLACE_TEST(shares_are_dealt_as_if_enforced, CLUSTER(8, no)) {
     for (int i = 1; i < 4; i++) {
         assert_int_equal(take(handle, &slot[i]), SLOTSHARE_OK);
     }
-    assert_int_equal(would_refuse(handle), 1); /* 4 of the home 4 */
+    assert_int_equal(would_refuse(handle), 1); /* 4 of the base share 4 */
     struct control_counter counter = counter_of(control);
     assert_int_equal(control_share_set(control, counter.index, 6, 1), 4);
     for (int i = 4; i < 8; i++) {
@@ -360,7 +360,7 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
     bridge_propose(place, control, enforced);
     assert_int_equal(take(handle, &slot[4]), SLOTSHARE_FULL);
     assert_false(stat_of(handle, "host:one").observed);
-    assert_int_equal(stat_of(handle, "host:one").excess, 2); /* home 2 */
+    assert_int_equal(stat_of(handle, "host:one").excess, 2); /* base share 2 */
     assert_false(control_fits(control, &(bool){false}));
     control_withdraw(control);
     control_relax(control);

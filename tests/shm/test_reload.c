@@ -250,7 +250,8 @@ PLACE_TEST(pending_then_committed, NULL) {
     bridge_propose(place, control, lower);
     assert_int_equal(stat_of(watch, "host:one").share, 2);
     assert_int_equal(stat_of(watch, "host:one").limit, 4); /* it applies before its commit */
-    assert_int_equal(control_share_set(control, index, 5, 10), 0); /* not above the pending home */
+    assert_int_equal(control_share_set(control, index, 5, 10),
+                     0); /* not above the pending base share */
     assert_int_equal(stat_of(watch, "host:one").share, 2);
     assert_true(control_fits(control, &(bool){false}));
     bridge_close(control);
@@ -291,9 +292,10 @@ PLACE_TEST(pending_without_absent_members, NULL) {
     assert_int_equal(stat_of(watch, "host:one").share, 2);
 }
 
-/* While a member is absent, a share that is a part of the pending limit can exceed the home there.
+/* While a member is absent, a share that is a part of the pending limit can exceed the base share
+ * there.
  */
-PLACE_TEST(a_part_of_the_pending_limit_exceeds_its_home, NULL) {
+PLACE_TEST(a_part_of_the_pending_limit_exceeds_its_base_share, NULL) {
 #define THREE(limit)                                                                               \
     NODE_SMALL CLUSTER_OF_TWO "member mta3 = tcp://127.0.0.1:7003\n[host "                         \
                               "\"one\"]\ncluster_max_outbound_connections = " #limit "\n"

@@ -169,7 +169,7 @@ void baseline_fill_up(struct sim *sim, int node, int key) {
         ask(sim, node, key);
         return;
     }
-    int32_t cap = policy == POLICY_SPLIT ? n->home[1][key] : room_by_gossip(sim, node, key);
+    int32_t cap = policy == POLICY_SPLIT ? n->base_share[1][key] : room_by_gossip(sim, node, key);
     while (n->in_use[key] < n->demand[key] && n->in_use[key] < cap) {
         host_take(sim, node, key, ++sim->connection_ids);
     }

@@ -69,8 +69,8 @@ void host_deal(struct sim *sim, int node) {
                     deal_leave_out(&deal, sim_name_hash(j));
                 }
             }
-            n->home[i + 1][key] = deal_home(&deal, n->hash, sim->key_hash[key], limit);
-            n->reserve[i + 1][key] = deal_reserve(&deal, n->hash, limit);
+            n->base_share[i + 1][key] = base_share_of(&deal, n->hash, sim->key_hash[key], limit);
+            n->reserve[i + 1][key] = base_reserve_of(&deal, n->hash, limit);
         }
     }
 }
@@ -97,14 +97,14 @@ int32_t node_share(struct sim *sim, int node, int key) {
     if (n->dealt_for != n->file_limit + 1) {
         host_deal(sim, node);
     }
-    int32_t cap = counter->record ? counter->share : n->home[n->config + 1][key];
+    int32_t cap = counter->record ? counter->share : n->base_share[n->config + 1][key];
     cap = valid ? cap : own_part(sim, node, key, cap, n->reserve[n->config + 1][key]);
     if (!valid && n->config > 0 && sim->commit_raises) {
-        cap = n->home[n->config + 1][key];
+        cap = n->base_share[n->config + 1][key];
     }
     bool refuses = !files_observe(sim, n, n->loaded, key);
     if (n->loaded != n->config && files_differ(sim, n, key) && refuses && !sim->no_pending) {
-        int32_t next = valid ? n->home[n->loaded + 1][key] : n->reserve[n->loaded + 1][key];
+        int32_t next = valid ? n->base_share[n->loaded + 1][key] : n->reserve[n->loaded + 1][key];
         const struct sim_config *file = &sim->config[n->loaded];
         if (valid && counter->record && file->leaves_out &&
             deal_grant_basis(counter->grant) == file->limit[key]) {

@@ -214,7 +214,7 @@ void quotas_commit(struct sim *sim, int node, bool first) {
     if (n->handed_in == n->epoch && !holds(sim, n, n->config)) {
         forget_starts(sim, node);
     }
-    for (int key = 0; key < sim->keys && assumes(sim, n) && !sim->assumes_no_home; key++) {
-        quotas_assume(sim, node, key, n->home[n->config + 1][key]);
+    for (int key = 0; key < sim->keys && assumes(sim, n) && !sim->assumes_no_base_share; key++) {
+        quotas_assume(sim, node, key, n->base_share[n->config + 1][key]);
     }
 }

@@ -137,10 +137,10 @@ static void want(struct sim *sim, int node, int key, int32_t demand) {
     host_fill_up(sim, node, key);
 }
 
-/* Measure how long it takes until a node has more than its home of a counter that others do not
- * use. */
+/* Measure how long it takes until a node has more than its base share of a counter that others do
+ * not use. */
 static double hand_over(struct sim *sim, int node, int key) {
-    int32_t had = sim->node[node].home[1][key];
+    int32_t had = sim->node[node].base_share[1][key];
     double start = now(sim);
 
     want(sim, node, key, 2 * had);

@@ -137,7 +137,7 @@ static int32_t within_reach(const struct sim *sim, int key) {
         uint64_t hash = config->deal.hash[i];
         const struct sim_node *node = living(sim, hash);
         int32_t reserve =
-            deal_reserve(files_deal(sim, sim->committed, key), hash, config->limit[key]);
+            base_reserve_of(files_deal(sim, sim->committed, key), hash, config->limit[key]);
         if (node == NULL) {
             left -= reserve;
         } else if (sim->sets > 0 && node->demand[key] == 0) {

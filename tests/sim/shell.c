@@ -167,7 +167,7 @@ static void feed_counters(struct sim *sim, int node) {
         const uint32_t *watched = NULL;
         uint32_t count = core_watched(n->core, &watched);
         int32_t share = node_share(sim, node, key), cap = node_cap(sim, node, key);
-        /* A real bridge learns only of refusals, and not of starts that exceed a new home. */
+        /* A real bridge learns only of refusals, and not of starts that exceed a new base share. */
         bool feed =
             wants > (cap < share ? cap : share) && (!sim->hands_over || wants > n->in_use[key]);
         for (uint32_t i = 0; i < count; i++) {
@@ -191,7 +191,7 @@ static void feed_counters(struct sim *sim, int node) {
             /* rates, and counters that the commit does not change, always fit */
             fits = fits && (!files_differ(sim, n, key) || sim->window[key] > 0 ||
                             files_observe(sim, n, n->loaded, key) ||
-                            n->in_use[key] <= n->home[n->loaded + 1][key]);
+                            n->in_use[key] <= n->base_share[n->loaded + 1][key]);
         }
         if (fits) {
             n->fits_told = true;

@@ -105,8 +105,8 @@ static void read_about(struct daemon *daemon, const char *line, struct reading *
         checkpoint->assumed.unlisted = true;
         checkpoint->assumed.unlisted_since = time_before(number[0] + reading->ms);
     } else if (is_about(line, "assume-homes", number)) {
-        checkpoint->assumed.homes = true;
-        checkpoint->assumed.homes_since = time_before(number[0] + reading->ms);
+        checkpoint->assumed.base_shares = true;
+        checkpoint->assumed.base_shares_since = time_before(number[0] + reading->ms);
     } else if (is_about(line, "unadmitted", number)) {
         checkpoint->unadmitted = daemon->conf->clustered;
     } else if (is_about(line, "inherited", number) && checkpoint->inheritances < CONF_MEMBERS_MAX) {

@@ -37,7 +37,7 @@ struct daemon;
 struct member;
 struct wire_hand_over;
 
-/** Tell a new core what was inherited, and which quotas are above their homes. */
+/** Tell a new core what was inherited, and which quotas are above their base shares. */
 void hand_over_start(struct daemon *daemon);
 /** Hand over, forget, or report quotas, as far as due. Call it before the check of the fit. */
 void hand_over_tick(struct daemon *daemon);

@@ -59,11 +59,11 @@ static void add_assumed(const struct daemon *daemon, uint64_t window, struct tro
         .level = TROUBLE_WARNING,
         .cost = cost,
         .advice = "keep the directory `state` on a disk that outlives the host"};
-    if (checkpoint_assumes_homes(daemon)) {
+    if (checkpoint_assumes_base_shares(daemon)) {
         (void)snprintf(
             cost, sizeof cost,
             "all that it could have sent under each quota counts as sent, until %s at most",
-            time_in((uint64_t)(assumed->homes_since - ended)).text);
+            time_in((uint64_t)(assumed->base_shares_since - ended)).text);
         trouble_add(out, &facts, "its state was lost");
     }
     if (assumed->unlisted && assumed->unlisted_since > ended) {

@@ -55,7 +55,7 @@ static void check_cap(struct world *world, uint32_t index, bool committed) {
                : cap == caps_initial(&setup);
     if (!good || cap_reserve(cap) > (uint32_t)setup.now.reserve) {
         mistake(world, "%s has %s share of %u and a reserve of %u; home %d, reserve %d", name,
-                record ? "a recorded" : "the", share, cap_reserve(cap), setup.now.home,
+                record ? "a recorded" : "the", share, cap_reserve(cap), setup.now.base_share,
                 setup.now.reserve);
     }
 }

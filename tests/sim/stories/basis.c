@@ -214,7 +214,8 @@ static double drains_intercept(struct sim *sim, int from, int to, struct sim_mes
     return to == B && part != NULL && part->grants > 0 && seconds(sim) > 13 ? -1 : 0;
 }
 
-/* A has more than its new home in use. B is idle, but does not confirm that it lends its own. */
+/* A has more than its new base share in use. B is idle, but does not confirm that it lends its
+ * own. */
 void lower_drains_begin(struct sim *sim, uint64_t seed) {
     start_lowered(sim, seed, 3);
     sim->intercept = drains_intercept;

@@ -12,7 +12,7 @@ enum {
     LATER_C,
     C_HAS_ALL,
     OTHER_LEADS,
-    AT_HOME
+    AT_BASE_SHARE
 };
 
 static void delay_story(struct sim *sim, uint64_t what, uint64_t b) {
@@ -85,11 +85,11 @@ void calm_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, delay_story);
     at(sim, 5, HUNGRY_C);
     at(sim, moment(sim, 6, 7), IDLE_C);
-    at(sim, 22, AT_HOME);
+    at(sim, 22, AT_BASE_SHARE);
 }
 
-/* C gets the homes of the others when these have reported that they do not want them. */
-void idle_homes_begin(struct sim *sim, uint64_t seed) {
+/* C gets the base shares of the others when these have reported that they do not want them. */
+void idle_base_shares_begin(struct sim *sim, uint64_t seed) {
     start(sim, seed, delay_story);
     const double wants = moment(sim, 5, 15);
     at(sim, wants, HUNGRY_C);

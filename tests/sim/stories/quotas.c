@@ -109,7 +109,7 @@ void lost_loan_begin(struct sim *sim, uint64_t seed) {
     lose_state(sim, seed, 22);
 }
 
-void lost_home_begin(struct sim *sim, uint64_t seed) {
+void lost_base_share_begin(struct sim *sim, uint64_t seed) {
     lose_state(sim, seed, 10);
 }
 
@@ -127,7 +127,8 @@ void vacant_age_begin(struct sim *sim, uint64_t seed) {
     step(sim, 51, SENT, A, 30);
 }
 
-/* A has sent its home of 15 when C is added, which makes that home 10. A's reports are lost. */
+/* A has sent its base share of 15 when C is added, which makes that base share 10. A's reports are
+ * lost. */
 static double unreported_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)sim, (void)to;
     bool reports = message->type == CORE_SEND_HEARTBEAT && message->heartbeat.epoch > 1;

@@ -282,8 +282,8 @@ void rate_filled_begin(struct sim *sim, uint64_t seed) {
     at(sim, 93, TAKE_C);
 }
 
-/* A uses a high limit, which falls, and returns under another coordinator. B has its home, and has
- * stored no share. C is a witness. */
+/* A uses a high limit, which falls, and returns under another coordinator. B has its base share,
+ * and has stored no share. C is a witness. */
 void rate_back_begin(struct sim *sim, uint64_t seed) {
     const int32_t low = 2, high = 30;
 

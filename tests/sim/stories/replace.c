@@ -345,8 +345,8 @@ static void higher_story(struct sim *sim, uint64_t what, uint64_t b) {
     }
 }
 
-/* The first file adds a member, and so lowers both homes. A replaces it, and gets what B has given
- * up. Then B replaces it, too. The commit must not return its home while A has that. */
+/* The first file adds a member, and so lowers both base shares. A replaces it, and gets what B has
+ * given up. Then B replaces it, too. The commit must not return its base share while A has that. */
 void replace_higher_begin(struct sim *sim, uint64_t seed) {
     const int32_t more = 33 + 3 * (int32_t)(seed % 3);
 

@@ -145,7 +145,7 @@ static void old_term_begin(struct sim *sim, uint64_t seed) {
 
 /* ---- a grant arrives again after its record was forgotten ---- */
 
-enum { GROW_C, NONE, HOMES, MORE_C };
+enum { GROW_C, NONE, BASE_SHARES, MORE_C };
 
 static double again_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)from;
@@ -175,7 +175,7 @@ static void again_begin(struct sim *sim, uint64_t seed) {
     sim->intercept = again_intercept;
     at(sim, 10, GROW_C);
     at(sim, moment(sim, 13.5, 14), NONE);
-    at(sim, 24.5, HOMES);
+    at(sim, 24.5, BASE_SHARES);
     at(sim, 25.5, MORE_C);
 }
 
@@ -356,7 +356,7 @@ const struct sim_scenario sim_directed[] = {
     {"offline-loan", 50, false, offline_loan_begin},
     {"offline-stale", 68, false, offline_stale_begin},
     {"lost-loan", 42, false, lost_loan_begin},
-    {"lost-home", 42, false, lost_home_begin},
+    {"lost-home", 42, false, lost_base_share_begin},
     {"lost-at-once", 32, false, lost_at_once_begin},
     {"vacant-unreported", 18, false, vacant_unreported_begin},
     {"vacant-age", 53, false, vacant_age_begin},
@@ -398,7 +398,7 @@ const struct sim_scenario sim_directed[] = {
     {"later-term", 21, false, later_term_begin},
     {"resign", 12, false, resign_begin},
     {"calm", 23, false, calm_begin},
-    {"idle-homes", 17, false, idle_homes_begin},
+    {"idle-homes", 17, false, idle_base_shares_begin},
     {"lost-record", 15, false, lost_record_begin},
     {"late-lender", 16, false, late_lender_begin},
     {"old-word", 60, false, old_word_begin},
