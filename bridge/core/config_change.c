@@ -24,28 +24,28 @@ static bool holds_shares(const struct core_membership *membership, uint64_t hash
     return member != NULL && !member->witness;
 }
 
-static void fill_deal(struct deal_members *deal, const struct core_membership *membership,
-                      bool rates) {
-    *deal = (struct deal_members){.reserve_percent = membership->reserve_percent};
+static void fill_share_holders(struct share_holders *allocation,
+                               const struct core_membership *membership, bool rates) {
+    *allocation = (struct share_holders){.reserve_percent = membership->reserve_percent};
     for (uint32_t i = 0; i < membership->members; i++) {
         if (!membership->member[i].witness) {
-            deal->hash[deal->count++] = membership->member[i].hash;
+            allocation->hash[allocation->count++] = membership->member[i].hash;
         }
     }
-    deal_vacate(deal, membership->vacant_hash, rates ? membership->vacant : 0);
+    share_holders_quarantine(allocation, membership->vacant_hash, rates ? membership->vacant : 0);
 }
 
 static void fill_parts(struct core *core, struct parts *parts, bool rates) {
-    fill_deal(&parts->committed, &core->committed, rates);
-    fill_deal(&parts->pending, core->pending.members != 0 ? &core->pending : &core->committed,
-              rates);
-    parts->change = !deal_same(&parts->committed, &parts->pending);
+    fill_share_holders(&parts->committed, &core->committed, rates);
+    fill_share_holders(&parts->pending,
+                       core->pending.members != 0 ? &core->pending : &core->committed, rates);
+    parts->change = !share_holders_equal(&parts->committed, &parts->pending);
     parts->present = parts->pending;
     core->partial = false;
     for (uint32_t i = 0; i < core->pending.members; i++) {
         if (core->pending.member[i].absent) {
             core->partial = true;
-            deal_leave_out(&parts->present, core->pending.member[i].hash);
+            share_holders_remove(&parts->present, core->pending.member[i].hash);
         }
     }
 }
@@ -107,7 +107,7 @@ static void take_effect(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
-            table_deal(core, counter);
+            local_compute_base_shares(core, counter);
             table_watch(core, now, counter);
         }
     }

@@ -107,7 +107,7 @@ static bool all_know_basis(const struct core *core, uint64_t now, const struct r
 }
 
 void row_number_grant(struct core *core, const struct row *row, struct entry *entry) {
-    core->grant_sequence += DEAL_GRANT_STEP;
+    core->grant_sequence += GRANT_NUMBER_STEP;
     entry->grant = core->grant_sequence - (uint64_t)row->basis;
     entry->pending_cap = entry->basis == row->basis ? entry->pending_cap : INT32_MAX;
     entry->basis = row->basis;

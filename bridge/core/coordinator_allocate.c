@@ -281,8 +281,8 @@ static void set_targets(const struct core *core, uint64_t now, struct row *row,
 /* ---- what is free ---- */
 
 /* Return the limit to divide: the lowest that this node or a live member has, or a higher one that
- * is dealt before its commit. Rule 20. */
-static int32_t deal_limit(const struct core *core, const struct row *row) {
+ * is allocated before its commit. Rule 20. */
+static int32_t limit_to_allocate(const struct core *core, const struct row *row) {
     const struct counter *counter = row->counter;
     int32_t limit = counter->limit.slots;
 
@@ -296,17 +296,17 @@ static int32_t deal_limit(const struct core *core, const struct row *row) {
     return raised ? counter->pending.slots : limit;
 }
 
-/* A raise that is dealt before its commit may be committed elsewhere. So count members with what
- * they have when they learn of that. Rule 45. */
+/* A raise that is allocated before its commit may be committed elsewhere. So count members with
+ * what they have when they learn of that. Rule 45. */
 static int32_t counted(const struct core *core, const struct row *row, const struct entry *entry) {
     return row_raises(core, row->counter) ? row_after_raise(core, row, entry) : entry->out;
 }
 
 /* Rule 45. */
-int64_t deal_free(const struct core *core, const struct row *row) {
+int64_t account_free_slots(const struct core *core, const struct row *row) {
     bool raises = row_raises(core, row->counter);
     int64_t mass = raises ? row_unknown_reserves(core, row->counter, true) : 0;
-    int64_t left = deal_limit(core, row) - (row->mass > mass ? row->mass : mass);
+    int64_t left = limit_to_allocate(core, row) - (row->mass > mass ? row->mass : mass);
 
     for (int i = 0; i < core->peers; i++) {
         left -= row->entry[i].peer != NULL ? counted(core, row, &row->entry[i]) : 0;
@@ -315,10 +315,10 @@ int64_t deal_free(const struct core *core, const struct row *row) {
 }
 
 /* Rule 47. */
-int64_t deal_room(const struct core *core, const struct row *row) {
+int64_t account_grantable_slots(const struct core *core, const struct row *row) {
     int32_t known = core_max(row->announced, row->counter->limit.slots);
 
-    return deal_free(core, row) - core_max(deal_limit(core, row) - known, 0);
+    return account_free_slots(core, row) - core_max(limit_to_allocate(core, row) - known, 0);
 }
 
 /* ---- from the current shares to the targets ---- */
@@ -387,7 +387,8 @@ static int32_t effective_base_share(const struct claim *claim) {
 static bool return_to_base_shares(struct core *core, uint64_t now, struct row *row,
                                   struct table *table) {
     int64_t left = table->cap;
-    bool hungry = deal_limit(core, row) < row->counter->limit.slots || row->counter->lowered != 0;
+    bool hungry =
+        limit_to_allocate(core, row) < row->counter->limit.slots || row->counter->lowered != 0;
     bool base_share = true, all = true;
 
     for (int i = 0; i < table->count; i++) {
@@ -514,7 +515,7 @@ static void grow(struct core *core, struct row *row, struct table *table, int64_
 /* Count accounts that exceed the limit for no known reason. Old readings, pending files and a
  * higher basis are such reasons. So are starts of a rate that no member reports, or that were made
  * under a higher limit. */
-static void count_over_dealt(struct core *core, struct row *row, int64_t left) {
+static void count_over_allocated(struct core *core, struct row *row, int64_t left) {
     if (!coordinator_complete(core)) {
         return;
     }
@@ -523,8 +524,8 @@ static void count_over_dealt(struct core *core, struct row *row, int64_t left) {
     } else if (coordinator_pending(core) || row->basis != 0 || table_lingers(row->counter) != 0) {
         row->too_much = true;
     } else if (!row->too_much && !row->counter->limit.observed &&
-               deal_limit(core, row) == row->counter->limit.slots) {
-        core->stats.over_dealt++;
+               limit_to_allocate(core, row) == row->counter->limit.slots) {
+        core->stats.over_allocated++;
     }
 }
 
@@ -544,8 +545,8 @@ static void grant_again(struct core *core, struct row *row, const struct table *
                         int64_t left) {
     bool rate = table_lingers(row->counter) != 0;
     /* Other members can have what a commit would give to a member without a record: if a higher
-     * limit is dealt before its commit, if the parts of a rate change, or if too many of its starts
-     * count. */
+     * limit is allocated before its commit, if the parts of a rate change, or if too many of its
+     * starts count. */
     bool gives =
         rate && core->pending.members != 0 && (left < 0 || row_parts_change(core, row->counter));
     bool all = row_raises(core, row->counter) || gives;
@@ -562,13 +563,13 @@ static void grant_again(struct core *core, struct row *row, const struct table *
     }
 }
 
-void deal_row(struct core *core, uint64_t now, struct row *row) {
+void account_allocate(struct core *core, uint64_t now, struct row *row) {
     struct table table;
 
     row_age(core, now, row);
-    row_set_basis(core, now, row, row->basis != 0 && deal_free(core, row) >= 0);
-    int64_t left = deal_free(core, row), room = deal_room(core, row);
-    count_over_dealt(core, row, left);
+    row_set_basis(core, now, row, row->basis != 0 && account_free_slots(core, row) >= 0);
+    int64_t left = account_free_slots(core, row), room = account_grantable_slots(core, row);
+    count_over_allocated(core, row, left);
     gather(core, row, left, &table);
     row->recall = room < 0 || table.lowered < 0 ? row->recall : CORE_NEVER;
     keep_to_lowered(row, &table);

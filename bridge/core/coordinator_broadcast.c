@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The deal messages of the coordinator: grants, acknowledgements, and what members have to report.
+/* The allocation messages of the coordinator: grants, acknowledgements, and what members have to
+ * report.
  */
 #include "bridge/core/internal.h"
 
@@ -96,8 +97,9 @@ static void fill_parts(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         int at = (first + i) % core->peers;
         bool room = used < 2 * core->keys;
-        bool filled = fill_part(core, now, &core->peer[at], &core->part[core->deal.parts], &used);
-        core->deal.parts += filled ? 1 : 0;
+        bool filled =
+            fill_part(core, now, &core->peer[at], &core->part[core->allocation.parts], &used);
+        core->allocation.parts += filled ? 1 : 0;
         if (room && used == 2 * core->keys) {
             core->part_first = at + 1;
         }
@@ -146,19 +148,19 @@ static void check_grants(struct core *core, uint64_t now, struct row *row) {
 }
 
 static void check_rows(struct core *core, uint64_t now) {
-    core->deal.whole = now >= core->whole_due;
-    core->deal.contended_key = core->contended_key;
-    bool notes = core->deal.whole && core->deal.offline.id != 0;
-    core->deal.offline_held = notes ? core->offline_held : NULL;
+    core->allocation.whole = now >= core->whole_due;
+    core->allocation.contended_key = core->contended_key;
+    bool notes = core->allocation.whole && core->allocation.offline.id != 0;
+    core->allocation.offline_held = notes ? core->offline_held : NULL;
     for (uint32_t i = 0; i < core->rows; i++) {
-        if (ask_for_records(core, now, &core->row[i]) || core->deal.whole) {
-            core->offline_held[core->deal.contended] =
+        if (ask_for_records(core, now, &core->row[i]) || core->allocation.whole) {
+            core->offline_held[core->allocation.contended] =
                 notes ? offline_held(core, &core->row[i]) : 0;
-            core->contended_key[core->deal.contended++] = core->row[i].counter->key;
+            core->contended_key[core->allocation.contended++] = core->row[i].counter->key;
         }
         check_grants(core, now, &core->row[i]);
     }
-    if (core->deal.whole) {
+    if (core->allocation.whole) {
         core->whole_due = now + WHOLE_MS;
     }
 }
@@ -186,7 +188,7 @@ static bool know_starts(struct core *core, uint64_t now) {
     }
     for (uint32_t i = 0; i < core->rows; i++) {
         const struct row *row = &core->row[i];
-        if (row->counter->starts_stored && (row->granting || deal_free(core, row) < 0)) {
+        if (row->counter->starts_stored && (row->granting || account_free_slots(core, row) < 0)) {
             return false;
         }
     }
@@ -212,32 +214,34 @@ static uint64_t name_gone(struct core *core, uint64_t now) {
 }
 
 bool publish_run(struct core *core, uint64_t now) {
-    if (!core_leading(core, now) || core->queued[CORE_SEND_DEAL] || now < core->publish_next ||
-        (now < core->publish_due && now < core->whole_due)) {
+    if (!core_leading(core, now) || core->queued[CORE_SEND_ALLOCATION] ||
+        now < core->publish_next || (now < core->publish_due && now < core->whole_due)) {
         return false;
     }
     core->publish_due = now + core->timers.heartbeat;
-    core->deal = (struct core_deal){.from = core->self,
-                                    .term = core->term,
-                                    .time = now,
-                                    .since = core->since,
-                                    .epoch = core->committed.epoch,
-                                    .epoch_digest = core->committed.digest,
-                                    .gone = name_gone(core, now),
-                                    .served = notes_served(core),
-                                    .minority = core->minority,
-                                    .starts_known = !core->minority && know_starts(core, now),
-                                    .part = core->part};
-    core->deal.agreed_digest = core->memory.raised;
+    core->allocation =
+        (struct core_allocation){.from = core->self,
+                                 .term = core->term,
+                                 .time = now,
+                                 .since = core->since,
+                                 .epoch = core->committed.epoch,
+                                 .epoch_digest = core->committed.digest,
+                                 .gone = name_gone(core, now),
+                                 .served = notes_served(core),
+                                 .minority = core->minority,
+                                 .starts_known = !core->minority && know_starts(core, now),
+                                 .part = core->part};
+    core->allocation.agreed_digest = core->memory.raised;
     if (!core->minority && peers_agree(core, now)) {
-        core->deal.agreed = core->pending.epoch;
-        core->deal.agreed_digest = core->pending.digest;
+        core->allocation.agreed = core->pending.epoch;
+        core->allocation.agreed_digest = core->pending.digest;
     }
     offline_publish(core, now);
     check_rows(core, now);
     fill_parts(core, now);
     core->publish_next = pace_next(core, core->publish_next, now);
-    if (!core_push(core, (struct core_action){.type = CORE_SEND_DEAL, .deal = &core->deal})) {
+    if (!core_push(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
+                                              .allocation = &core->allocation})) {
         return false;
     }
     return true;

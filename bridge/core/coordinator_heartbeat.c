@@ -66,7 +66,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
         int32_t held = core_clamp(record->held);
         const struct counter *counter = &core->counter[record->key];
         bool rate = table_lingers(counter) != 0;
-        int32_t basis = deal_grant_basis(record->grant);
+        int32_t basis = grant_limit_of(record->grant);
         if (counter->row == NULL && record->wants <= (rate ? record->cap : held) &&
             (basis == 0 || basis == row_next_basis(core, counter)) &&
             held == table_base_share(core, counter, peer->hash, false)) {
@@ -135,7 +135,7 @@ static void take_from_mass(struct core *core, const struct core_heartbeat *heart
     row->mass -= row->mass_raised;
     row->mass_raised = 0;
     if (heartbeat->join == CORE_JOIN_VALID && row->joins != NULL) {
-        row_expect(row, deal_grant_basis(row->joins->grant));
+        row_expect(row, grant_limit_of(row->joins->grant));
     }
     /* Of a rate, what has begun under an earlier limit may exceed the present one. */
     bool more = row->counter->limit.observed || table_lingers(row->counter) != 0;
@@ -186,7 +186,7 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
     }
     entry->lingers = false;
     /* The join may report slots that have drained since, or a reserve that others still have. */
-    row->too_much = row->too_much || deal_free(core, row) < 0;
+    row->too_much = row->too_much || account_free_slots(core, row) < 0;
     if (record != NULL) {
         learn_record(core, entry, peer, record);
     }
@@ -251,9 +251,9 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
     peer->lead.grant_floor = core->grant_sequence;
     for (uint32_t i = 0; i < core->rows; i++) {
         struct entry *entry = row_entry(core, &core->row[i], peer);
-        int64_t left = deal_free(core, &core->row[i]);
+        int64_t left = account_free_slots(core, &core->row[i]);
         int64_t up = entry->base_share - entry->out;
-        int64_t room = deal_room(core, &core->row[i]);
+        int64_t room = account_grantable_slots(core, &core->row[i]);
         up = up < room ? up : room;
         if (up > 0) {
             entry->out += (int32_t)up;
@@ -298,7 +298,7 @@ static bool waits_for_lenders(const struct core *core, uint64_t now, const struc
     }
     for (uint32_t i = 0; i < core->rows; i++) {
         const struct entry *entry = row_entry(core, &core->row[i], peer);
-        if (entry->out > entry->reserve && deal_free(core, &core->row[i]) < 0) {
+        if (entry->out > entry->reserve && account_free_slots(core, &core->row[i]) < 0) {
             return true;
         }
     }

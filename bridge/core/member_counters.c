@@ -60,9 +60,9 @@ bool table_changes(const struct core *core, const struct counter *counter) {
 
 /* Rule 23. */
 bool table_rises(const struct core *core, const struct counter *counter) {
-    const struct deal_members *members = &parts_of(core, counter)->committed;
+    const struct share_holders *members = &parts_of(core, counter)->committed;
     return core->pending.epoch != 0 &&
-           deal_is_raise(members, counter->limit.slots, counter->pending.slots);
+           raise_keeps_shares(members, counter->limit.slots, counter->pending.slots);
 }
 
 bool core_lowers(const struct core *core) {
@@ -95,9 +95,9 @@ uint32_t table_lingers(const struct counter *counter) {
 }
 
 /* Rule 46. */
-void table_deal(struct core *core, struct counter *counter) {
+void local_compute_base_shares(struct core *core, struct counter *counter) {
     const struct parts *parts = parts_of(core, counter);
-    const struct deal_members *next =
+    const struct share_holders *next =
         table_changes(core, counter) ? &parts->present : &parts->pending;
 
     counter->base_share = table_base_share(core, counter, core->self, false);
@@ -131,7 +131,7 @@ static int32_t cap_with(const struct core *core, uint64_t now, const struct coun
 
     /* A pending limit that is only observed lowers nothing. */
     if (table_changes(core, counter) && pending_refuses(core, counter)) {
-        int32_t basis = deal_grant_basis(grant);
+        int32_t basis = grant_limit_of(grant);
         bool part = basis != 0 && basis == counter->pending.slots && has_absent(core);
         int32_t most = part ? basis : counter->pending_base_share;
         cap = core_min(cap, valid ? most : counter->pending_reserve);
@@ -301,7 +301,7 @@ bool core_counter_define(struct core *core, uint32_t key, uint64_t hash,
     counter->limit = *limit;
     counter->pending = *pending;
     counter->starts_stored = limit->stored && pending->stored;
-    table_deal(core, counter);
+    local_compute_base_shares(core, counter);
     return true;
 }
 

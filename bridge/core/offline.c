@@ -49,11 +49,11 @@ static bool silent_since(const struct core *core, uint64_t members, uint64_t sin
 }
 
 /* Rule 56. */
-void offline_on_deal(struct core *core, uint64_t now, const struct core_deal *deal,
-                     uint64_t answered) {
-    const struct core_offline *note = &deal->offline;
+void offline_on_allocation(struct core *core, uint64_t now,
+                           const struct core_allocation *allocation, uint64_t answered) {
+    const struct core_offline *note = &allocation->offline;
 
-    if (note->id == 0 || deal->epoch != core->committed.epoch) {
+    if (note->id == 0 || allocation->epoch != core->committed.epoch) {
         return;
     }
     if (note->id != core->offline.id) {
@@ -64,13 +64,14 @@ void offline_on_deal(struct core *core, uint64_t now, const struct core_deal *de
         core->offline = (struct offline){.id = note->id, .members = note->members};
         core->notes_dirty = true;
     }
-    if (!deal->whole || deal->incomplete || (deal->contended != 0 && deal->offline_held == NULL)) {
+    if (!allocation->whole || allocation->incomplete ||
+        (allocation->contended != 0 && allocation->offline_held == NULL)) {
         return;
     }
     forget_bounds(core);
-    for (uint32_t i = 0; i < deal->contended; i++) {
-        struct counter *counter = &core->counter[deal->contended_key[i]];
-        counter->offline = (int32_t)core_first(deal->offline_held[i], CONF_LIMIT_MAX + 1);
+    for (uint32_t i = 0; i < allocation->contended; i++) {
+        struct counter *counter = &core->counter[allocation->contended_key[i]];
+        counter->offline = (int32_t)core_first(allocation->offline_held[i], CONF_LIMIT_MAX + 1);
         table_watch(core, now, counter);
     }
     core->offline.complete = true;
@@ -226,7 +227,7 @@ void offline_publish(struct core *core, uint64_t now) {
         note.id = same ? core->inherited.id : 1 + core_random(core, UINT64_MAX);
         core->whole_due = 0;
     }
-    core->deal.offline = core->published = note;
+    core->allocation.offline = core->published = note;
 }
 
 uint32_t offline_held(const struct core *core, const struct row *row) {

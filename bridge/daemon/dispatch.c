@@ -27,7 +27,7 @@ static void handle_message(struct daemon *daemon, struct member *member,
         daemon_proposals_check(daemon, &message->heartbeat);
         break;
     case WIRE_DEAL:
-        core_on_deal(daemon->core, daemon->now, &message->deal);
+        core_on_allocation(daemon->core, daemon->now, &message->allocation);
         break;
     case WIRE_VOTE_REQUEST:
         core_on_vote_request(daemon->core, daemon->now, &message->vote_request);

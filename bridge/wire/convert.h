@@ -18,7 +18,7 @@ bool body_put(struct arena *arena, const struct wire_message *from, const struct
 
 /** What a receiver needs of a message. */
 struct body_reader {
-    uint64_t from, self;            /**< deal_hash() of the sender and of this node */
+    uint64_t from, self;            /**< name_hash() of the sender and of this node */
     const struct wire_names *names; /**< of this node */
     bool records;                   /**< take the records of a heartbeat, too */
 };

@@ -65,7 +65,7 @@ struct wire_decoder *wire_decoder_create(const char *cluster, const char *from, 
     decoder->allocator = (ProtobufCAllocator){allocate_memory, ignore_free, &decoder->arena};
     strncpy(decoder->cluster, cluster, sizeof decoder->cluster - 1);
     strncpy(decoder->from, from, sizeof decoder->from - 1);
-    decoder->from_hash = deal_hash_text(from);
+    decoder->from_hash = name_hash_text(from);
     decoder->self = self;
     return decoder;
 }

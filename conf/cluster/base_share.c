@@ -3,12 +3,12 @@
 
 #include "conf/base/hash.h"
 
-uint64_t deal_hash(const char *name, size_t length) {
+uint64_t name_hash(const char *name, size_t length) {
     return hash_name(name, length);
 }
 
 /* Return the index of a member, or count. */
-static uint32_t find_member(const struct deal_members *members, uint64_t member) {
+static uint32_t find_member(const struct share_holders *members, uint64_t member) {
     uint32_t i = 0;
     while (i < members->count && members->hash[i] != member) {
         i++;
@@ -16,12 +16,12 @@ static uint32_t find_member(const struct deal_members *members, uint64_t member)
     return i;
 }
 
-static bool has_part(const struct deal_members *members, uint64_t member) {
+static bool has_part(const struct share_holders *members, uint64_t member) {
     const uint32_t i = find_member(members, member);
     return i < members->count && !members->vacant[i];
 }
 
-void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t count) {
+void share_holders_quarantine(struct share_holders *members, const uint64_t *hash, uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
         const uint32_t at = find_member(members, hash[i]);
         if (at < CONF_MEMBERS_MAX) {
@@ -32,7 +32,7 @@ void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t co
     }
 }
 
-void deal_leave_out(struct deal_members *members, uint64_t member) {
+void share_holders_remove(struct share_holders *members, uint64_t member) {
     const uint32_t at = find_member(members, member);
     if (at < members->count && members->count > 1) {
         members->count--;
@@ -41,7 +41,7 @@ void deal_leave_out(struct deal_members *members, uint64_t member) {
     }
 }
 
-bool deal_same(const struct deal_members *one, const struct deal_members *other) {
+bool share_holders_equal(const struct share_holders *one, const struct share_holders *other) {
     bool same = one->count == other->count && one->reserve_percent == other->reserve_percent;
     for (uint32_t i = 0; same && i < one->count; i++) {
         const uint32_t at = find_member(other, one->hash[i]);
@@ -51,7 +51,7 @@ bool deal_same(const struct deal_members *one, const struct deal_members *other)
 }
 
 /* Return the number of members before this one in the order for this counter. */
-static uint32_t rank(const struct deal_members *members, uint64_t member, uint64_t counter) {
+static uint32_t rank(const struct share_holders *members, uint64_t member, uint64_t counter) {
     const uint64_t own = hash_pair(member, counter);
     uint32_t before = 0;
     for (uint32_t i = 0; i < members->count; i++) {
@@ -62,7 +62,7 @@ static uint32_t rank(const struct deal_members *members, uint64_t member, uint64
     return before;
 }
 
-int32_t base_share_of(const struct deal_members *members, uint64_t member, uint64_t counter,
+int32_t base_share_of(const struct share_holders *members, uint64_t member, uint64_t counter,
                       int32_t limit) {
     if (limit < 0) {
         return limit;
@@ -77,21 +77,21 @@ int32_t base_share_of(const struct deal_members *members, uint64_t member, uint6
 }
 
 /* Return the reserve of each member. */
-static int32_t reserve_each(const struct deal_members *members, int32_t limit) {
+static int32_t reserve_each(const struct share_holders *members, int32_t limit) {
     const uint64_t percent = members->reserve_percent < 100 ? members->reserve_percent : 100;
     const uint64_t part = percent * (uint32_t)limit / (UINT64_C(100) * members->count);
     const bool enough = percent > 0 && (uint32_t)limit >= members->count;
     return (int32_t)(part == 0 && enough ? 1 : part);
 }
 
-int32_t base_reserve_of(const struct deal_members *members, uint64_t member, int32_t limit) {
+int32_t base_reserve_of(const struct share_holders *members, uint64_t member, int32_t limit) {
     if (limit < 0) {
         return limit;
     }
     return has_part(members, member) ? reserve_each(members, limit) : 0;
 }
 
-bool deal_is_raise(const struct deal_members *members, int32_t from, int32_t to) {
+bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to) {
     if (from < 0 || to <= from || to == CONF_LIMIT_MAX || members->count == 0) {
         return false; /* CONF_LIMIT_MAX: the core's number for an unlimited counter */
     }

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The opening deal divides a limit before any node wants more than its part. Every node computes it
- * from the limit, the members and the name of the counter, so it needs no message. Pure functions,
- * thread-safe.
+ * The initial allocation divides a limit before any node wants more than its part. Every node
+ * computes it from the limit, the members and the name of the counter, so it needs no message. Pure
+ * functions, thread-safe.
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -12,28 +12,28 @@
 
 /** Return the hash of a member's or counter's name. It is the same on every node and in every
  * version. */
-uint64_t deal_hash(const char *name, size_t length);
+uint64_t name_hash(const char *name, size_t length);
 
-static inline uint64_t deal_hash_text(const char *name) {
-    return deal_hash(name, strlen(name));
+static inline uint64_t name_hash_text(const char *name) {
+    return name_hash(name, strlen(name));
 }
 
 /** The members that hold shares, without witnesses. */
-struct deal_members {
+struct share_holders {
     uint32_t count;
     uint32_t reserve_percent;        /**< 0 to 100 */
-    uint64_t hash[CONF_MEMBERS_MAX]; /**< deal_hash() of each name; all different */
+    uint64_t hash[CONF_MEMBERS_MAX]; /**< name_hash() of each name; all different */
     bool vacant[CONF_MEMBERS_MAX];   /**< nobody has the part of hash[i] */
 };
 
 /**
- * Return the base share of a member: its part of `limit` at the opening deal. It is limit / count,
- * and one more for some members if there is a remainder. These are the first ones by highest random
- * weight (Thaler and Ravishankar, "A name-based mapping scheme for rendezvous", 1996), so they
- * differ between counters. All base shares add up to `limit`, less the parts that nobody has.
+ * Return the base share of a member: its part of `limit` at the initial allocation. It is limit /
+ * count, and one more for some members if there is a remainder. These are the first ones by highest
+ * random weight (Thaler and Ravishankar, "A name-based mapping scheme for rendezvous", 1996), so
+ * they differ between counters. All base shares add up to `limit`, less the parts that nobody has.
  * @return `limit` if it is negative; 0 for a hash that is no member, or whose part is vacant.
  */
-int32_t base_share_of(const struct deal_members *members, uint64_t member, uint64_t counter,
+int32_t base_share_of(const struct share_holders *members, uint64_t member, uint64_t counter,
                       int32_t limit);
 
 /**
@@ -42,33 +42,34 @@ int32_t base_share_of(const struct deal_members *members, uint64_t member, uint6
  * exceeds the base share.
  * @return as base_share_of()
  */
-int32_t base_reserve_of(const struct deal_members *members, uint64_t member, int32_t limit);
+int32_t base_reserve_of(const struct share_holders *members, uint64_t member, int32_t limit);
 
 /** Divide among these nodes, too, but let nobody have their parts. */
-void deal_vacate(struct deal_members *members, const uint64_t *hash, uint32_t count);
+void share_holders_quarantine(struct share_holders *members, const uint64_t *hash, uint32_t count);
 
 /** Divide among the others only. The last member stays. */
-void deal_leave_out(struct deal_members *members, uint64_t member);
+void share_holders_remove(struct share_holders *members, uint64_t member);
 
 /** Return true if both give the same base shares and reserves, whatever the order of their
  * members. */
-bool deal_same(const struct deal_members *one, const struct deal_members *other);
+bool share_holders_equal(const struct share_holders *one, const struct share_holders *other);
 
 /**
  * Return true if members keep their shares when their limit changes from `from` to `to`. They do if
  * it rises, unless the reserves of all members but one grow by more than the limit.
  */
-bool deal_is_raise(const struct deal_members *members, int32_t from, int32_t to);
+bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to);
 
 /**
  * The number of a grant also names its basis: the limit of which the share is a part, if that is
  * not the committed one. Members of all versions store this number with the share, and report it.
- * A coordinator counts from DEAL_GRANT_FIRST in steps of DEAL_GRANT_STEP, and subtracts the basis.
+ * A coordinator counts from GRANT_NUMBER_FIRST in steps of GRANT_NUMBER_STEP, and subtracts the
+ * basis.
  */
-#define DEAL_GRANT_FIRST (UINT64_C(1) << 40)
-#define DEAL_GRANT_STEP (UINT64_C(1) << 20)
+#define GRANT_NUMBER_FIRST (UINT64_C(1) << 40)
+#define GRANT_NUMBER_STEP (UINT64_C(1) << 20)
 
 /** Return the basis of a grant. 0: the committed limit, or the coordinator names none. */
-static inline int32_t deal_grant_basis(uint64_t grant) {
-    return grant > DEAL_GRANT_FIRST ? (int32_t)((0 - grant) % DEAL_GRANT_STEP) : 0;
+static inline int32_t grant_limit_of(uint64_t grant) {
+    return grant > GRANT_NUMBER_FIRST ? (int32_t)((0 - grant) % GRANT_NUMBER_STEP) : 0;
 }

@@ -35,7 +35,7 @@ struct core_memory {
     uint64_t sure_since;
     /** Nonzero: the coordinator knows all starts of stored rates, so these need not wait. */
     uint64_t starts_known;
-    uint64_t raised; /**< digest of the pending configuration, if the coordinator already deals its
-                        higher limits; 0: it does not */
+    uint64_t raised; /**< digest of the pending configuration, if the coordinator already allocates
+                        its higher limits; 0: it does not */
     uint64_t spare;  /**< for a later version; a core keeps it as it is */
 };

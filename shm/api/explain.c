@@ -230,7 +230,7 @@ static void write_rate(const struct slotshare_limit *limit, const struct decisiv
 /* Explain why this limit admits or refuses a connection. */
 static void write_reason(const struct segment *segment, const struct slotshare_limit *limit,
                          const struct decisive *decisive, struct slotshare_explanation *out) {
-    const bool dealt = out->clustered && !decisive->of_node;
+    const bool cap_generation = out->clustered && !decisive->of_node;
     const bool room = decisive->room;
     char *text = out->reason;
     size_t size = sizeof out->reason;
@@ -259,9 +259,9 @@ static void write_reason(const struct segment *segment, const struct slotshare_l
         (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
                        limit->in_use, limit->share,
                        limit->observed ? "; the limit is only observed (enforce = no)" : "");
-    } else if (!dealt && limit->limit == 1) {
+    } else if (!cap_generation && limit->limit == 1) {
         (void)snprintf(text, size, "the only slot of the limit is in use on this host");
-    } else if (!dealt) {
+    } else if (!cap_generation) {
         (void)snprintf(text, size, "all %d slots of the limit are in use on this host",
                        limit->limit);
     } else if (!out->session && limit->share < limit->reserve) {

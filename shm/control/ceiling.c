@@ -8,7 +8,7 @@
 
 struct throttled {
     struct conf_override throttle;
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self, cap;
 };
 

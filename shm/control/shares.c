@@ -178,7 +178,7 @@ static int32_t wants_at_once(struct control *control, uint32_t index, int32_t in
     const bool is_short = (uint32_t)(in_use + demand) > share;
     sample->short_since = !is_short ? 0 : sample->short_since != 0 ? sample->short_since : now;
     const struct ruleset rules = segment_rules(segment, NULL);
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self;
     (void)ruleset_members(&rules, &members, &self);
     const bool asks = !is_short || now < sample->short_since + UINT64_C(2) * ASK_MS ||
@@ -302,7 +302,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
      * cap to the next bridge. */
     do {
         after = caps_with_grant(segment, index, before, (uint32_t)share, grant);
-        if (cap_share(after) > cap_share(before) && deal_grant_basis(grant) != 0) {
+        if (cap_share(after) > cap_share(before) && grant_limit_of(grant) != 0) {
             atomic_store_explicit(&counter->grant, grant, memory_order_relaxed);
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->cap, &before, after,

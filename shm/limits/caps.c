@@ -99,9 +99,9 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
 /* ---- caps ------------------------------------------------------------------------------------ */
 
 /* A counter under one rule set. */
-struct deal {
+struct computed {
     struct node_limit part; /* of this node */
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self;
     bool shared; /* by the nodes of a cluster */
 };
@@ -122,14 +122,14 @@ static int32_t own_for_good(const struct ruleset_match *match) {
 
 /* Set the base share and the reserve of this node. */
 static void find_parts(const struct ruleset *rules, const struct ruleset_match *match,
-                       struct deal *deal) {
-    const uint64_t counter = deal_hash(match->counter, match->length);
-    struct node_limit *part = &deal->part;
+                       struct computed *computed) {
+    const uint64_t counter = name_hash(match->counter, match->length);
+    struct node_limit *part = &computed->part;
     if (ruleset_about(rules).drained) {
         part->base_share = part->reserve = 0; /* also if it is unlimited */
-    } else if (deal->shared) {
-        part->base_share = base_share_of(&deal->members, deal->self, counter, match->limit);
-        part->reserve = base_reserve_of(&deal->members, deal->self, match->limit);
+    } else if (computed->shared) {
+        part->base_share = base_share_of(&computed->members, computed->self, counter, match->limit);
+        part->reserve = base_reserve_of(&computed->members, computed->self, match->limit);
     } else {
         part->base_share = match->limit;
         part->reserve =
@@ -137,10 +137,11 @@ static void find_parts(const struct ruleset *rules, const struct ruleset_match *
     }
 }
 
-static int deal_counter(const struct segment *segment, const struct ruleset *rules,
-                        const struct ruleset_match *match, struct deal *out) {
-    *out = (struct deal){.part = {.limit = match->limit, .seconds = match->seconds},
-                         .shared = segment_is_clustered(segment) && !conf_is_local(match->option)};
+static int compute_node_limit(const struct segment *segment, const struct ruleset *rules,
+                              const struct ruleset_match *match, struct computed *out) {
+    *out =
+        (struct computed){.part = {.limit = match->limit, .seconds = match->seconds},
+                          .shared = segment_is_clustered(segment) && !conf_is_local(match->option)};
     if (out->shared && ruleset_members(rules, &out->members, &out->self) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
@@ -155,27 +156,28 @@ static int deal_counter(const struct segment *segment, const struct ruleset *rul
 }
 
 /* Do the same for a counter given by its name. @return false: the set does not have it */
-static bool deal_by_name(const struct segment *segment, const struct ruleset *rules,
-                         const char *name, struct ruleset_match *match, struct deal *out) {
+static bool compute_node_limit_by_name(const struct segment *segment, const struct ruleset *rules,
+                                       const char *name, struct ruleset_match *match,
+                                       struct computed *out) {
     return ruleset_counter(rules, name, match) == SLOTSHARE_OK &&
-           deal_counter(segment, rules, match, out) == SLOTSHARE_OK;
+           compute_node_limit(segment, rules, match, out) == SLOTSHARE_OK;
 }
 
 /* Return true if shares stay as they are when `next` follows `now`: if nothing changes, or only the
  * limit, to a higher one. */
-static bool keeps_shares(const struct deal *now, const struct deal *next) {
+static bool keeps_shares(const struct computed *now, const struct computed *next) {
     const struct node_limit *a = &now->part;
     const struct node_limit *b = &next->part;
     const bool same =
         a->limit == b->limit && a->base_share == b->base_share && a->reserve == b->reserve;
-    return (same || deal_is_raise(&now->members, a->limit, b->limit)) &&
+    return (same || raise_keeps_shares(&now->members, a->limit, b->limit)) &&
            a->observed == b->observed && a->seconds == b->seconds &&
-           deal_same(&now->members, &next->members);
+           share_holders_equal(&now->members, &next->members);
 }
 
 /* Return true for a rate. It could take long until all starts fit another limit, so shares stay,
  * but are at most the new base shares. */
-static bool keeps_rate(const struct deal *now, const struct deal *next) {
+static bool keeps_rate(const struct computed *now, const struct computed *next) {
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
 
@@ -190,17 +192,18 @@ static void find_ceiling(const struct segment *segment, const char *name,
                          const struct ruleset *in_force, struct counter_setup *setup) {
     struct ruleset rules = ceiling_rules(segment);
     struct ruleset_match lower;
-    struct deal deal;
-    if (!deal_by_name(segment, &rules, name, &lower, &deal) || deal.part.observed) {
+    struct computed computed;
+    if (!compute_node_limit_by_name(segment, &rules, name, &lower, &computed) ||
+        computed.part.observed) {
         return;
     }
     const struct ruleset_about about = ruleset_about(&rules);
-    const int32_t most = about.foreign ? deal.part.reserve : deal.part.base_share;
-    const bool lowers = about.foreign ? is_lower(deal.part.reserve, setup->now.reserve)
-                                      : is_lower(deal.part.limit, setup->now.limit);
+    const int32_t most = about.foreign ? computed.part.reserve : computed.part.base_share;
+    const bool lowers = about.foreign ? is_lower(computed.part.reserve, setup->now.reserve)
+                                      : is_lower(computed.part.limit, setup->now.limit);
     const bool drains = about.drained && !ruleset_about(in_force).drained;
     setup->ceiling = lowers || drains ? (uint32_t)most + 1 : 0;
-    setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)deal.part.limit + 1 : 0;
+    setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)computed.part.limit + 1 : 0;
     setup->until = lowers && lower.overridden ? lower.until : setup->until;
     if (lowers && lower.opens != 0) { /* a member closes its hours by this set */
         setup->opens = lower.opens;
@@ -239,8 +242,8 @@ static bool is_raised(const struct segment *segment, const struct ruleset *pendi
 
 int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                           uint64_t rules, struct counter_setup *setup) {
-    struct deal now;
-    struct deal next;
+    struct computed now;
+    struct computed next;
     struct ruleset_match later;
     *setup = (struct counter_setup){.line = match->line,
                                     .until = match->overridden ? match->until : 0,
@@ -251,7 +254,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
                                     .rules = rules};
     setup->pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
     struct ruleset set = segment_rules_at(segment, rules);
-    if (deal_counter(segment, &set, match, &now) != SLOTSHARE_OK) {
+    if (compute_node_limit(segment, &set, match, &now) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
     setup->now = now.part;
@@ -260,7 +263,8 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
     struct ruleset pending = segment_rules_at(segment, setup->pending);
     /* If the pending set does not have this counter, no connection will take its slots. Until then,
      * it stays as it is. */
-    if (setup->pending == 0 || !deal_by_name(segment, &pending, match->counter, &later, &next)) {
+    if (setup->pending == 0 ||
+        !compute_node_limit_by_name(segment, &pending, match->counter, &later, &next)) {
         return SLOTSHARE_OK;
     }
     setup->changes = !keeps_shares(&now, &next);
@@ -336,10 +340,10 @@ static uint32_t share_kept(const struct segment *segment, const struct counter_s
     struct ruleset old = segment_rules_at(segment, setup->rules - 1);
     struct ruleset new = segment_rules_at(segment, setup->rules);
     struct ruleset_match match;
-    struct deal before;
-    struct deal now;
-    if (!deal_by_name(segment, &old, name, &match, &before) ||
-        !deal_by_name(segment, &new, name, &match, &now)) {
+    struct computed before;
+    struct computed now;
+    if (!compute_node_limit_by_name(segment, &old, name, &match, &before) ||
+        !compute_node_limit_by_name(segment, &new, name, &match, &now)) {
         return CAP_UNLIMITED;
     }
     return keeps_shares(&before, &now) ? share
@@ -349,8 +353,8 @@ static uint32_t share_kept(const struct segment *segment, const struct counter_s
 
 /* Return the cap under the current rule sets. It depends only on them, on the old cap and on its
  * grant, so any number of processes can compute it. No grant raises the old cap here. */
-static uint64_t deal_again(const struct segment *segment, const struct counter_setup *setup,
-                           const char *name, uint64_t cap, uint64_t grant) {
+static uint64_t recompute_cap(const struct segment *segment, const struct counter_setup *setup,
+                              const char *name, uint64_t cap, uint64_t grant) {
     const uint64_t opening = caps_initial(setup);
     if (cap & CAP_GRANTED) {
         /* the set before is still there during a commit */
@@ -361,7 +365,7 @@ static uint64_t deal_again(const struct segment *segment, const struct counter_s
             return opening;
         }
         uint32_t reserve = commits ? cap_number(setup->now.reserve) : cap_reserve(cap);
-        return CAP_GRANTED | cap_under(setup, share, reserve, deal_grant_basis(grant));
+        return CAP_GRANTED | cap_under(setup, share, reserve, grant_limit_of(grant));
     }
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
@@ -374,12 +378,12 @@ static uint64_t deal_again(const struct segment *segment, const struct counter_s
 uint64_t caps_preview(const struct segment *segment, const struct counter_setup *setup,
                       const char *name, uint64_t cap) {
     uint64_t limits_gen = atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
-    return cap_is_current(cap, limits_gen) ? cap : deal_again(segment, setup, name, cap, 0);
+    return cap_is_current(cap, limits_gen) ? cap : recompute_cap(segment, setup, name, cap, 0);
 }
 
-/* The values that a deal is based on. None of them occurs twice, so a process that was stopped in
- * between changes nothing. */
-struct dealing {
+/* The values that a cap is computed from. None of them occurs twice, so a process that was stopped
+ * in between changes nothing. */
+struct recomputation {
     uint64_t limits_gen, cap, ceiling, span;
 };
 
@@ -390,8 +394,9 @@ static uint32_t seconds_now(const struct counter_setup *setup) {
 }
 
 /* Store the new cap. @return false: another process has changed the counter. */
-static bool store_deal(const struct segment *segment, uint32_t index, const struct dealing *from,
-                       const struct counter_setup *setup, uint64_t next) {
+static bool store_cap(const struct segment *segment, uint32_t index,
+                      const struct recomputation *from, const struct counter_setup *setup,
+                      uint64_t next) {
     struct counter *counter = &segment->counters[index];
     const uint32_t before = counter_enforced_share(counter, from->cap);
     const uint64_t ceiling = from->limits_gen << 32 | (setup->ceiling - 1);
@@ -422,7 +427,7 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
     for (;;) {
         /* acquire: read the limits generation first. The rule sets are as old as the limits
          * generation, or newer. */
-        struct dealing from = {
+        struct recomputation from = {
             .limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_acquire),
             .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
             .ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire),
@@ -436,9 +441,9 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
         /* relaxed: a grant that raises a cap above the pending base share is stored before that
          * cap */
         uint64_t grant = atomic_load_explicit(&counter->grant, memory_order_relaxed);
-        uint64_t next = deal_again(segment, &setup, name, from.cap, grant);
+        uint64_t next = recompute_cap(segment, &setup, name, from.cap, grant);
         bool same = limits_gen_is(segment, from.limits_gen);
-        if (same && store_deal(segment, index, &from, &setup, next)) {
+        if (same && store_cap(segment, index, &from, &setup, next)) {
             return;
         }
     }
@@ -448,12 +453,12 @@ uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t
                          uint32_t share, uint64_t grant) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup = {.changes = false};
-    const uint64_t dealt = before & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
+    const uint64_t cap_generation = before & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
     if (counter_name(segment, index, name) >= 0) {
         (void)caps_setup_by_name(segment, name, &setup);
     }
-    return CAP_GRANTED | dealt |
-           cap_under(&setup, share, cap_reserve(before), deal_grant_basis(grant));
+    return CAP_GRANTED | cap_generation |
+           cap_under(&setup, share, cap_reserve(before), grant_limit_of(grant));
 }
 
 /* ---- publishing and committing --------------------------------------------------------------- */

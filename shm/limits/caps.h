@@ -2,13 +2,13 @@
 #pragma once
 /**
  * Change limits while workers run. There is one rule set in force, and sometimes a pending one that
- * will replace it. While one is pending, a counter that the two deal differently keeps to the lower
- * of both. A connection then needs a slot of each counter that either of them limits. When the
- * pending set is committed, the counters start from its opening deal. But a counter keeps its share
- * if only its limit rises. Held slots stay in their counters, and also count where they would be
- * taken now (recount.h). No worker restarts.
+ * will replace it. While one is pending, a counter that the two allocate differently keeps to the
+ * lower of both. A connection then needs a slot of each counter that either of them limits. When
+ * the pending set is committed, the counters start from its initial allocation. But a counter keeps
+ * its share if only its limit rises. Held slots stay in their counters, and also count where they
+ * would be taken now (recount.h). No worker restarts.
  *
- * A change takes the same time with any number of counters, because it does not deal them. It
+ * A change takes the same time with any number of counters, because it does not allocate them. It
  * writes the rule sets and then advances the limits generation. Each cap has the limits generation
  * under which it was computed. A process that finds a counter from an earlier limits generation
  * revalidates it first: it looks up the counter's name in the rule sets, and replaces the cap by
@@ -28,7 +28,7 @@
 /** The limit of a counter on this node, by one rule set. -1: unlimited */
 struct node_limit {
     int32_t limit;
-    int32_t base_share; /* share at the opening deal */
+    int32_t base_share; /* share at the initial allocation */
     int32_t reserve;
     uint32_t seconds; /* of a rate; else 0 */
     bool observed;    /* the limit refuses nothing */
@@ -47,7 +47,7 @@ struct counter_setup {
     enum slotshare_scope scope;
     uint64_t rules;         /* generation of the rule set in force */
     uint64_t pending;       /* generation of the next one; 0: none */
-    bool changes;           /* the next one deals this counter differently: */
+    bool changes;           /* the next one allocates this counter differently: */
     struct node_limit next; /* like this, */
     bool keeps;             /* but shares stay, because it is a rate */
     bool absent;            /* and some members have no part of it */
@@ -82,7 +82,7 @@ bool caps_setup_by_name(const struct segment *segment, const char *name,
 bool caps_setup_and_match(const struct segment *segment, const char *name,
                           struct ruleset_match *match, struct counter_setup *setup);
 
-/** Return the cap of a counter at the opening deal, and at most that of the pending set. */
+/** Return the cap of a counter at the initial allocation, and at most that of the pending set. */
 uint64_t caps_initial(const struct counter_setup *setup);
 
 /** Return whether this cap was computed under this limits generation. */
@@ -90,7 +90,8 @@ static inline bool cap_is_current(uint64_t cap, uint64_t limits_gen) {
     return !(cap & CAP_UNSET) && cap_gen(cap) == (limits_gen & CAP_GEN_MASK);
 }
 
-/** Deal a counter under the current limits, unless that was done. Call it before using its cap. */
+/** Allocate a counter under the current limits, unless that was done. Call it before using its
+ * cap. */
 void caps_revalidate_slow(const struct segment *segment, uint32_t index);
 static inline void caps_revalidate(const struct segment *segment, uint32_t index) {
     /* acquire: the new cap is visible */
@@ -148,7 +149,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
  * unchanged there; or a limit of this node alone, which does not matter to other nodes. */
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index);
 
-/** Put the pending rule set in force. Counters that it deals differently start again from their
+/** Put the pending rule set in force. Counters that it allocates differently start again from their
  * base share, without a record. Continues where a predecessor died. */
 void caps_commit(const struct segment *segment);
 

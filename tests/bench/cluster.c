@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* slot-bench-cluster CONFIG NAME DIRECTORY: create a cluster member's segment like the bridge, with
- * a session of one hour, and end. Workers then have the opening deal. */
+ * a session of one hour, and end. Workers then have the initial allocation. */
 #include <stdio.h>
 #include <stdlib.h>
 

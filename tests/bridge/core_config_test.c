@@ -55,7 +55,7 @@ static void test_members_come_and_go(void **state) {
 
 static double unheard_commit(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)from;
-    bool tells = (message->type == CORE_SEND_DEAL && message->deal.epoch == 2) ||
+    bool tells = (message->type == CORE_SEND_ALLOCATION && message->allocation.epoch == 2) ||
                  (message->type == CORE_SEND_HEARTBEAT && message->heartbeat.epoch == 2);
     return to == 2 && tells && now(sim) < 12 ? -1 : 0;
 }
@@ -164,7 +164,8 @@ static void test_a_wrong_file_is_replaced_and_withdrawn(void **state) {
 
 static double no_agreement_for_2(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)from;
-    return now(sim) < 12 && to == 2 && message->type == CORE_SEND_DEAL && message->deal.agreed != 0
+    return now(sim) < 12 && to == 2 && message->type == CORE_SEND_ALLOCATION &&
+                   message->allocation.agreed != 0
                ? -1
                : 0;
 }

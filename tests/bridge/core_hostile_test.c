@@ -19,9 +19,9 @@ static const uint64_t hash[MEMBERS] = {11, 22, 33};
 struct fuzz {
     struct core *core;
     uint64_t random, now;
-    struct core_term term; /* of the last deal that the core sent */
+    struct core_term term; /* of the last allocation message that the core sent */
     struct core_vote_request asked;
-    uint64_t deal_time;
+    uint64_t allocation_time;
 };
 
 static struct core_options options_of(void) {
@@ -77,9 +77,9 @@ static void drain(struct fuzz *fuzz) {
             core_scan_begin(fuzz->core, fuzz->now);
             core_scan_done(fuzz->core, fuzz->now, chance(fuzz, 2) == 0);
             break;
-        case CORE_SEND_DEAL:
-            fuzz->term = action->deal->term;
-            fuzz->deal_time = action->deal->time;
+        case CORE_SEND_ALLOCATION:
+            fuzz->term = action->allocation->term;
+            fuzz->allocation_time = action->allocation->time;
             break;
         case CORE_SEND_VOTE_REQUEST:
             fuzz->asked = action->vote_request;
@@ -125,7 +125,7 @@ static void send_heartbeat(struct fuzz *fuzz) {
                                        .vouched = (uint32_t)chance(fuzz, 3),
                                        .vouched_dead = hash,
                                        .echo_term = some_term(fuzz),
-                                       .echo_time = odd(fuzz, fuzz->deal_time),
+                                       .echo_time = odd(fuzz, fuzz->allocation_time),
                                        .age = odd(fuzz, 1000),
                                        .join = (enum core_join)chance(fuzz, 6),
                                        .leaving = chance(fuzz, 10) == 0,
@@ -135,7 +135,7 @@ static void send_heartbeat(struct fuzz *fuzz) {
     core_on_heartbeat(fuzz->core, fuzz->now, &heartbeat);
 }
 
-static void send_deal(struct fuzz *fuzz) {
+static void send_allocation(struct fuzz *fuzz) {
     struct core_grant grant[KEYS + 8];
     uint32_t contended[KEYS];
     struct core_part part[2] = {{0}};
@@ -158,21 +158,21 @@ static void send_deal(struct fuzz *fuzz) {
                                      .grants = (uint32_t)chance(fuzz, KEYS + 8),
                                      .grant = grant};
     }
-    struct core_deal deal = {.from = hash[1 + chance(fuzz, 2)],
-                             .term = term,
-                             .time = odd(fuzz, fuzz->now),
-                             .since = odd(fuzz, fuzz->now),
-                             .epoch = odd(fuzz, 1),
-                             .epoch_digest = odd(fuzz, 1),
-                             .agreed = odd(fuzz, 2),
-                             .agreed_digest = odd(fuzz, 2),
-                             .minority = chance(fuzz, 10) == 0,
-                             .whole = chance(fuzz, 2) == 0,
-                             .contended = KEYS,
-                             .contended_key = contended,
-                             .parts = 2,
-                             .part = part};
-    core_on_deal(fuzz->core, fuzz->now, &deal);
+    struct core_allocation allocation = {.from = hash[1 + chance(fuzz, 2)],
+                                         .term = term,
+                                         .time = odd(fuzz, fuzz->now),
+                                         .since = odd(fuzz, fuzz->now),
+                                         .epoch = odd(fuzz, 1),
+                                         .epoch_digest = odd(fuzz, 1),
+                                         .agreed = odd(fuzz, 2),
+                                         .agreed_digest = odd(fuzz, 2),
+                                         .minority = chance(fuzz, 10) == 0,
+                                         .whole = chance(fuzz, 2) == 0,
+                                         .contended = KEYS,
+                                         .contended_key = contended,
+                                         .parts = 2,
+                                         .part = part};
+    core_on_allocation(fuzz->core, fuzz->now, &allocation);
 }
 
 static void send_votes(struct fuzz *fuzz) {
@@ -209,7 +209,7 @@ static void fuzz_one(uint64_t seed) {
             break;
         case 1:
             if (chance(&fuzz, 10) == 0) {
-                send_deal(&fuzz);
+                send_allocation(&fuzz);
             }
             break;
         case 2:

@@ -197,10 +197,10 @@ static void bad_records(void **state) {
     assert_int_equal(decode_record(f, &record), WIRE_ENAME);
 }
 
-static void bad_deals(void **state) {
+static void bad_allocations(void **state) {
     struct pair *f = *state;
     Wire__Envelope envelope;
-    Wire__Deal deal = WIRE__DEAL__INIT;
+    Wire__Deal allocation = WIRE__DEAL__INIT;
     Wire__Part part = WIRE__PART__INIT;
     Wire__Grant grant = WIRE__GRANT__INIT;
     Wire__Part *parts[] = {&part, &part};
@@ -209,13 +209,13 @@ static void bad_deals(void **state) {
     uint32_t contended[] = {0, 1};
     envelope_of(&envelope);
     envelope.body_case = WIRE__ENVELOPE__BODY_DEAL;
-    envelope.deal = &deal;
-    deal.n_counter = 2;
-    deal.counter = names;
-    deal.n_contended = 2;
-    deal.contended = contended;
-    deal.n_part = 2; /* two parts for this node: the first one counts */
-    deal.part = parts;
+    envelope.deal = &allocation;
+    allocation.n_counter = 2;
+    allocation.counter = names;
+    allocation.n_contended = 2;
+    allocation.contended = contended;
+    allocation.n_part = 2; /* two parts for this node: the first one counts */
+    allocation.part = parts;
     part.to = hash_of(SELF_NAME);
     part.n_grant = 1;
     part.grant = grants;
@@ -359,7 +359,7 @@ int main(void) {
         cmocka_unit_test_setup_teardown(foreign, set_up, tear_down),
         cmocka_unit_test_setup_teardown(other_senders, set_up, tear_down),
         cmocka_unit_test_setup_teardown(bad_records, set_up, tear_down),
-        cmocka_unit_test_setup_teardown(bad_deals, set_up, tear_down),
+        cmocka_unit_test_setup_teardown(bad_allocations, set_up, tear_down),
         cmocka_unit_test_setup_teardown(bad_refusals, set_up, tear_down),
         cmocka_unit_test_setup_teardown(bad_fragments, set_up, tear_down),
         cmocka_unit_test_setup_teardown(nested_fragments, set_up, tear_down),

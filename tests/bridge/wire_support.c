@@ -11,7 +11,7 @@
 #include "conf/cluster/base_share.h"
 
 uint64_t hash_of(const char *name) {
-    return deal_hash(name, strlen(name));
+    return name_hash(name, strlen(name));
 }
 
 static bool key_of(void *context, const char *name, int32_t limit, uint32_t *key) {
@@ -112,7 +112,7 @@ static void sample_heartbeat(struct name_table *table, struct core_heartbeat *to
     };
 }
 
-static void sample_deal(struct name_table *table, struct core_deal *to) {
+static void sample_allocation(struct name_table *table, struct core_allocation *to) {
     static uint32_t contended[2];
     static struct core_grant grant[2];
     static struct core_part part[2];
@@ -130,22 +130,22 @@ static void sample_deal(struct name_table *table, struct core_deal *to) {
                                  .processed = UINT64_C(0x8000000000000005),
                                  .grants = 2,
                                  .grant = grant};
-    *to = (struct core_deal){.from = hash_of(PEER_NAME),
-                             .term = {26, 27},
-                             .time = 28,
-                             .since = 27,
-                             .starts_known = true,
-                             .gone = 32,
-                             .epoch = 29,
-                             .epoch_digest = 30,
-                             .agreed = 31,
-                             .agreed_digest = 0xb123456789abcdefU,
-                             .minority = true,
-                             .whole = true,
-                             .contended = 2,
-                             .contended_key = contended,
-                             .parts = 2,
-                             .part = part};
+    *to = (struct core_allocation){.from = hash_of(PEER_NAME),
+                                   .term = {26, 27},
+                                   .time = 28,
+                                   .since = 27,
+                                   .starts_known = true,
+                                   .gone = 32,
+                                   .epoch = 29,
+                                   .epoch_digest = 30,
+                                   .agreed = 31,
+                                   .agreed_digest = 0xb123456789abcdefU,
+                                   .minority = true,
+                                   .whole = true,
+                                   .contended = 2,
+                                   .contended_key = contended,
+                                   .parts = 2,
+                                   .part = part};
 }
 
 void sample(enum wire_kind kind, struct name_table *table, struct wire_message *out) {
@@ -159,7 +159,7 @@ void sample(enum wire_kind kind, struct name_table *table, struct wire_message *
         sample_heartbeat(table, &out->heartbeat);
         break;
     case WIRE_DEAL:
-        sample_deal(table, &out->deal);
+        sample_allocation(table, &out->allocation);
         break;
     case WIRE_VOTE_REQUEST:
         out->vote_request =
@@ -205,9 +205,9 @@ void expect_same(struct pair *pair, struct wire_message *message, const struct w
     const uint64_t *from = has_sender ? &back->heartbeat.from : &nobody; /* the first of them all */
     assert_int_equal(back->kind, message->kind);
     assert_int_equal(*from, has_sender ? hash_of(PEER_NAME) : 0);
-    if (message->kind == WIRE_DEAL && message->deal.parts > 0) {
-        message->deal.part += message->deal.parts - 1;
-        message->deal.parts = 1;
+    if (message->kind == WIRE_DEAL && message->allocation.parts > 0) {
+        message->allocation.part += message->allocation.parts - 1;
+        message->allocation.parts = 1;
     }
     assert_int_equal(wire_encode(&pair->encoder, message, &pair->our_names, sent_add, &pair->sent),
                      0);

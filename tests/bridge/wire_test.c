@@ -141,15 +141,15 @@ static void quota_fields(void **state) {
     assert_true(back.heartbeat.served == 3 && back.heartbeat.lost_state &&
                 back.heartbeat.all_rates);
     sample(WIRE_DEAL, &f->ours, &message);
-    message.deal.offline = note;
-    message.deal.offline_held = held;
+    message.allocation.offline = note;
+    message.allocation.offline_held = held;
     encode(f, &message);
     assert_int_equal(
         wire_decode(f->decoder, f->sent.bytes[1], f->sent.size[1], &f->their_names, true, &back),
         WIRE_OK);
-    assert_memory_equal(&back.deal.offline, &note, sizeof note);
-    assert_memory_equal(back.deal.offline_held, held, sizeof held);
-    assert_false(back.deal.incomplete);
+    assert_memory_equal(&back.allocation.offline, &note, sizeof note);
+    assert_memory_equal(back.allocation.offline_held, held, sizeof held);
+    assert_false(back.allocation.incomplete);
 }
 
 /* Only the coordinator decodes records, because that creates keys. */
@@ -186,9 +186,9 @@ static void no_keys_left(void **state) {
     assert_int_equal(
         wire_decode(f->decoder, f->sent.bytes[1], f->sent.size[1], &f->their_names, true, &back),
         WIRE_OK);
-    assert_true(back.deal.part->incomplete);
-    assert_int_equal(back.deal.part->grants, 1); /* host:mx.example.com has a key already */
-    assert_int_equal(back.deal.contended, 0);
+    assert_true(back.allocation.part->incomplete);
+    assert_int_equal(back.allocation.part->grants, 1); /* host:mx.example.com has a key already */
+    assert_int_equal(back.allocation.contended, 0);
 }
 
 /* A key without a name is an error of the caller: nothing is sent. */
@@ -201,8 +201,8 @@ static void unknown_key(void **state) {
     assert_int_equal(wire_encode(&f->encoder, &message, &f->our_names, sent_add, &f->sent), -1);
     uint32_t contended = 6;
     message = (struct wire_message){.kind = WIRE_DEAL};
-    message.deal.contended = 1;
-    message.deal.contended_key = &contended;
+    message.allocation.contended = 1;
+    message.allocation.contended_key = &contended;
     assert_int_equal(wire_encode(&f->encoder, &message, &f->our_names, sent_add, &f->sent), -1);
     assert_int_equal(f->sent.count, 0);
 }

@@ -34,7 +34,7 @@ enum { CONNECTIONS = sizeof connections / sizeof *connections };
 
 /* Call all functions that read a block. */
 static void read_all(const struct ruleset *rules) {
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self = 0;
     for (int i = 0; i < CONNECTIONS; i++) {
         struct ruleset_matches all;
@@ -159,7 +159,7 @@ TEST(random_bytes) {
 
 TEST(no_block_at_all) {
     struct ruleset_matches match;
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self = 7;
     const struct ruleset none = {NULL, 0};
     read_all(&none);

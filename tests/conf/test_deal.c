@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The opening deal: the base shares of all members add up to the limit, and every member computes
- * the same. */
+/* The initial allocation: the base shares of all members add up to the limit, and every member
+ * computes the same. */
 #include "tests/conf/support.h"
 
 #include <stdio.h>
@@ -8,19 +8,19 @@
 
 #include "conf/cluster/base_share.h"
 
-static void fill(struct deal_members *members, uint32_t count, uint32_t percent) {
-    *members = (struct deal_members){.count = count, .reserve_percent = percent};
+static void fill(struct share_holders *members, uint32_t count, uint32_t percent) {
+    *members = (struct share_holders){.count = count, .reserve_percent = percent};
     for (uint32_t i = 0; i < count; i++) {
         char name[16];
         const int length = snprintf(name, sizeof name, "mta%u", i);
-        members->hash[i] = deal_hash(name, (size_t)length);
+        members->hash[i] = name_hash(name, (size_t)length);
     }
 }
 
 TEST(base_shares_sum_to_the_limit) {
     static const int32_t big[] = {1000, 4095, 65535, 1000003, CONF_LIMIT_MAX};
     for (uint32_t count = 1; count <= CONF_MEMBERS_MAX; count++) {
-        struct deal_members members;
+        struct share_holders members;
         fill(&members, count, 100);
         for (int32_t i = 0; i < 205; i++) {
             const int32_t limit = i < 200 ? i : big[i - 200];
@@ -49,8 +49,8 @@ TEST(base_shares_sum_to_the_limit) {
 }
 
 TEST(the_order_of_the_list_does_not_matter) {
-    struct deal_members members;
-    struct deal_members turned;
+    struct share_holders members;
+    struct share_holders turned;
     fill(&members, 7, 25);
     turned = members;
     for (uint32_t i = 0; i < 7; i++) {
@@ -68,13 +68,13 @@ TEST(the_order_of_the_list_does_not_matter) {
  * range is more than six standard deviations (40) wide on each side, and the result is always the
  * same. */
 TEST(remainders_go_to_different_members) {
-    struct deal_members members;
+    struct share_holders members;
     fill(&members, 5, 25);
     int won[5] = {0};
     for (int counter = 0; counter < 10000; counter++) {
         char name[32];
         const int length = snprintf(name, sizeof name, "domain:d%d.example", counter);
-        const uint64_t hash = deal_hash(name, (size_t)length);
+        const uint64_t hash = name_hash(name, (size_t)length);
         for (uint32_t i = 0; i < 5; i++) {
             won[i] += base_share_of(&members, members.hash[i], hash, 1);
         }
@@ -86,8 +86,8 @@ TEST(remainders_go_to_different_members) {
 
 /* Rendezvous hashing: if one member is removed, the others keep what they had. */
 TEST(a_member_less_moves_only_its_own) {
-    struct deal_members all;
-    struct deal_members rest;
+    struct share_holders all;
+    struct share_holders rest;
     fill(&all, 6, 25);
     fill(&rest, 5, 25);
     for (uint64_t counter = 1; counter < 1000; counter++) {
@@ -100,7 +100,7 @@ TEST(a_member_less_moves_only_its_own) {
 
 /* Return the most slots that all members but one can have more after a raise. Each of them may be
  * at its base share, or cut off with its reserve. */
-static int32_t most_growth(const struct deal_members *members, int32_t from, int32_t to) {
+static int32_t most_growth(const struct share_holders *members, int32_t from, int32_t to) {
     int32_t sum = 0;
     int32_t least = INT32_MAX;
     for (uint32_t i = 0; i < members->count; i++) {
@@ -121,32 +121,32 @@ static int32_t most_growth(const struct deal_members *members, int32_t from, int
  * must fit into what is added. */
 TEST(a_raise_has_room_for_all) {
     static const uint32_t percents[] = {0, 25, 50, 100};
-    struct deal_members members;
+    struct share_holders members;
     for (uint32_t count = 1; count <= 9; count++) {
         for (int i = 0; i < 4; i++) {
             fill(&members, count, percents[i]);
             for (int32_t from = 0; from <= 60; from++) {
-                assert_false(deal_is_raise(&members, from, from));
-                assert_false(deal_is_raise(&members, from + 1, from));
+                assert_false(raise_keeps_shares(&members, from, from));
+                assert_false(raise_keeps_shares(&members, from + 1, from));
                 for (int32_t to = from + 1; to <= 90; to++) {
-                    assert_int_equal(deal_is_raise(&members, from, to),
+                    assert_int_equal(raise_keeps_shares(&members, from, to),
                                      most_growth(&members, from, to) <= to - from);
                 }
             }
         }
     }
-    assert_false(deal_is_raise(&members, -1, 10));
-    assert_false(deal_is_raise(&members, 10, CONF_LIMIT_MAX));
+    assert_false(raise_keeps_shares(&members, -1, 10));
+    assert_false(raise_keeps_shares(&members, 10, CONF_LIMIT_MAX));
 }
 
 TEST(unlimited_strangers_and_empty_lists) {
-    struct deal_members members;
+    struct share_holders members;
     fill(&members, 3, 25);
     assert_int_equal(base_share_of(&members, members.hash[0], 1, -1), -1);
     assert_int_equal(base_reserve_of(&members, members.hash[0], -1), -1);
     assert_int_equal(base_share_of(&members, 0, 1, 100), 0);
     assert_int_equal(base_reserve_of(&members, 0, 100), 0);
-    assert_int_equal(base_share_of(&members, deal_hash("other", 5), 1, 100), 0);
+    assert_int_equal(base_share_of(&members, name_hash("other", 5), 1, 100), 0);
     members.count = 0;
     assert_int_equal(base_share_of(&members, members.hash[0], 1, 100), 0);
     assert_int_equal(base_reserve_of(&members, members.hash[0], 100), 0);
@@ -154,12 +154,12 @@ TEST(unlimited_strangers_and_empty_lists) {
 
 /* Nodes of different versions must agree, so these numbers must never change. */
 TEST(hashes_and_base_shares_are_fixed) {
-    struct deal_members members;
+    struct share_holders members;
     fill(&members, 3, 25);
-    assert_int_equal(deal_hash("", 0), UINT64_C(0x2d06800538d394c2));
-    assert_int_equal(deal_hash("mta1", 4), UINT64_C(0x88ca7ca5920eefa5));
-    assert_int_equal(deal_hash("domain:yahoo.com", 16), UINT64_C(0x87048aa1fd4116f2));
-    const uint64_t counter = deal_hash("domain:yahoo.com", 16);
+    assert_int_equal(name_hash("", 0), UINT64_C(0x2d06800538d394c2));
+    assert_int_equal(name_hash("mta1", 4), UINT64_C(0x88ca7ca5920eefa5));
+    assert_int_equal(name_hash("domain:yahoo.com", 16), UINT64_C(0x87048aa1fd4116f2));
+    const uint64_t counter = name_hash("domain:yahoo.com", 16);
     assert_int_equal(base_share_of(&members, members.hash[0], counter, 10), 3);
     assert_int_equal(base_share_of(&members, members.hash[1], counter, 10), 3);
     assert_int_equal(base_share_of(&members, members.hash[2], counter, 10), 4);

@@ -333,7 +333,7 @@ TEST(the_most_members) {
 
 TEST(a_rule_set_tells_what_it_was_made_of) {
     struct ruleset rules = support_rules(THREE "witness d = tcp://10.0.0.4:7946\n");
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self = 0;
     assert_string_equal(ruleset_about(&rules).node, "b");
     assert_int_equal(strncmp(ruleset_about(&rules).file, "/tmp/", 5), 0);
@@ -346,8 +346,8 @@ TEST(a_rule_set_tells_what_it_was_made_of) {
     assert_int_equal(ruleset_members(&rules, &members, &self), SLOTSHARE_OK);
     assert_int_equal(members.count, 3);
     assert_int_equal(members.reserve_percent, 25);
-    assert_int_equal(members.hash[0], deal_hash("a", 1));
-    assert_int_equal(self, deal_hash("b", 1));
+    assert_int_equal(members.hash[0], name_hash("a", 1));
+    assert_int_equal(self, name_hash("b", 1));
 
     rules = support_rules(
         "[node]\nname = w\n[cluster]\ntls = off\ninsecure = yes\nmember a = tcp://a:1\n"

@@ -33,7 +33,7 @@ static void read_once(const struct ruleset *rules, const struct slotshare_connec
     struct ruleset_matches all;
     struct ruleset_match again;
     struct ruleset_step step[6];
-    struct deal_members members;
+    struct share_holders members;
     uint64_t self = 0;
     if (ruleset_resolve(rules, connection, false, &all) == SLOTSHARE_OK) {
         const struct ruleset_match match = all.match[0];

@@ -52,7 +52,7 @@ void cluster_begin(struct cluster *cluster, struct input *input, int nodes, unsi
     static const int32_t limits[] = {3, 16, 40, 1};
     uint8_t choice = input_byte(input);
     uint32_t percent = percent_of(choice);
-    struct deal_members deal = {.count = (uint32_t)nodes, .reserve_percent = percent};
+    struct share_holders allocation = {.count = (uint32_t)nodes, .reserve_percent = percent};
 
     memset(cluster, 0, offsetof(struct cluster, post));
     cluster->now = BEGIN_MS;
@@ -62,7 +62,7 @@ void cluster_begin(struct cluster *cluster, struct input *input, int nodes, unsi
     for (int i = 0; i < nodes; i++) {
         /* The liar can have any position in the order of candidates. */
         int place = (i + choice / 16) % nodes;
-        cluster->host[i].hash = deal.hash[i] = 1000 + (uint64_t)place;
+        cluster->host[i].hash = allocation.hash[i] = 1000 + (uint64_t)place;
         cluster->host[i].boot = 50 + (uint64_t)i;
     }
     for (int file = 0; file < FILES; file++) {
@@ -78,7 +78,7 @@ void cluster_begin(struct cluster *cluster, struct input *input, int nodes, unsi
             cluster->limit[file][key] = limits[(choice / 4 + key + file) % 4];
         }
     }
-    cluster->deal = deal;
+    cluster->allocation = allocation;
     cluster->lore.epoch = cluster->lore.epoch_digest = 1;
     for (int i = 0; i < nodes; i++) {
         struct host *host = &cluster->host[i];
@@ -91,8 +91,8 @@ void cluster_begin(struct cluster *cluster, struct input *input, int nodes, unsi
             for (int file = 0; file < FILES; file++) {
                 int32_t limit = cluster->limit[file][key];
                 host->base_share[file][key] =
-                    base_share_of(&deal, host->hash, KEY_HASH + (uint64_t)key, limit);
-                host->reserve[file][key] = base_reserve_of(&deal, host->hash, limit);
+                    base_share_of(&allocation, host->hash, KEY_HASH + (uint64_t)key, limit);
+                host->reserve[file][key] = base_reserve_of(&allocation, host->hash, limit);
             }
         }
         define(cluster, host);
@@ -131,7 +131,7 @@ static int32_t own_part(const struct cluster *cluster, const struct host *host, 
 /* Return true if the share of a counter ends when this host commits the file. */
 static bool changes(const struct cluster *cluster, const struct host *host, int file, int key) {
     int32_t from = cluster->limit[host->file][key], to = cluster->limit[file][key];
-    return from != to && !deal_is_raise(&cluster->deal, from, to);
+    return from != to && !raise_keeps_shares(&cluster->allocation, from, to);
 }
 
 static int32_t cap_of(const struct cluster *cluster, const struct host *host, int key) {
@@ -241,7 +241,7 @@ static void perform(struct cluster *cluster, int at) {
             commit(cluster, host, action->commit.digest);
             break;
         case CORE_SEND_HEARTBEAT:
-        case CORE_SEND_DEAL:
+        case CORE_SEND_ALLOCATION:
         case CORE_SEND_VOTE:
         case CORE_SEND_VOTE_REQUEST:
             cluster_publish(cluster, at, action);
@@ -275,7 +275,7 @@ static void feed(struct cluster *cluster, int at) {
 
 /* The liar's own core sends the messages that are not lies. */
 static bool runs(const struct cluster *cluster, int at) {
-    return honest(cluster, at) || cluster->lies != (LIES_REPORTS | LIES_VOTES | LIES_DEALS);
+    return honest(cluster, at) || cluster->lies != (LIES_REPORTS | LIES_VOTES | LIES_ALLOCATIONS);
 }
 
 static void run_due(struct cluster *cluster) {

@@ -12,14 +12,14 @@ static void copy_in(struct message *to, const struct core_action *action) {
         for (uint32_t i = 0; i < to->heartbeat.vouched; i++) {
             to->vouched[i] = action->heartbeat->vouched_dead[i];
         }
-    } else if (action->type == CORE_SEND_DEAL) {
-        to->deal = *action->deal;
-        must(to->deal.parts <= NODES_MAX && to->deal.contended <= KEYS, "a deal");
-        for (uint32_t i = 0; i < to->deal.contended; i++) {
-            to->contended[i] = action->deal->contended_key[i];
+    } else if (action->type == CORE_SEND_ALLOCATION) {
+        to->allocation = *action->allocation;
+        must(to->allocation.parts <= NODES_MAX && to->allocation.contended <= KEYS, "a deal");
+        for (uint32_t i = 0; i < to->allocation.contended; i++) {
+            to->contended[i] = action->allocation->contended_key[i];
         }
-        for (uint32_t i = 0; i < to->deal.parts; i++) {
-            to->part[i] = action->deal->part[i];
+        for (uint32_t i = 0; i < to->allocation.parts; i++) {
+            to->part[i] = action->allocation->part[i];
             must(to->part[i].grants <= KEYS, "grants");
             for (uint32_t g = 0; g < to->part[i].grants; g++) {
                 to->grant[i][g] = to->part[i].grant[g];
@@ -37,9 +37,9 @@ void cluster_mend(struct message *message) {
     if (message->type == CORE_SEND_HEARTBEAT) {
         message->heartbeat.record = message->record;
         message->heartbeat.vouched_dead = message->vouched;
-    } else if (message->type == CORE_SEND_DEAL) {
-        message->deal.contended_key = message->contended;
-        message->deal.part = message->part;
+    } else if (message->type == CORE_SEND_ALLOCATION) {
+        message->allocation.contended_key = message->contended;
+        message->allocation.part = message->part;
         for (int i = 0; i < NODES_MAX; i++) {
             message->part[i].grant = message->grant[i];
         }
@@ -60,10 +60,10 @@ static void listen(struct cluster *cluster, int from, const struct message *mess
         lore->ready_digest = said->ready_digest;
     } else if (message->type == CORE_SEND_VOTE_REQUEST) {
         lore->request = message->vote_request;
-    } else if (message->type == CORE_SEND_DEAL) {
-        lore->term = message->deal.term;
-        lore->deal_time = message->deal.time;
-        for (uint32_t i = 0; i < message->deal.parts; i++) {
+    } else if (message->type == CORE_SEND_ALLOCATION) {
+        lore->term = message->allocation.term;
+        lore->allocation_time = message->allocation.time;
+        for (uint32_t i = 0; i < message->allocation.parts; i++) {
             const struct core_part *part = &message->part[i];
             for (int node = 0; node < cluster->nodes; node++) {
                 if (cluster->host[node].hash == part->to) {
@@ -102,9 +102,9 @@ static void post(struct cluster *cluster, int from, int to, const struct message
 
 void cluster_publish(struct cluster *cluster, int from, const struct core_action *action) {
     static struct message message;
-    unsigned lies = action->type == CORE_SEND_HEARTBEAT ? LIES_REPORTS
-                    : action->type == CORE_SEND_DEAL    ? LIES_DEALS
-                                                        : LIES_VOTES;
+    unsigned lies = action->type == CORE_SEND_HEARTBEAT    ? LIES_REPORTS
+                    : action->type == CORE_SEND_ALLOCATION ? LIES_ALLOCATIONS
+                                                           : LIES_VOTES;
 
     copy_in(&message, action);
     cluster_mend(&message);
@@ -120,8 +120,8 @@ void cluster_publish(struct cluster *cluster, int from, const struct core_action
 void cluster_hand_over(struct core *core, uint64_t now, const struct message *message) {
     if (message->type == CORE_SEND_HEARTBEAT) {
         core_on_heartbeat(core, now, &message->heartbeat);
-    } else if (message->type == CORE_SEND_DEAL) {
-        core_on_deal(core, now, &message->deal);
+    } else if (message->type == CORE_SEND_ALLOCATION) {
+        core_on_allocation(core, now, &message->allocation);
     } else if (message->type == CORE_SEND_VOTE) {
         core_on_vote(core, now, &message->vote);
     } else {

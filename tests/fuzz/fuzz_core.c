@@ -36,10 +36,11 @@ static void promise(struct lonely *lonely) {
 static void learn(struct lonely *lonely, const struct core_action *action) {
     struct lore *lore = &lonely->cluster.lore;
 
-    if (action->type == CORE_SEND_DEAL) {
-        lore->term = action->deal->term;
-        lore->deal_time = action->deal->time;
-        must(action->deal->parts <= CORE_MEMBERS_MAX && action->deal->contended <= KEYS, "a deal");
+    if (action->type == CORE_SEND_ALLOCATION) {
+        lore->term = action->allocation->term;
+        lore->allocation_time = action->allocation->time;
+        must(action->allocation->parts <= CORE_MEMBERS_MAX && action->allocation->contended <= KEYS,
+             "a deal");
     } else if (action->type == CORE_SEND_VOTE_REQUEST) {
         lore->request = action->vote_request;
     } else if (action->type == CORE_SEND_HEARTBEAT) {
@@ -132,7 +133,7 @@ static void begin(struct lonely *lonely, const uint8_t *data, size_t size) {
     struct cluster *cluster = &lonely->cluster;
     cluster->now = 100000;
     cluster->nodes = MEMBERS;
-    cluster->lies = LIES_REPORTS | LIES_VOTES | LIES_DEALS;
+    cluster->lies = LIES_REPORTS | LIES_VOTES | LIES_ALLOCATIONS;
     cluster->limit[0][0] = 3;
     cluster->limit[0][1] = 40;
     for (uint32_t i = 0; i < CORE_MEMBERS_MAX; i++) {

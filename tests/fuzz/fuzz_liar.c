@@ -5,7 +5,7 @@
  * - only reports: all honest hosts together keep the limit, with any faults of the network
  * - also votes, candidacies, and claims that others are dead: the same, if the network delivers the
  *   messages between the others
- * - the same with faults, or also deals: each host alone keeps the limit
+ * - the same with faults, or also allocation messages: each host alone keeps the limit
  *
  * When a second file with other limits was loaded somewhere, the higher limit of both applies. */
 #include "tests/fuzz/cluster.h"
@@ -13,8 +13,9 @@
 enum { STEPS_MAX = 160 };
 
 static void check(const struct cluster *cluster) {
-    const bool votes = (cluster->lies & LIES_VOTES) != 0, deals = (cluster->lies & LIES_DEALS) != 0;
-    const bool together = !deals && (!votes || cluster->whole);
+    const bool votes = (cluster->lies & LIES_VOTES) != 0,
+               allocations = (cluster->lies & LIES_ALLOCATIONS) != 0;
+    const bool together = !allocations && (!votes || cluster->whole);
     for (int key = 0; key < KEYS; key++) {
         const int32_t first = cluster->limit[0][key], second = cluster->limit[1][key];
         int32_t limit = cluster->second && second > first ? second : first;
@@ -31,7 +32,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct input input = {data, size};
     uint8_t choice = input_byte(&input);
     static const unsigned lies[] = {LIES_REPORTS, LIES_REPORTS | LIES_VOTES,
-                                    LIES_REPORTS | LIES_VOTES | LIES_DEALS,
+                                    LIES_REPORTS | LIES_VOTES | LIES_ALLOCATIONS,
                                     LIES_REPORTS | LIES_VOTES};
 
     cluster_begin(&cluster, &input, 3 + choice / 4 % 3, lies[choice % 4], choice % 4 == 1);

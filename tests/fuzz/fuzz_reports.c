@@ -78,7 +78,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     char *text = strndup((const char *)data, size);
     must(text != NULL, "out of memory");
 
-    reports_receive(bridge, daemon_member(bridge, deal_hash("b", 1)), text);
+    reports_receive(bridge, daemon_member(bridge, name_hash("b", 1)), text);
     status_publish(bridge);
     check_posted();
     free(reports_text(bridge));

@@ -63,7 +63,7 @@ static void again(const struct wire_message *message, const struct wire_names *n
     static struct said first, second;
     struct wire_message out;
     struct wire_encoder encoder = {CLUSTER, PEER, 0};
-    struct wire_decoder *decoder = wire_decoder_create(CLUSTER, PEER, deal_hash(SELF, 4));
+    struct wire_decoder *decoder = wire_decoder_create(CLUSTER, PEER, name_hash(SELF, 4));
 
     must(decoder != NULL, "out of memory");
     first.count = second.count = 0;
@@ -125,7 +125,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     static uint8_t made[8192];
     struct input input = {data, size};
     const struct wire_names names = {.context = &table, .key = key_of, .name = name_of};
-    struct wire_decoder *decoder = wire_decoder_create(CLUSTER, PEER, deal_hash(SELF, 4));
+    struct wire_decoder *decoder = wire_decoder_create(CLUSTER, PEER, name_hash(SELF, 4));
 
     must(decoder != NULL, "out of memory");
     table.count = 0;

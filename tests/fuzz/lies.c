@@ -61,7 +61,7 @@ static void heartbeat(const struct cluster *cluster, struct input *input, int fr
         .ready_digest = tell(input, lore->ready_digest),
         .vouched_dead = out->vouched,
         .echo_term = term(input, lore->term),
-        .echo_time = tell(input, lore->deal_time),
+        .echo_time = tell(input, lore->allocation_time),
         .age = tell(input, 1000),
         .join = (enum core_join)(flags & 3),
         .leaving = (flags & 12) == 12,
@@ -87,24 +87,24 @@ static void heartbeat(const struct cluster *cluster, struct input *input, int fr
     }
 }
 
-static void deal(const struct cluster *cluster, struct input *input, int from,
-                 struct message *out) {
+static void allocation(const struct cluster *cluster, struct input *input, int from,
+                       struct message *out) {
     const struct lore *lore = &cluster->lore;
     uint8_t flags = input_byte(input);
 
-    out->deal = (struct core_deal){.from = cluster->host[from].hash,
-                                   .term = term(input, lore->term),
-                                   .time = tell(input, lore->deal_time + 1),
-                                   .epoch = tell(input, lore->epoch),
-                                   .epoch_digest = tell(input, lore->epoch_digest),
-                                   .agreed = tell(input, lore->ready),
-                                   .agreed_digest = tell(input, lore->proposed),
-                                   .minority = (flags & 3) == 3,
-                                   .whole = (flags & 4) != 0,
-                                   .contended = (flags >> 3) % 4,
-                                   .contended_key = out->contended,
-                                   .parts = (uint32_t)cluster->nodes,
-                                   .part = out->part};
+    out->allocation = (struct core_allocation){.from = cluster->host[from].hash,
+                                               .term = term(input, lore->term),
+                                               .time = tell(input, lore->allocation_time + 1),
+                                               .epoch = tell(input, lore->epoch),
+                                               .epoch_digest = tell(input, lore->epoch_digest),
+                                               .agreed = tell(input, lore->ready),
+                                               .agreed_digest = tell(input, lore->proposed),
+                                               .minority = (flags & 3) == 3,
+                                               .whole = (flags & 4) != 0,
+                                               .contended = (flags >> 3) % 4,
+                                               .contended_key = out->contended,
+                                               .parts = (uint32_t)cluster->nodes,
+                                               .part = out->part};
     for (uint32_t i = 0; i < KEYS_TOLD; i++) {
         out->contended[i] = (uint32_t)tell(input, i % KEYS);
     }
@@ -115,7 +115,7 @@ static void deal(const struct cluster *cluster, struct input *input, int from,
             .boot = cluster->host[i].boot,
             .ack = tell(input, lore->sequence[i]),
             .processed = tell(input, 1),
-            .session = {out->deal.term, tell(input, lore->session[i] + (admission ? 1 : 0))},
+            .session = {out->allocation.term, tell(input, lore->session[i] + (admission ? 1 : 0))},
             .admission = admission,
             .grant_floor = tell(input, 0),
             .grants = (flags >> 6) % 4,
@@ -166,9 +166,9 @@ bool lie(const struct cluster *cluster, struct input *input, int from, struct me
     } else if (kind == 5 && (cluster->lies & LIES_VOTES) != 0) {
         out->type = CORE_SEND_VOTE;
         vote(cluster, input, from, out);
-    } else if (kind > 5 && (cluster->lies & LIES_DEALS) != 0) {
-        out->type = CORE_SEND_DEAL;
-        deal(cluster, input, from, out);
+    } else if (kind > 5 && (cluster->lies & LIES_ALLOCATIONS) != 0) {
+        out->type = CORE_SEND_ALLOCATION;
+        allocation(cluster, input, from, out);
     } else {
         return false;
     }

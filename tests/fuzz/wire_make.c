@@ -45,7 +45,7 @@ static char *name(struct input *input) {
 /* Make a number: mostly a small one, else a limit of a range, the hash of the receiver, or any. */
 static uint64_t number(struct input *input) {
     const uint64_t edges[] = {CONF_LIMIT_MAX, CONF_LIMIT_MAX + 1, INT32_MAX, UINT32_MAX,
-                              deal_hash("mta2", 4)};
+                              name_hash("mta2", 4)};
     const uint8_t choice = input_byte(input);
     return choice < 240   ? choice / 8 % LIST_MAX
            : choice < 250 ? edges[choice % 5]

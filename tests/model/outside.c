@@ -203,21 +203,21 @@ bool ruleset_same_needs(const struct ruleset *one, const struct ruleset *other) 
     return true;
 }
 
-void ruleset_leave_out_absent(const struct ruleset *rules, struct deal_members *members) {
+void ruleset_leave_out_absent(const struct ruleset *rules, struct share_holders *members) {
     (void)rules, (void)members;
 }
 
-uint64_t deal_hash(const char *name, size_t length) {
+uint64_t name_hash(const char *name, size_t length) {
     (void)name;
     return length;
 }
 
-bool deal_same(const struct deal_members *one, const struct deal_members *other) {
+bool share_holders_equal(const struct share_holders *one, const struct share_holders *other) {
     (void)one, (void)other;
     return true;
 }
 
-bool deal_is_raise(const struct deal_members *members, int32_t from, int32_t to) {
+bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to) {
     (void)members;
     return to > from;
 }

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The bridge's part of the segment: the opening deal, the session, shares, and its memory. */
+/* The bridge's part of the segment: the initial allocation, the session, shares, and its memory. */
 
 #include "tests/shm/support.h"
 
@@ -37,7 +37,7 @@ static int take_all(slotshare *handle, slotshare_slot *slot) {
     return taken;
 }
 
-PLACE_TEST(the_opening_deal_adds_up, clustered) {
+PLACE_TEST(the_opening_allocation_adds_up, clustered) {
     int32_t sum[20] = {0};
     for (int node = 1; node <= 3; node++) {
         char text[1024];

@@ -312,7 +312,7 @@ static struct control_counter counter_of(struct control *control) {
 
 /* Takes are compared with the share, or without a session with the reserve. A grant keeps the limit
  * observed. */
-PLACE_TEST(shares_are_dealt_as_if_enforced, CLUSTER(8, no)) {
+PLACE_TEST(shares_are_allocated_as_if_enforced, CLUSTER(8, no)) {
     slotshare_slot slot[9];
     struct control *control = bridge_open(place);
     slotshare *handle;

@@ -299,7 +299,7 @@ PLACE_TEST(a_part_of_the_pending_limit_exceeds_its_base_share, NULL) {
 #define THREE(limit)                                                                               \
     NODE_SMALL CLUSTER_OF_TWO "member mta3 = tcp://127.0.0.1:7003\n[host "                         \
                               "\"one\"]\ncluster_max_outbound_connections = " #limit "\n"
-    const uint64_t grant = DEAL_GRANT_FIRST + DEAL_GRANT_STEP;
+    const uint64_t grant = GRANT_NUMBER_FIRST + GRANT_NUMBER_STEP;
     struct control *control = bridge_open_with(place, place_conf(place, THREE(30)));
     const uint32_t index = find_counter(control, "host:one");
     slotshare *watch = place_watch(place);
@@ -395,8 +395,8 @@ static int32_t share_of(slotshare *watch, const char *name) {
 }
 
 /* A pending set can be replaced or withdrawn. The bridge may have announced the lower share of a
- * counter, so that share rises only later. A counter without a record returns to the opening deal.
- * One with a record keeps the lower share. */
+ * counter, so that share rises only later. A counter without a record returns to the initial
+ * allocation. One with a record keeps the lower share. */
 PLACE_TEST(pending_then_replaced, NULL) {
     char *error = place->error;
     struct conf *eight = place_conf(place, CLUSTER(8));

@@ -541,7 +541,7 @@ static int32_t wanted_beyond(struct control *control, const char *name) {
 }
 
 /* h0 has a reserve of 1 here and a share of 4, h1 a limit of -1, h2 a share of 1. */
-PLACE_TEST(the_bridge_sees_all_that_are_dealt,
+PLACE_TEST(the_bridge_sees_all_that_are_allocated,
            NODE_SMALL CLUSTER_OF_TWO HOST("h0", 8) HOST("h1", -1) HOST("h2", 2)) {
     slotshare_slot slot[2];
     struct control *control = bridge_open(place);

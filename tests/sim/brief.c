@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Runs of about ten seconds, with one counter and the shortest timers. They are dense in how a
- * limit is divided: bursts, limits that are dealt before their commit, take-overs and cut links. */
+ * limit is divided: bursts, limits that are allocated before their commit, take-overs and cut
+ * links. */
 #include "tests/sim/draw.h"
 
 enum { CUT_LINK, SET_WANT, LOAD_FILE, ALL_BUSY, RESET_PEAK, CHECK_FAIR, SET_FIRST };
@@ -152,7 +153,7 @@ static void away(struct draw *draw, double until) {
     }
 }
 
-/* A higher limit is dealt while a node is away. Then it is replaced or withdrawn. */
+/* A higher limit is allocated while a node is away. Then it is replaced or withdrawn. */
 static void raises(struct draw *draw, uint64_t seed, int32_t limit) {
     struct sim *sim = draw->sim;
     int32_t more = (int32_t)((limit != 0 ? limit : 3) * PICK(draw, 2, 3)),

@@ -21,7 +21,7 @@ uint64_t sim_local(struct sim *sim, int node) {
 uint64_t host_key_hash(int key) {
     char name[16];
     int length = snprintf(name, sizeof name, "key%d", key);
-    return deal_hash(name, (size_t)length);
+    return name_hash(name, (size_t)length);
 }
 
 /* ---- rates ----
@@ -55,22 +55,23 @@ void host_on_passed(struct sim *sim, const struct sim_event *event) {
 
 /* ---- the segment, as workers evaluate it, without the core ---- */
 
-void host_deal(struct sim *sim, int node) {
+void host_allocation(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
-    n->dealt_for = n->file_limit + 1;
+    n->allocated_for = n->file_limit + 1;
     for (int i = 0; i < sim->configs; i++) {
         const struct sim_config *c = &sim->config[i];
         for (int key = 0; key < sim->keys; key++) {
             int32_t limit = n->file_limit != 0 ? n->file_limit : c->limit[key];
-            struct deal_members deal = *files_deal(sim, i, key);
+            struct share_holders allocation = *files_allocation(sim, i, key);
             for (int j = 0; c->absent >> j != 0 && !sim->absent_part; j++) {
                 if ((c->absent >> j & 1) != 0) {
-                    deal_leave_out(&deal, sim_name_hash(j));
+                    share_holders_remove(&allocation, sim_name_hash(j));
                 }
             }
-            n->base_share[i + 1][key] = base_share_of(&deal, n->hash, sim->key_hash[key], limit);
-            n->reserve[i + 1][key] = base_reserve_of(&deal, n->hash, limit);
+            n->base_share[i + 1][key] =
+                base_share_of(&allocation, n->hash, sim->key_hash[key], limit);
+            n->reserve[i + 1][key] = base_reserve_of(&allocation, n->hash, limit);
         }
     }
 }
@@ -94,8 +95,8 @@ int32_t node_share(struct sim *sim, int node, int key) {
     const struct sim_segment_counter *counter = &n->counter[key];
     bool valid = sim_local(sim, node) < n->memory.session_end || sim->no_end;
 
-    if (n->dealt_for != n->file_limit + 1) {
-        host_deal(sim, node);
+    if (n->allocated_for != n->file_limit + 1) {
+        host_allocation(sim, node);
     }
     int32_t cap = counter->record ? counter->share : n->base_share[n->config + 1][key];
     cap = valid ? cap : own_part(sim, node, key, cap, n->reserve[n->config + 1][key]);
@@ -107,7 +108,7 @@ int32_t node_share(struct sim *sim, int node, int key) {
         int32_t next = valid ? n->base_share[n->loaded + 1][key] : n->reserve[n->loaded + 1][key];
         const struct sim_config *file = &sim->config[n->loaded];
         if (valid && counter->record && file->leaves_out &&
-            deal_grant_basis(counter->grant) == file->limit[key]) {
+            grant_limit_of(counter->grant) == file->limit[key]) {
             next = file->limit[key];
         }
         cap = next < cap ? next : cap;
@@ -156,10 +157,10 @@ void host_check(struct sim *sim, int key, int node) {
     int32_t limit = sim_allowed(sim, key);
     bool over = sim->total[key] > limit || sim->since[key] > config->limit[key];
 
-    if (over) { /* a higher limit can be dealt before its commit */
-        const int32_t dealt = accounts_limit(sim, key);
-        limit = sim->window[key] == 0 ? dealt : sim_allowed(sim, key);
-        over = sim->total[key] > limit || sim->since[key] > dealt;
+    if (over) { /* a higher limit can be allocated before its commit */
+        const int32_t allocated = accounts_limit(sim, key);
+        limit = sim->window[key] == 0 ? allocated : sim_allowed(sim, key);
+        over = sim->total[key] > limit || sim->since[key] > allocated;
     }
     if (!config->observed[key] && over && sim->over++ == 0) {
         sim->over_at = sim->now;

@@ -15,13 +15,13 @@ static size_t bytes_of(const struct core_action *action) {
         size += action->heartbeat->records * sizeof *action->heartbeat->record;
         size += action->heartbeat->vouched * sizeof *action->heartbeat->vouched_dead;
         size += action->heartbeat->vacant * sizeof *action->heartbeat->vacancy;
-    } else if (action->type == CORE_SEND_DEAL) {
-        size += action->deal->parts * sizeof *action->deal->part;
-        for (uint32_t i = 0; i < action->deal->parts; i++) {
-            size += action->deal->part[i].grants * sizeof *action->deal->part[i].grant;
+    } else if (action->type == CORE_SEND_ALLOCATION) {
+        size += action->allocation->parts * sizeof *action->allocation->part;
+        for (uint32_t i = 0; i < action->allocation->parts; i++) {
+            size += action->allocation->part[i].grants * sizeof *action->allocation->part[i].grant;
         }
-        size += action->deal->contended *
-                (sizeof *action->deal->contended_key + sizeof *action->deal->offline_held);
+        size += action->allocation->contended * (sizeof *action->allocation->contended_key +
+                                                 sizeof *action->allocation->offline_held);
     }
     return size;
 }
@@ -53,19 +53,19 @@ static const void *put(uint8_t **at, const void *from, size_t size) {
     return to;
 }
 
-static void copy_deal(struct core_deal *deal, uint8_t *at) {
+static void copy_allocation(struct core_allocation *allocation, uint8_t *at) {
     struct core_part *parts = (struct core_part *)(void *)at;
-    const struct core_part *from = deal->part;
+    const struct core_part *from = allocation->part;
 
-    deal->part = put(&at, from, deal->parts * sizeof *parts);
-    for (uint32_t i = 0; i < deal->parts; i++) {
+    allocation->part = put(&at, from, allocation->parts * sizeof *parts);
+    for (uint32_t i = 0; i < allocation->parts; i++) {
         parts[i].grant = put(&at, from[i].grant, from[i].grants * sizeof *from[i].grant);
     }
-    deal->contended_key =
-        put(&at, deal->contended_key, deal->contended * sizeof *deal->contended_key);
-    if (deal->offline_held != NULL) {
-        deal->offline_held =
-            put(&at, deal->offline_held, deal->contended * sizeof *deal->offline_held);
+    allocation->contended_key = put(&at, allocation->contended_key,
+                                    allocation->contended * sizeof *allocation->contended_key);
+    if (allocation->offline_held != NULL) {
+        allocation->offline_held = put(&at, allocation->offline_held,
+                                       allocation->contended * sizeof *allocation->offline_held);
     }
 }
 
@@ -87,9 +87,9 @@ static struct sim_message *copy_message(struct sim *sim, const struct core_actio
             put(&behind, message->heartbeat.vacancy,
                 message->heartbeat.vacant * sizeof *message->heartbeat.vacancy);
         break;
-    case CORE_SEND_DEAL:
-        message->deal = *action->deal;
-        copy_deal(&message->deal, behind);
+    case CORE_SEND_ALLOCATION:
+        message->allocation = *action->allocation;
+        copy_allocation(&message->allocation, behind);
         break;
     case CORE_SEND_VOTE_REQUEST:
         message->vote_request = action->vote_request;
@@ -145,7 +145,7 @@ void net_again(struct sim *sim, int to, struct sim_message *message, double s) {
 static void tell(const struct sim *sim, int from, int to, const struct sim_message *message,
                  const char *what, double s) {
     static const char *const kinds[] = {[CORE_SEND_HEARTBEAT] = "heartbeat",
-                                        [CORE_SEND_DEAL] = "deal",
+                                        [CORE_SEND_ALLOCATION] = "deal",
                                         [CORE_SEND_VOTE_REQUEST] = "vote request",
                                         [CORE_SEND_VOTE] = "vote"};
     if (s > 0) {

@@ -98,7 +98,7 @@ void node_create(struct sim *sim, int node, int config, int file) {
     int length = snprintf(name, sizeof name, "node%d", node);
 
     n->exists = true;
-    n->hash = deal_hash(name, (size_t)length);
+    n->hash = name_hash(name, (size_t)length);
     n->random = sim_mix(sim->noise ^ sim_mix(n->hash));
     n->rate = 1 + sim_draw_uniform(&n->random, -.0095, .0095);
     n->offset_us = sim_draw_uniform(&n->random, 1e6, 1e10);
@@ -107,7 +107,7 @@ void node_create(struct sim *sim, int node, int config, int file) {
     n->promise = -1;
     n->file = n->loaded = file;
     sim->top = node >= sim->top ? node + 1 : sim->top;
-    host_deal(sim, node);
+    host_allocation(sim, node);
     new_segment(sim, node);
     start_bridge(sim, node);
 }

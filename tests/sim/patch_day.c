@@ -63,9 +63,9 @@ static void add_file(struct sim *sim, uint64_t members, uint64_t filled, const i
             next->membership.vacant_hash[next->membership.vacant++] = hash;
         }
     }
-    deal_vacate(&next->rates, next->membership.vacant_hash, next->membership.vacant);
+    share_holders_quarantine(&next->rates, next->membership.vacant_hash, next->membership.vacant);
     for (int i = 0; i < sim->top; i++) {
-        host_deal(sim, i);
+        host_allocation(sim, i);
     }
 }
 
@@ -128,8 +128,9 @@ static void reinstall(struct sim *sim, struct day *day, int node) {
     const bool drained = (sim->witnesses & bit(node)) != 0;
     const struct sim_config *config = &sim->config[sim->committed];
 
-    if (is_quiet(sim) && !sim->mixed && (config->mask & bit(node)) != 0 && config->deal.count > 2 &&
-        (!day->calm || drained) && day->wiped == 0 && !day->lowered) {
+    if (is_quiet(sim) && !sim->mixed && (config->mask & bit(node)) != 0 &&
+        config->allocation.count > 2 && (!day->calm || drained) && day->wiped == 0 &&
+        !day->lowered) {
         day->wiped |= bit(node);
         node_bury(sim, node);
     }

@@ -123,9 +123,9 @@ void quotas_strip(const struct sim *sim, int from, int to, struct sim_message *m
         message->heartbeat.served = message->heartbeat.vacant = 0;
         message->heartbeat.offline = (struct core_offline){.id = 0};
         message->heartbeat.all_rates = false;
-    } else if (message->type == CORE_SEND_DEAL) {
-        message->deal.served = 0;
-        message->deal.offline = (struct core_offline){.id = 0};
+    } else if (message->type == CORE_SEND_ALLOCATION) {
+        message->allocation.served = 0;
+        message->allocation.offline = (struct core_offline){.id = 0};
     }
 }
 

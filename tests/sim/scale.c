@@ -55,9 +55,9 @@ static void published(struct sim *sim, int from, const struct core_action *actio
     if (action->type == CORE_SEND_HEARTBEAT) {
         message.kind = WIRE_HEARTBEAT;
         message.heartbeat = *action->heartbeat;
-    } else if (action->type == CORE_SEND_DEAL) {
+    } else if (action->type == CORE_SEND_ALLOCATION) {
         message.kind = WIRE_DEAL;
-        message.deal = *action->deal;
+        message.allocation = *action->allocation;
     } else if (action->type == CORE_SEND_VOTE_REQUEST) {
         message.kind = WIRE_VOTE_REQUEST;
         message.vote_request = action->vote_request;

@@ -59,7 +59,7 @@ static void hungry_all(struct sim *sim) {
 static double all_turns(const struct sim *sim) {
     uint32_t turn = sim->timers.rotation + sim->timers.drain + sim->timers.grace;
 
-    return sim->sets > 0 ? 2e-3 * turn * sim->config[sim->committed].deal.count : 0;
+    return sim->sets > 0 ? 2e-3 * turn * sim->config[sim->committed].allocation.count : 0;
 }
 
 /* Return whether the node wants a connection, and has had none since all nodes want slots. */
@@ -133,11 +133,11 @@ static int32_t within_reach(const struct sim *sim, int key) {
     const struct sim_config *config = &sim->config[sim->committed];
     int32_t left = config->limit[key];
 
-    for (uint32_t i = 0; i < config->deal.count; i++) {
-        uint64_t hash = config->deal.hash[i];
+    for (uint32_t i = 0; i < config->allocation.count; i++) {
+        uint64_t hash = config->allocation.hash[i];
         const struct sim_node *node = living(sim, hash);
         int32_t reserve =
-            base_reserve_of(files_deal(sim, sim->committed, key), hash, config->limit[key]);
+            base_reserve_of(files_allocation(sim, sim->committed, key), hash, config->limit[key]);
         if (node == NULL) {
             left -= reserve;
         } else if (sim->sets > 0 && node->demand[key] == 0) {

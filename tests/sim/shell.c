@@ -98,7 +98,7 @@ static void perform(struct sim *sim, int node, const struct core_action *action)
         files_commit(sim, node, action);
         break;
     case CORE_SEND_HEARTBEAT:
-    case CORE_SEND_DEAL:
+    case CORE_SEND_ALLOCATION:
     case CORE_SEND_VOTE_REQUEST:
     case CORE_SEND_VOTE:
         net_publish(sim, node, action);
@@ -299,8 +299,8 @@ static void hand_over(struct sim *sim, int node, const struct sim_message *messa
     case CORE_SEND_HEARTBEAT:
         core_on_heartbeat(n->core, now, &message->heartbeat);
         break;
-    case CORE_SEND_DEAL:
-        core_on_deal(n->core, now, &message->deal);
+    case CORE_SEND_ALLOCATION:
+        core_on_allocation(n->core, now, &message->allocation);
         break;
     case CORE_SEND_VOTE_REQUEST:
         core_on_vote_request(n->core, now, &message->vote_request);

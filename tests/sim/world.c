@@ -116,7 +116,7 @@ void sim_log_key(const struct sim *sim, int key, const char *format, ...) {
 uint64_t sim_name_hash(int node) {
     char name[16];
     int length = snprintf(name, sizeof name, "node%d", node);
-    return deal_hash(name, (size_t)length);
+    return name_hash(name, (size_t)length);
 }
 
 static void add_member(const struct sim *sim, struct sim_config *config, int node) {
@@ -127,7 +127,7 @@ static void add_member(const struct sim *sim, struct sim_config *config, int nod
     member->hash = sim_name_hash(node);
     member->witness = witness;
     if (!witness) {
-        config->deal.hash[config->deal.count++] = member->hash;
+        config->allocation.hash[config->allocation.count++] = member->hash;
     }
 }
 
@@ -135,12 +135,12 @@ static void begin_config(struct sim_config *config, uint64_t number, uint32_t re
     config->membership.epoch = number; /* replaced by the real number at a commit */
     config->membership.digest = number * 1000 + 7;
     config->membership.reserve_percent = reserve_percent;
-    config->deal.reserve_percent = reserve_percent;
+    config->allocation.reserve_percent = reserve_percent;
 }
 
 bool sim_is_member(const struct sim_config *config, uint64_t hash) {
-    for (uint32_t i = 0; i < config->deal.count; i++) {
-        if (config->deal.hash[i] == hash) {
+    for (uint32_t i = 0; i < config->allocation.count; i++) {
+        if (config->allocation.hash[i] == hash) {
             return true;
         }
     }
@@ -183,7 +183,7 @@ void sim_start(struct sim *sim, uint64_t seed, int n, const int32_t *limits, int
     for (int i = 0; i < n; i++) {
         add_member(sim, &sim->config[0], i);
     }
-    sim->config[0].rates = sim->config[0].deal;
+    sim->config[0].rates = sim->config[0].allocation;
     memcpy(sim->config[0].limit, limits, (size_t)keys * sizeof *limits);
     for (int i = 0; i < n; i++) {
         node_create(sim, i, sim->new_nodes ? -1 : 0, 0);
@@ -224,10 +224,11 @@ int sim_add_config(struct sim *sim, uint64_t mask, const int32_t *limits) {
     if (!sim->no_vacant) {
         note_vacant(sim, at);
     }
-    config->rates = config->deal;
-    deal_vacate(&config->rates, config->membership.vacant_hash, config->membership.vacant);
+    config->rates = config->allocation;
+    share_holders_quarantine(&config->rates, config->membership.vacant_hash,
+                             config->membership.vacant);
     for (int i = 0; i < sim->top; i++) {
-        host_deal(sim, i);
+        host_allocation(sim, i);
     }
     return at;
 }
@@ -247,11 +248,11 @@ void sim_add_absent(struct sim *sim, uint64_t absent) {
             member->absent = member->absent ||
                              ((absent >> node & 1) != 0 && member->hash == sim_name_hash(node));
         }
-        config[-1].leaves_out =
-            config[-1].leaves_out || (member->absent && !member->witness && config->deal.count > 1);
+        config[-1].leaves_out = config[-1].leaves_out || (member->absent && !member->witness &&
+                                                          config->allocation.count > 1);
     }
     for (int i = 0; i < sim->top; i++) {
-        host_deal(sim, i);
+        host_allocation(sim, i);
     }
 }
 
@@ -262,9 +263,9 @@ void sim_fill_vacant(struct sim *sim) {
     config->membership.digest += 1000;
     config->fills = sim->configs - 2;
     config->membership.vacant = 0;
-    config->rates = config->deal;
+    config->rates = config->allocation;
     for (int i = 0; i < sim->top; i++) {
-        host_deal(sim, i);
+        host_allocation(sim, i);
     }
 }
 

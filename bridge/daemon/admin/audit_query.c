@@ -148,7 +148,7 @@ static struct standing judge_file(struct listing *listing, json_t *entry) {
     const char *node = ask_text(entry, "node");
     const bool limit = !ask_says(entry, "of", "");
     const bool shared = json_object_get(entry, "epoch") != NULL;
-    const struct member *member = daemon_member(daemon, deal_hash_text(node));
+    const struct member *member = daemon_member(daemon, name_hash_text(node));
     uint64_t digest = 0;
     const bool contact = daemon_member_digest(daemon, member, &digest);
     const bool committed = (uint64_t)ask_number(entry, "epoch") <= daemon->configs.epoch;

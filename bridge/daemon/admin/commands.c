@@ -124,10 +124,10 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
     const char *name = json_string_value(json_object_get(request, "member"));
     const size_t length = name != NULL ? strlen(name) : 0;
     if (length > 0 && length <= SLOTSHARE_BINDING_MAX &&
-        daemon_member(daemon, deal_hash(name, length)) == NULL) {
+        daemon_member(daemon, name_hash(name, length)) == NULL) {
         return; /* the others have removed it already */
     }
-    if (name != NULL && core_vouch_dead(daemon->core, daemon->now, deal_hash_text(name))) {
+    if (name != NULL && core_vouch_dead(daemon->core, daemon->now, name_hash_text(name))) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "vouched_dead", "member", name, NULL);
         set(reply, "member", text_json(name));
         daemon_perform(daemon);

@@ -39,7 +39,7 @@ static bool has_id(const struct journal *journal, const json_t *entry) {
 
 /* Keep the sum positive, because JSON has signed numbers. */
 static uint64_t hash_of(const json_t *entry) {
-    return deal_hash_text(ask_text(entry, "id")) >> 1;
+    return name_hash_text(ask_text(entry, "id")) >> 1;
 }
 
 static bool is_reply(const json_t *entry) {

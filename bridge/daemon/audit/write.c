@@ -45,7 +45,7 @@ static json_t *limit_json(int32_t limit) {
 static json_t *make_entry(const char *kind, const char *of, const char *node, uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
-    return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(deal_hash_text(text)).text, "kind",
+    return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(name_hash_text(text)).text, "kind",
                      kind, "of", text_json(of), "node", text_json(node));
 }
 

@@ -48,7 +48,7 @@ int edition_read(struct edition *out, const char *path, struct conf_errors *erro
 uint64_t edition_hash_file(const char *path) {
     char *text = NULL;
     size_t size = 0;
-    const uint64_t hash = conf_read(path, &text, &size, NULL) == 0 ? deal_hash(text, size) : 0;
+    const uint64_t hash = conf_read(path, &text, &size, NULL) == 0 ? name_hash(text, size) : 0;
     free(text);
     return hash;
 }
@@ -190,11 +190,11 @@ void edition_membership(const struct edition *edition, uint64_t epoch,
                                     .members = conf->members,
                                     .vacant = conf->vacants};
     for (uint32_t i = 0; i < conf->members; i++) {
-        out->member[i] = (struct core_member){.hash = deal_hash_text(conf->member[i].name),
+        out->member[i] = (struct core_member){.hash = name_hash_text(conf->member[i].name),
                                               .witness = !conf_holds_shares(&conf->member[i]),
                                               .absent = conf->member[i].absent};
     }
     for (uint32_t i = 0; i < conf->vacants; i++) {
-        out->vacant_hash[i] = deal_hash_text(conf->vacant[i]);
+        out->vacant_hash[i] = name_hash_text(conf->vacant[i]);
     }
 }

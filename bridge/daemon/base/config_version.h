@@ -23,7 +23,7 @@ int edition_read(struct edition *out, const char *path, struct conf_errors *erro
  * @return 0; -1: it has errors, and *out is empty. */
 int edition_parse(struct edition *out, const char *path, const char *text, size_t size);
 
-/** Hash the file at this path, and those in FILE.d, as deal_hash() of their edition's text. @return
+/** Hash the file at this path, and those in FILE.d, as name_hash() of their edition's text. @return
  * 0: it cannot be read */
 uint64_t edition_hash_file(const char *path);
 

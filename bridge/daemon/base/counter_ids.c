@@ -122,7 +122,7 @@ static struct key *add_key(struct keys *keys, const char *name, uint64_t hash, i
 }
 
 bool keys_find(struct keys *keys, uint64_t now, const char *name, int32_t limit, uint32_t *key) {
-    const struct key like = {.hash = deal_hash_text(name)};
+    const struct key like = {.hash = name_hash_text(name)};
     struct key *const *found = tfind(&like, &keys->tree, by_hash);
     struct key *entry = found != NULL ? *found : add_key(keys, name, like.hash, limit);
     if (entry == NULL) {

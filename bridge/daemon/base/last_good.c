@@ -14,7 +14,7 @@ void daemon_own_keep(struct daemon *daemon, char *text) {
     struct own_file *own = &daemon->own_file;
     free(own->text);
     own->text = text;
-    own->hash = text != NULL ? deal_hash_text(text) : 0;
+    own->hash = text != NULL ? name_hash_text(text) : 0;
 }
 
 void daemon_own_store(struct daemon *daemon) {
@@ -146,7 +146,7 @@ void daemon_own_check_whole(const struct daemon *daemon, const struct edition *f
     const struct own_file *own = &daemon->own_file;
     struct edition last;
     char changes[200];
-    if (!own->follow || own->text == NULL || own->hash == deal_hash(file->text, file->size) ||
+    if (!own->follow || own->text == NULL || own->hash == name_hash(file->text, file->size) ||
         daemon_own_in_force(daemon) ||
         edition_parse(&last, daemon->config_path, own->text, strlen(own->text)) != 0) {
         return;

@@ -36,7 +36,7 @@ const char *daemon_member_version(const struct daemon *daemon, const struct memb
 
 bool daemon_member_state(const struct daemon *daemon, const char *name,
                          struct core_member_state *out) {
-    return core_member_state(daemon->core, deal_hash_text(name), out);
+    return core_member_state(daemon->core, name_hash_text(name), out);
 }
 
 bool daemon_member_digest(const struct daemon *daemon, const struct member *member, uint64_t *out) {
@@ -70,7 +70,7 @@ static void remove_member(struct daemon *daemon, struct member *member) {
 
 static int add_member(struct daemon *daemon, const struct conf_member *entry, char *error,
                       size_t error_size) {
-    uint64_t hash = deal_hash_text(entry->name);
+    uint64_t hash = name_hash_text(entry->name);
     uint32_t i = 0;
     if (daemon_member(daemon, hash) != NULL) {
         return 0;

@@ -15,7 +15,7 @@ enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE
 static uint64_t hash_loaded(const struct daemon *daemon) {
     const struct edition *later = &daemon->configs.later;
     const struct edition *loaded = later->conf != NULL ? later : daemon_latest_edition(daemon);
-    return deal_hash(loaded->text, loaded->file_size);
+    return name_hash(loaded->text, loaded->file_size);
 }
 
 /* Return a number above those of earlier commands. If two operators send files at the same time,
@@ -129,7 +129,7 @@ bool daemon_adopt_use(struct daemon *daemon, struct edition *file) {
     struct edition adopted;
     char error[1024];
     const int found = state_load(daemon->state, STATE_ADOPTED, &saved, error, sizeof error);
-    if (found == 1 && saved.epoch != deal_hash(file->text, file->file_size)) {
+    if (found == 1 && saved.epoch != name_hash(file->text, file->file_size)) {
         free(saved.whole);
         return false;
     }

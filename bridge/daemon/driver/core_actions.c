@@ -153,8 +153,9 @@ static void perform(struct daemon *daemon, const struct core_action *action) {
         daemon_send(daemon, &(struct wire_message){.kind = WIRE_HEARTBEAT,
                                                    .heartbeat = *action->heartbeat});
         break;
-    case CORE_SEND_DEAL:
-        daemon_send(daemon, &(struct wire_message){.kind = WIRE_DEAL, .deal = *action->deal});
+    case CORE_SEND_ALLOCATION:
+        daemon_send(daemon,
+                    &(struct wire_message){.kind = WIRE_DEAL, .allocation = *action->allocation});
         break;
     case CORE_SEND_VOTE_REQUEST:
         daemon_send(daemon, &(struct wire_message){.kind = WIRE_VOTE_REQUEST,

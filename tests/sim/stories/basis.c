@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Short stories of limits that are dealt before their commit, because the last node is away. */
+/* Short stories of limits that are allocated before their commit, because the last node is away. */
 #include <stdio.h>
 
 #include "tests/sim/stories/stories.h"
@@ -46,7 +46,7 @@ static void step(struct sim *sim, double s, uint64_t what, uint64_t nodes, uint6
 
 /* ---- a limit of 30 is raised to 60, and then replaced by 40 or withdrawn ---- */
 
-/* From 31 s on, the raise is dealt. */
+/* From 31 s on, the raise is allocated. */
 static void start_raised(struct sim *sim, uint64_t seed, int nodes) {
     struct core_timers timers = core_timers_default();
     const int32_t limit = 30, more = 60, less = 40;
@@ -63,11 +63,11 @@ static void start_raised(struct sim *sim, uint64_t seed, int nodes) {
     step(sim, 5, LOAD, last - 1, 1);
 }
 
-/* C receives no deal messages from 39.9 s on, and only A can lead. */
+/* C receives no allocation messages from 39.9 s on, and only A can lead. */
 static double deaf_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
-    bool deal = to == C && message->type == CORE_SEND_DEAL;
+    bool allocation = to == C && message->type == CORE_SEND_ALLOCATION;
     bool vote = from != A && message->type == CORE_SEND_VOTE_REQUEST;
-    return seconds(sim) > 39.9 && (deal || vote) ? -1 : 0;
+    return seconds(sim) > 39.9 && (allocation || vote) ? -1 : 0;
 }
 
 /* A leads again before the slots above the next limit have drained, and C keeps its part of 60. So
@@ -114,12 +114,14 @@ void raise_drained_begin(struct sim *sim, uint64_t seed) {
 /* B receives nothing of what A says from 30 s on, except requests for votes. Later only B leads. */
 static double untold_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     double from_s = sim->nodes == 4 ? 35 : 29.5;
-    bool deal = from == A && to == B && message->type == CORE_SEND_DEAL && seconds(sim) > from_s;
+    bool allocation =
+        from == A && to == B && message->type == CORE_SEND_ALLOCATION && seconds(sim) > from_s;
     bool vote = from != B && message->type == CORE_SEND_VOTE_REQUEST && seconds(sim) > 37;
-    return deal || vote ? -1 : 0;
+    return allocation || vote ? -1 : 0;
 }
 
-/* B misses that the raise is dealt, and leads after it is withdrawn. It must not find A with 50. */
+/* B misses that the raise is allocated, and leads after it is withdrawn. It must not find A with
+ * 50. */
 void raise_untold_begin(struct sim *sim, uint64_t seed) {
     start_raised(sim, seed, 3);
     sim->intercept = untold_intercept;

@@ -147,12 +147,12 @@ void first_parts_begin(struct sim *sim, uint64_t seed) {
     at(sim, 14.5, QUARTER);
 }
 
-/* ---- deal messages are full ---- */
+/* ---- allocation messages are full ---- */
 
 /* With one counter, a message has room for two grants. In this run, 16 members share 1,000 slots,
  * and half of them go first. So the shares of the first members change all the time. The last ones
  * must get their grants, too. */
-void full_deals_begin(struct sim *sim, uint64_t seed) {
+void full_allocations_begin(struct sim *sim, uint64_t seed) {
     (void)seed;
     brief_first_begin(sim, 758804);
 }

@@ -113,7 +113,7 @@ void was_dead_begin(struct sim *sim, uint64_t seed) {
 
 /* Only A knows of a commit without C. Then C is set up again with the old file. */
 static double behind_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
-    bool knows = (message->type == CORE_SEND_DEAL && message->deal.epoch == 2) ||
+    bool knows = (message->type == CORE_SEND_ALLOCATION && message->allocation.epoch == 2) ||
                  (message->type == CORE_SEND_HEARTBEAT && message->heartbeat.epoch == 2);
     bool asks = message->type == CORE_SEND_VOTE_REQUEST && seconds(sim) > 16;
     return from == A && to != A && (knows || asks) ? -1 : 0;
@@ -136,8 +136,8 @@ void new_behind_begin(struct sim *sim, uint64_t seed) {
 /* The same happens, but C first has the promised file. It changes to the old one while a reply to
  * the first is on its way. */
 static double turns_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
-    bool deal = from == B && to == C && message->type == CORE_SEND_DEAL;
-    return deal && seconds(sim) > 20.5 ? .3 : behind_intercept(sim, from, to, message);
+    bool allocation = from == B && to == C && message->type == CORE_SEND_ALLOCATION;
+    return allocation && seconds(sim) > 20.5 ? .3 : behind_intercept(sim, from, to, message);
 }
 
 void new_turns_begin(struct sim *sim, uint64_t seed) {
@@ -224,8 +224,8 @@ static void found_story(struct sim *sim, uint64_t what, uint64_t b) {
 /* C is the coordinator. Its messages are lost as soon as they report that all agree. */
 static double found_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     if (from == C && to != C) {
-        bool agreed = message->type == CORE_SEND_DEAL &&
-                      (message->deal.agreed != 0 || message->deal.epoch != 0);
+        bool agreed = message->type == CORE_SEND_ALLOCATION &&
+                      (message->allocation.agreed != 0 || message->allocation.epoch != 0);
         return agreed && seconds(sim) < 15 ? -1 : 0;
     }
     return message->type == CORE_SEND_VOTE_REQUEST && seconds(sim) < 10 ? -1 : 0;

@@ -201,7 +201,7 @@ static double at_once_intercept(struct sim *sim, int from, int to, struct sim_me
 }
 
 /* The coordinator A is drained and resumed, sends the whole quota, and loses its disk. Only its
- * deal messages have told the others that it had a state. */
+ * allocation messages have told the others that it had a state. */
 void lost_at_once_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
 

@@ -109,7 +109,8 @@ static void start_rate(struct sim *sim, uint64_t seed, double window) {
     start(sim, seed, rate_story);
 }
 
-/* A member is lost. Its connections have ended, but its starts still count when its part is dealt.
+/* A member is lost. Its connections have ended, but its starts still count when its part is
+ * allocated.
  */
 void rate_gone_begin(struct sim *sim, uint64_t seed) {
     start_rate(sim, seed, 20);

@@ -152,7 +152,7 @@ static void waits_story(struct sim *sim, uint64_t what, uint64_t b) {
 
 /* C learns late that all agree on the first file. The others learn late what C reports. */
 static double waits_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
-    bool agreed = message->type == CORE_SEND_DEAL && message->deal.agreed != 0;
+    bool agreed = message->type == CORE_SEND_ALLOCATION && message->allocation.agreed != 0;
     if (to == C && from != C && agreed && seconds(sim) < 8) {
         return -1;
     }
@@ -195,8 +195,8 @@ static void agreement_story(struct sim *sim, uint64_t what, uint64_t b) {
 
 /* C receives the first agreement again later, and nothing else. */
 static double agreement_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
-    if (to == C && from != C && seconds(sim) < 6 && message->type == CORE_SEND_DEAL &&
-        message->deal.agreed != 0 && part_of(sim, message, C) != NULL) {
+    if (to == C && from != C && seconds(sim) < 6 && message->type == CORE_SEND_ALLOCATION &&
+        message->allocation.agreed != 0 && part_of(sim, message, C) != NULL) {
         net_again(sim, C, message, 2);
     }
     return to == C && from != C && seconds(sim) > 6.1 ? -1 : 0;

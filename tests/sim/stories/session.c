@@ -122,7 +122,7 @@ static double slept_intercept(struct sim *sim, int from, int to, struct sim_mess
     if (message->type == CORE_SEND_VOTE_REQUEST) {
         return from == A ? 0 : -1;
     }
-    if (message->type != CORE_SEND_HEARTBEAT && message->type != CORE_SEND_DEAL) {
+    if (message->type != CORE_SEND_HEARTBEAT && message->type != CORE_SEND_ALLOCATION) {
         return 0;
     }
     bool awake = s > 20 && (from == C || to == C);
@@ -147,7 +147,7 @@ static double drained_intercept(struct sim *sim, int from, int to, struct sim_me
     if (message->type == CORE_SEND_VOTE_REQUEST) {
         return from == A ? 0 : -1;
     }
-    bool says = message->type == CORE_SEND_HEARTBEAT || message->type == CORE_SEND_DEAL;
+    bool says = message->type == CORE_SEND_HEARTBEAT || message->type == CORE_SEND_ALLOCATION;
     return says && (from == B || to == B) ? -1 : 0;
 }
 
@@ -172,7 +172,7 @@ static double late_ack_intercept(struct sim *sim, int from, int to, struct sim_m
     if (seconds(sim) > 10) {
         return -1;
     }
-    return to == C && message->type == CORE_SEND_DEAL ? 5 : 0;
+    return to == C && message->type == CORE_SEND_ALLOCATION ? 5 : 0;
 }
 
 void late_ack_begin(struct sim *sim, uint64_t seed) {

@@ -76,7 +76,7 @@ static void stale_begin(struct sim *sim, uint64_t seed) {
     at(sim, 18, OTHERS);
 }
 
-/* ---- a coordinator pauses, another one deals and dies, and the first one continues ---- */
+/* ---- a coordinator pauses, another one allocates and dies, and the first one continues ---- */
 
 enum { PAUSE_A, WAKE_A, KILL_C, FEED_C };
 
@@ -392,7 +392,7 @@ const struct sim_scenario sim_directed[] = {
     {"first-turns", 41, false, first_turns_begin},
     {"first-large", 22, false, first_large_begin},
     {"first-parts", 15, false, first_parts_begin},
-    {"full-deals", 7, false, full_deals_begin},
+    {"full-deals", 7, false, full_allocations_begin},
     {"cut-link", 61, false, cut_link_begin},
     {"deaf-candidate", 41, false, deaf_candidate_begin},
     {"later-term", 21, false, later_term_begin},
