@@ -4,7 +4,7 @@
 
 /* A member among which slots are divided. */
 struct claim {
-    struct entry *entry;
+    struct account_entry *entry;
     int32_t base_share, most; /* its base share, and the most that it takes */
     int32_t asks;             /* on the level that is divided, above its target */
     int32_t target;
@@ -85,29 +85,30 @@ static int32_t fill_level(struct table *table, level asks) {
 /* Rank the members when a turn begins. A turn lasts at least TURN_DRAINS times as long as slots
  * took to move in it, so that few are unused. All turns end at multiples of their length. Rule 36.
  */
-static void begin_turn(const struct core *core, uint64_t now, struct row *row) {
+static void begin_turn(const struct core *core, uint64_t now, struct account *account) {
     uint64_t part = core->timers.rotation / TURN_PARTS;
     uint64_t turn = now / part, length = 1;
-    bool always_long = core->rows > SLICE_ROWS;
+    bool always_long = core->accounts > SLICE_ACCOUNTS;
 
-    while (length < TURN_PARTS && (always_long || length * part < TURN_DRAINS * row->slowest)) {
+    while (length < TURN_PARTS && (always_long || length * part < TURN_DRAINS * account->slowest)) {
         length *= 2;
     }
-    if (turn / length == row->turn / length) {
+    if (turn / length == account->turn / length) {
         return;
     }
-    row->turn = turn;
-    row->slowest /= 2;
+    account->turn = turn;
+    account->slowest /= 2;
     for (int i = 0; i < core->peers; i++) {
-        row->entry[i].rank = row->entry[i].served;
+        account->entry[i].rank = account->entry[i].served;
     }
 }
 
 /* Note when a member uses an odd slot, which is one above `even`. Rule 36. */
-static void note_served(const struct core *core, uint64_t now, struct entry *entry, int32_t even) {
+static void note_served(const struct core *core, uint64_t now, struct account_entry *entry,
+                        int32_t even) {
     uint64_t drain = (uint64_t)core->timers.drain + core->timers.grace;
 
-    if (entry->out <= even) {
+    if (entry->outstanding <= even) {
         entry->without = now;
     } else if (entry->in_use > even || now - entry->without > drain) {
         entry->served = now;
@@ -120,12 +121,12 @@ static bool ranks_before(const struct claim *a, const struct claim *b) {
 
 /* Give the odd slots of a level to the members that used one the longest ago. Rule 36.
  * @param each  from fill_level() */
-static void give_odd(const struct row *row, struct table *table, int32_t each) {
+static void give_odd(const struct account *account, struct table *table, int32_t each) {
     struct claim *sorted[CORE_MEMBERS_MAX];
 
     /* Of equal ranks, another one is first each time, but the same for all counters. All that use
      * an odd slot have equal ranks. */
-    uint64_t first = row->turn / TURN_PARTS;
+    uint64_t first = account->turn / TURN_PARTS;
     int count = sort(table, first, ranks_before, sorted);
     for (int i = 0; i < count && table->left > 0; i++) {
         if (sorted[i]->asks > each) {
@@ -154,7 +155,7 @@ static int32_t level_ahead(const struct claim *claim) {
 }
 
 static int32_t level_kept(const struct claim *claim) {
-    const struct entry *entry = claim->entry;
+    const struct account_entry *entry = claim->entry;
     return core_max(entry->share - entry->ahead, core_min(entry->share, entry->reserve));
 }
 
@@ -165,7 +166,7 @@ static int32_t level_reserve(const struct claim *claim) {
 /* A burst begins when a share is short, and lasts while the member is refused or wants more of
  * what it got ahead. Rule 18. */
 static void note_burst(uint64_t now, struct claim *claim) {
-    struct entry *entry = claim->entry;
+    struct account_entry *entry = claim->entry;
     int32_t ahead = core_max(core_min(entry->ahead, entry->share - entry->wants), 0);
     bool lasts = now < entry->burst && (entry->wants > entry->in_use || ahead < entry->ahead);
 
@@ -179,12 +180,12 @@ static void note_burst(uint64_t now, struct claim *claim) {
 /* Return the member with the largest overdue message, if that needs more than a quarter of a rate
  * limit at once. It shows by a `first` that is all that the member wants beyond its usage, whereas
  * that of priority bindings includes the usage. Rule 52. */
-static struct claim *find_large_message(const struct row *row, struct table *table) {
+static struct claim *find_large_message(const struct account *account, struct table *table) {
     struct claim *found = NULL;
     int64_t above = table->cap / FIRST_PARTS;
 
-    for (int i = 0; table_lingers(row->counter) != 0 && i < table->count; i++) {
-        const struct entry *entry = table->claim[i].entry;
+    for (int i = 0; table_lingers(account->counter) != 0 && i < table->count; i++) {
+        const struct account_entry *entry = table->claim[i].entry;
         if (entry->first == entry->wants - entry->in_use &&
             entry->first > core_max((int32_t)above, 1) && entry->first <= table->cap &&
             entry->first <= table->claim[i].most) {
@@ -197,7 +198,7 @@ static struct claim *find_large_message(const struct row *row, struct table *tab
 
 /* Divide the level of callers that go first. If the others want slots, leave them a quarter. Of a
  * small limit, that is one slot after three turns without any. Rule 52. */
-static void fill_first(const struct core *core, uint64_t now, struct row *row,
+static void fill_first(const struct core *core, uint64_t now, struct account *account,
                        struct table *table) {
     int64_t first = 0, others = 0, kept = table->cap / FIRST_PARTS;
 
@@ -206,18 +207,18 @@ static void fill_first(const struct core *core, uint64_t now, struct row *row,
         others += table->claim[i].entry->wants - table->claim[i].entry->first;
     }
     if (first == 0 || first < table->cap || others == 0) {
-        row->all_first = now;
+        account->all_first = now;
     }
     if (kept == 0 && table->cap > 0) {
-        kept = now - row->all_first >= (uint64_t)(FIRST_PARTS - 1) * core->timers.rotation;
+        kept = now - account->all_first >= (uint64_t)(FIRST_PARTS - 1) * core->timers.rotation;
     }
     table->left = table->cap - (kept < others ? kept : others);
-    struct claim *large = find_large_message(row, table);
+    struct claim *large = find_large_message(account, table);
     if (large != NULL) { /* a part would be of no use to it */
         large->target = large->entry->first;
         table->left = table->left > large->target ? table->left - large->target : 0;
     }
-    give_odd(row, table, fill_level(table, level_first));
+    give_odd(account, table, fill_level(table, level_first));
     for (int i = 0; i < table->count; i++) {
         table->claim[i].first = table->claim[i].target;
     }
@@ -249,22 +250,22 @@ static int32_t fill_wanted(struct table *table) {
 }
 
 /* Set the targets level by level. Their sum is at most cap. Rule 18. */
-static void set_targets(const struct core *core, uint64_t now, struct row *row,
+static void set_targets(const struct core *core, uint64_t now, struct account *account,
                         struct table *table) {
     int64_t users = 0;
     bool reported = true;
 
-    begin_turn(core, now, row);
-    fill_first(core, now, row, table);
+    begin_turn(core, now, account);
+    fill_first(core, now, account, table);
     int32_t each = fill_wanted(table);
-    give_odd(row, table, each);
+    give_odd(account, table, each);
     for (int i = 0; i < table->count; i++) {
         struct claim *claim = &table->claim[i];
         int32_t unwanted = claim->ends ? 0 : core_max(each - claim->asks, 0);
         note_served(core, now, claim->entry, claim->target - claim->odd + unwanted);
         note_burst(now, claim);
         if (claim->target > claim->first && claim->entry->in_use >= claim->target) {
-            row->all_first = now;
+            account->all_first = now;
         }
         users += claim->target > 0 ? 1 : 0;
         reported = reported && claim->entry->limit >= 0;
@@ -282,43 +283,47 @@ static void set_targets(const struct core *core, uint64_t now, struct row *row,
 
 /* Return the limit to divide: the lowest that this node or a live member has, or a higher one that
  * is allocated before its commit. Rule 20. */
-static int32_t limit_to_allocate(const struct core *core, const struct row *row) {
-    const struct counter *counter = row->counter;
+static int32_t limit_to_allocate(const struct core *core, const struct account *account) {
+    const struct counter *counter = account->counter;
     int32_t limit = counter->limit.slots;
 
     for (int i = 0; i < core->peers; i++) {
-        int32_t theirs = row->entry[i].limit;
+        int32_t theirs = account->entry[i].limit;
         if (core->peer[i].lead.state == PEER_LIVE && theirs >= 0 && theirs < limit) {
             limit = theirs;
         }
     }
-    bool raised = limit == counter->limit.slots && row_raises(core, counter);
+    bool raised = limit == counter->limit.slots && account_raises_early(core, counter);
     return raised ? counter->pending.slots : limit;
 }
 
 /* A raise that is allocated before its commit may be committed elsewhere. So count members with
  * what they have when they learn of that. Rule 45. */
-static int32_t counted(const struct core *core, const struct row *row, const struct entry *entry) {
-    return row_raises(core, row->counter) ? row_after_raise(core, row, entry) : entry->out;
+static int32_t counted(const struct core *core, const struct account *account,
+                       const struct account_entry *entry) {
+    return account_raises_early(core, account->counter) ? account_after_raise(core, account, entry)
+                                                        : entry->outstanding;
 }
 
 /* Rule 45. */
-int64_t account_free_slots(const struct core *core, const struct row *row) {
-    bool raises = row_raises(core, row->counter);
-    int64_t mass = raises ? row_unknown_reserves(core, row->counter, true) : 0;
-    int64_t left = limit_to_allocate(core, row) - (row->mass > mass ? row->mass : mass);
+int64_t account_free_slots(const struct core *core, const struct account *account) {
+    bool raises = account_raises_early(core, account->counter);
+    int64_t unaccounted = raises ? account_unknown_reserves(core, account->counter, true) : 0;
+    int64_t left = limit_to_allocate(core, account) -
+                   (account->unaccounted > unaccounted ? account->unaccounted : unaccounted);
 
     for (int i = 0; i < core->peers; i++) {
-        left -= row->entry[i].peer != NULL ? counted(core, row, &row->entry[i]) : 0;
+        left -= account->entry[i].peer != NULL ? counted(core, account, &account->entry[i]) : 0;
     }
     return left;
 }
 
 /* Rule 47. */
-int64_t account_grantable_slots(const struct core *core, const struct row *row) {
-    int32_t known = core_max(row->announced, row->counter->limit.slots);
+int64_t account_grantable_slots(const struct core *core, const struct account *account) {
+    int32_t known = core_max(account->announced, account->counter->limit.slots);
 
-    return account_free_slots(core, row) - core_max(limit_to_allocate(core, row) - known, 0);
+    return account_free_slots(core, account) -
+           core_max(limit_to_allocate(core, account) - known, 0);
 }
 
 /* ---- from the current shares to the targets ---- */
@@ -330,17 +335,18 @@ static bool takes_part(const struct peer *peer) {
 }
 
 /* Rules 45, 50. */
-static void gather(const struct core *core, const struct row *row, int64_t left,
+static void gather(const struct core *core, const struct account *account, int64_t left,
                    struct table *table) {
-    int32_t limit = row->counter->limit.slots;
+    int32_t limit = account->counter->limit.slots;
 
-    int64_t lowered = table->lowered = row_lowered_free(core, row);
+    int64_t lowered = table->lowered = account_lowered_free(core, account);
 
-    table->recalls = row_is_lowered(row) && row_next_basis(core, row->counter) != row->basis;
+    table->recalls = account_has_lower_grant_limit(account) &&
+                     account_next_basis(core, account->counter) != account->basis;
     table->count = 0;
     table->cap = left;
     for (int i = 0; i < core->peers; i++) {
-        struct entry *entry = &row->entry[i];
+        struct account_entry *entry = &account->entry[i];
         if (entry->peer == NULL || !takes_part(entry->peer)) {
             continue;
         }
@@ -349,17 +355,17 @@ static void gather(const struct core *core, const struct row *row, int64_t left,
             most = core_min(most, limit); /* it refuses more than the limit in its file */
         }
         int32_t base_share = entry->base_share;
-        if (row_is_lowered(row)) {
-            base_share = row_base_share(core, row, entry->peer);
+        if (account_has_lower_grant_limit(account)) {
+            base_share = account_base_share(core, account, entry->peer);
             /* Its first grant of this basis must not raise its cap. */
             int32_t cap =
-                entry->basis == row->basis ? entry->held : core_min(entry->held, base_share);
+                entry->basis == account->basis ? entry->held : core_min(entry->held, base_share);
             entry->share = core_min(entry->share, cap);
             most = entry->peer->absent ? 0 : table->recalls ? core_min(most, base_share) : most;
         }
         table->claim[table->count++] =
             (struct claim){.entry = entry, .base_share = base_share, .most = most};
-        table->cap += counted(core, row, entry);
+        table->cap += counted(core, account, entry);
         lowered += entry->held;
     }
     table->cap = lowered < table->cap ? lowered : table->cap;
@@ -367,8 +373,8 @@ static void gather(const struct core *core, const struct row *row, int64_t left,
 
 /* Divide only what a reply has left of the limit. Members without a session count against the whole
  * limit, not against this. Otherwise the reserve of a dead host could stop all mail. Rule 20. */
-static void keep_to_lowered(const struct row *row, struct table *table) {
-    int64_t most = row->counter->lowered != 0 ? row->counter->lowered - 1 : INT32_MAX;
+static void keep_to_lowered(const struct account *account, struct table *table) {
+    int64_t most = account->counter->lowered != 0 ? account->counter->lowered - 1 : INT32_MAX;
 
     table->cap = most < table->cap ? most : table->cap;
     for (int i = 0; i < table->count; i++) {
@@ -383,39 +389,39 @@ static int32_t effective_base_share(const struct claim *claim) {
 }
 
 /* If no member has wanted more than its share for a while, return all shares to the base shares,
- * and then drop the row. @return true: the row was dropped. Rules 19, 44. */
-static bool return_to_base_shares(struct core *core, uint64_t now, struct row *row,
+ * and then drop the account. @return true: the account was dropped. Rules 19, 44. */
+static bool return_to_base_shares(struct core *core, uint64_t now, struct account *account,
                                   struct table *table) {
     int64_t left = table->cap;
-    bool hungry =
-        limit_to_allocate(core, row) < row->counter->limit.slots || row->counter->lowered != 0;
+    bool hungry = limit_to_allocate(core, account) < account->counter->limit.slots ||
+                  account->counter->lowered != 0;
     bool base_share = true, all = true;
 
     for (int i = 0; i < table->count; i++) {
-        const struct entry *entry = table->claim[i].entry;
+        const struct account_entry *entry = table->claim[i].entry;
         hungry = hungry || entry->wants > entry->share || entry->wants > table->claim[i].base_share;
-        base_share = base_share && entry->out == effective_base_share(&table->claim[i]) &&
-                     entry->confirmed && entry->basis == row->basis;
+        base_share = base_share && entry->outstanding == effective_base_share(&table->claim[i]) &&
+                     entry->confirmed && entry->basis == account->basis;
         left -= entry->base_share;
     }
     if (hungry) {
-        row->calm_since = CORE_NEVER;
+        account->calm_since = CORE_NEVER;
         return false;
     }
-    if (row->calm_since == CORE_NEVER) {
-        row->calm_since = now;
+    if (account->calm_since == CORE_NEVER) {
+        account->calm_since = now;
     }
-    if (now - row->calm_since <= core->timers.calm) {
+    if (now - account->calm_since <= core->timers.calm) {
         return false;
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         all = all && (peer->lead.state == PEER_NONE || takes_part(peer));
     }
-    /* M can include starts of former members. A new row would not know of them. */
+    /* `unaccounted` can include starts of former members. A new account would not know of them. */
     bool forgets = left < 0;
     if (base_share && all && !forgets) {
-        row_drop(core, row);
+        account_drop(core, account);
         core->whole_due = core_first(core->whole_due, now + WHOLE_LESS_MS);
         return true;
     }
@@ -425,12 +431,13 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct row *r
     return false;
 }
 
-/* Queue a grant. For a larger share, `out` was raised before. */
-static void grant(struct core *core, struct row *row, struct entry *entry, int32_t share) {
+/* Queue a grant. For a larger share, `outstanding` was raised before. */
+static void grant(struct core *core, struct account *account, struct account_entry *entry,
+                  int32_t share) {
     entry->share = share;
-    row_number_grant(core, row, entry);
+    account_number_grant(core, account, entry);
     entry->resend = 0;
-    row->granting = true;
+    account->granting = true;
     publish_at(core, 0);
     core->stats.grants++;
 }
@@ -444,7 +451,8 @@ static bool spares_more(const struct claim *a, const struct claim *b) {
 }
 
 /* Reduce shares by what is missing, first where most can be spared. */
-static void shrink(struct core *core, struct row *row, struct table *table, int64_t missing) {
+static void shrink(struct core *core, struct account *account, struct table *table,
+                   int64_t missing) {
     struct claim *sorted[CORE_MEMBERS_MAX];
 
     sort(table, 0, spares_more, sorted);
@@ -452,7 +460,7 @@ static void shrink(struct core *core, struct row *row, struct table *table, int6
         int32_t most = spare(sorted[i]);
         int32_t less = most < missing ? most : (int32_t)missing;
         sorted[i]->entry->ahead -= less;
-        grant(core, row, sorted[i]->entry, sorted[i]->entry->share - less);
+        grant(core, account, sorted[i]->entry, sorted[i]->entry->share - less);
         missing -= less;
     }
 }
@@ -466,48 +474,49 @@ static bool ask_all(struct table *table, int64_t left) {
     for (int i = 0; i < table->count; i++) {
         const struct claim *claim = &table->claim[i];
         bool fits = claim->first == claim->entry->first; /* else, such callers take turns anyway */
-        needed += fits ? core_max(claim->first - claim->entry->out, 0) : 0;
-        left += core_max(claim->entry->out - claim->entry->wants, 0);
+        needed += fits ? core_max(claim->first - claim->entry->outstanding, 0) : 0;
+        left += core_max(claim->entry->outstanding - claim->entry->wants, 0);
     }
     if (needed == 0 || needed <= left) {
         return false;
     }
     for (int i = 0; i < table->count; i++) {
         struct claim *claim = &table->claim[i];
-        claim->target = core_max(core_min(claim->target, claim->entry->out - 1), claim->first);
+        claim->target =
+            core_max(core_min(claim->target, claim->entry->outstanding - 1), claim->first);
     }
     return true;
 }
 
 static bool grows_before(const struct claim *a, const struct claim *b) {
-    const struct entry *one = a->entry, *other = b->entry;
+    const struct account_entry *one = a->entry, *other = b->entry;
     if ((one->share < a->first) != (other->share < b->first)) {
         return one->share < a->first;
     }
     return one->share != other->share ? one->share < other->share : one->served < other->served;
 }
 
-/* Raise shares, but only from free slots: for callers that go first, then the smallest. `out` rises
- * before the grant is sent. Rules 15, 50. */
-static void grow(struct core *core, struct row *row, struct table *table, int64_t left) {
+/* Raise shares, but only from free slots: for callers that go first, then the smallest.
+ * `outstanding` rises before the grant is sent. Rules 15, 50. */
+static void grow(struct core *core, struct account *account, struct table *table, int64_t left) {
     struct claim *sorted[CORE_MEMBERS_MAX];
 
     sort(table, 0, grows_before, sorted);
     for (int i = 0; i < table->count; i++) {
-        struct entry *entry = sorted[i]->entry;
-        /* If more is out than there is, some of `out` may have drained already. No share grows into
-         * that. */
-        int64_t most = entry->out + left;
+        struct account_entry *entry = sorted[i]->entry;
+        /* If more is out than there is, some of `outstanding` may have drained already. No share
+         * grows into that. */
+        int64_t most = entry->outstanding + left;
         most = entry->held + table->lowered < most ? entry->held + table->lowered : most;
         int64_t next = sorted[i]->target < most ? sorted[i]->target : most;
         if (next > entry->share) {
             entry->ahead += sorted[i]->bursts ? (int32_t)next - entry->share : 0;
             table->lowered -= next > entry->held ? next - entry->held : 0;
-            if (next > entry->out) {
-                left -= next - entry->out;
-                entry->out = (int32_t)next;
+            if (next > entry->outstanding) {
+                left -= next - entry->outstanding;
+                entry->outstanding = (int32_t)next;
             }
-            grant(core, row, entry, (int32_t)next);
+            grant(core, account, entry, (int32_t)next);
         }
     }
 }
@@ -515,78 +524,80 @@ static void grow(struct core *core, struct row *row, struct table *table, int64_
 /* Count accounts that exceed the limit for no known reason. Old readings, pending files and a
  * higher basis are such reasons. So are starts of a rate that no member reports, or that were made
  * under a higher limit. */
-static void count_over_allocated(struct core *core, struct row *row, int64_t left) {
+static void count_over_allocated(struct core *core, struct account *account, int64_t left) {
     if (!coordinator_complete(core)) {
         return;
     }
     if (left >= 0) {
-        row->too_much = false;
-    } else if (coordinator_pending(core) || row->basis != 0 || table_lingers(row->counter) != 0) {
-        row->too_much = true;
-    } else if (!row->too_much && !row->counter->limit.observed &&
-               limit_to_allocate(core, row) == row->counter->limit.slots) {
+        account->too_much = false;
+    } else if (coordinator_pending(core) || account->basis != 0 ||
+               table_lingers(account->counter) != 0) {
+        account->too_much = true;
+    } else if (!account->too_much && !account->counter->limit.observed &&
+               limit_to_allocate(core, account) == account->counter->limit.slots) {
         core->stats.over_allocated++;
     }
 }
 
 /* Note how long a member takes to return slots. */
-static void note_drain(struct row *row, uint64_t now, struct entry *entry) {
-    if (entry->out <= entry->share) {
+static void note_drain(struct account *account, uint64_t now, struct account_entry *entry) {
+    if (entry->outstanding <= entry->share) {
         entry->draining = 0;
     } else if (entry->draining == 0) {
         entry->draining = now;
-    } else if (now - entry->draining > row->slowest) {
-        row->slowest = now - entry->draining;
+    } else if (now - entry->draining > account->slowest) {
+        account->slowest = now - entry->draining;
     }
 }
 
 /* Grant shares again that members have, but must store. Rules 43, 45, 47. */
-static void grant_again(struct core *core, struct row *row, const struct table *table,
+static void grant_again(struct core *core, struct account *account, const struct table *table,
                         int64_t left) {
-    bool rate = table_lingers(row->counter) != 0;
+    bool rate = table_lingers(account->counter) != 0;
     /* Other members can have what a commit would give to a member without a record: if a higher
      * limit is allocated before its commit, if the parts of a rate change, or if too many of its
      * starts count. */
-    bool gives =
-        rate && core->pending.members != 0 && (left < 0 || row_parts_change(core, row->counter));
-    bool all = row_raises(core, row->counter) || gives;
+    bool gives = rate && core->pending.members != 0 &&
+                 (left < 0 || account_division_changes(core, account->counter));
+    bool all = account_raises_early(core, account->counter) || gives;
 
     for (int i = 0; i < table->count; i++) {
-        struct entry *entry = table->claim[i].entry;
+        struct account_entry *entry = table->claim[i].entry;
         const struct lead *lead = &entry->peer->lead;
         /* It can take less of a rate than its share, until it is granted that (42). */
         bool less = rate && left >= 0 && entry->cap < core_min(entry->share, entry->wants);
-        if ((all && entry->grant <= lead->grant_proposed) || entry->basis != row->basis ||
+        if ((all && entry->grant <= lead->grant_proposed) || entry->basis != account->basis ||
             (less && entry->confirmed && lead->proposed == 0)) {
-            grant(core, row, entry, entry->share);
+            grant(core, account, entry, entry->share);
         }
     }
 }
 
-void account_allocate(struct core *core, uint64_t now, struct row *row) {
+void account_allocate(struct core *core, uint64_t now, struct account *account) {
     struct table table;
 
-    row_age(core, now, row);
-    row_set_basis(core, now, row, row->basis != 0 && account_free_slots(core, row) >= 0);
-    int64_t left = account_free_slots(core, row), room = account_grantable_slots(core, row);
-    count_over_allocated(core, row, left);
-    gather(core, row, left, &table);
-    row->recall = room < 0 || table.lowered < 0 ? row->recall : CORE_NEVER;
-    keep_to_lowered(row, &table);
-    set_targets(core, now, row, &table);
-    if (return_to_base_shares(core, now, row, &table)) {
+    account_expire_usage(core, now, account);
+    account_set_basis(core, now, account,
+                      account->basis != 0 && account_free_slots(core, account) >= 0);
+    int64_t left = account_free_slots(core, account), room = account_grantable_slots(core, account);
+    count_over_allocated(core, account, left);
+    gather(core, account, left, &table);
+    account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
+    keep_to_lowered(account, &table);
+    set_targets(core, now, account, &table);
+    if (return_to_base_shares(core, now, account, &table)) {
         return;
     }
     bool all = ask_all(&table, table.lowered < room ? table.lowered : room) || table.recalls;
     int64_t needed = 0, coming = left, lowered = table.lowered; /* free, or draining */
     for (int i = 0; i < table.count; i++) {
-        struct entry *entry = table.claim[i].entry;
+        struct account_entry *entry = table.claim[i].entry;
         needed += core_max(table.claim[i].target - entry->share, 0);
-        coming += core_max(entry->out - entry->share, 0);
+        coming += core_max(entry->outstanding - entry->share, 0);
         lowered += core_max(entry->held - entry->share, 0);
-        note_drain(row, now, entry);
+        note_drain(account, now, entry);
     }
-    shrink(core, row, &table, all ? INT64_MAX : needed - (lowered < coming ? lowered : coming));
-    grow(core, row, &table, room);
-    grant_again(core, row, &table, left);
+    shrink(core, account, &table, all ? INT64_MAX : needed - (lowered < coming ? lowered : coming));
+    grow(core, account, &table, room);
+    grant_again(core, account, &table, left);
 }

@@ -6,11 +6,11 @@
 
 /* @return false: the message is full. */
 static bool add_grant(struct core *core, struct core_part *part, uint32_t *used,
-                      const struct row *row, const struct entry *entry) {
+                      const struct account *account, const struct account_entry *entry) {
     if (*used == 2 * core->keys) {
         return false;
     }
-    core->grant[*used] = (struct core_grant){row->counter->key, entry->share, entry->grant};
+    core->grant[*used] = (struct core_grant){account->counter->key, entry->share, entry->grant};
     part->grants++;
     (*used)++;
     return true;
@@ -22,12 +22,12 @@ static bool fill_admission(struct core *core, const struct peer *peer, struct co
                            uint32_t *used) {
     part->admission = true;
     part->grant_floor = peer->lead.grant_floor;
-    for (uint32_t i = 0; i < core->rows; i++) {
-        struct entry *entry = row_entry(core, &core->row[i], peer);
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        struct account_entry *entry = account_entry(core, &core->account[i], peer);
         if (entry->peer == NULL || entry->grant == 0) {
             continue;
         }
-        if (!add_grant(core, part, used, &core->row[i], entry)) {
+        if (!add_grant(core, part, used, &core->account[i], entry)) {
             return false;
         }
         entry->resend = CORE_NEVER;
@@ -38,11 +38,11 @@ static bool fill_admission(struct core *core, const struct peer *peer, struct co
 /* Rule 15. */
 static void fill_grants(struct core *core, uint64_t now, const struct peer *peer,
                         struct core_part *part, uint32_t *used) {
-    for (uint32_t i = 0; i < core->rows; i++) {
-        const struct row *row = &core->row[i];
-        struct entry *entry = row_entry(core, row, peer);
-        if (row->granting && entry->peer != NULL && !entry->confirmed && entry->resend <= now &&
-            add_grant(core, part, used, row, entry)) {
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        const struct account *account = &core->account[i];
+        struct account_entry *entry = account_entry(core, account, peer);
+        if (account->granting && entry->peer != NULL && !entry->confirmed && entry->resend <= now &&
+            add_grant(core, part, used, account, entry)) {
             entry->resend = now + RESEND_MS;
         }
     }
@@ -106,10 +106,10 @@ static void fill_parts(struct core *core, uint64_t now) {
     }
 }
 
-/* Return true if a live member has not reported the counter since its row was made. */
-static bool is_unreported(const struct core *core, const struct row *row) {
+/* Return true if a live member has not reported the counter since its account was made. */
+static bool is_unreported(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
-        const struct entry *entry = &row->entry[i];
+        const struct account_entry *entry = &account->entry[i];
         if (entry->peer != NULL && entry->peer->lead.state == PEER_LIVE && entry->limit < 0) {
             return true;
         }
@@ -117,48 +117,48 @@ static bool is_unreported(const struct core *core, const struct row *row) {
     return false;
 }
 
-/* Return true if the message must name this new row, because some members have not reported it.
+/* Return true if the message must name this new account, because some members have not reported it.
  * Rule 33. */
-static bool ask_for_records(struct core *core, uint64_t now, struct row *row) {
-    bool due = row->ask_due <= now;
-    bool ask = due && row->asks < ASKS_MAX && is_unreported(core, row);
+static bool ask_for_records(struct core *core, uint64_t now, struct account *account) {
+    bool due = account->ask_due <= now;
+    bool ask = due && account->asks < ASKS_MAX && is_unreported(core, account);
 
     if (due) {
-        row->ask_due = ask ? now + RESEND_MS : CORE_NEVER;
-        row->asks++;
+        account->ask_due = ask ? now + RESEND_MS : CORE_NEVER;
+        account->asks++;
     }
-    publish_at(core, row->ask_due);
+    publish_at(core, account->ask_due);
     return ask;
 }
 
-/* Note whether members have to confirm grants of this row, and when to send these again. */
-static void check_grants(struct core *core, uint64_t now, struct row *row) {
+/* Note whether members have to confirm grants of this account, and when to send these again. */
+static void check_grants(struct core *core, uint64_t now, struct account *account) {
     bool waiting = false;
 
-    for (int i = 0; row->granting && i < core->peers; i++) {
-        const struct entry *entry = &row->entry[i];
+    for (int i = 0; account->granting && i < core->peers; i++) {
+        const struct account_entry *entry = &account->entry[i];
         struct lead *lead = &core->peer[i].lead;
         if (lead->state == PEER_LIVE && entry->peer != NULL && !entry->confirmed) {
             waiting = true;
-            lead->held_back = lead->held_back || row->recall <= now;
+            lead->held_back = lead->held_back || account->recall <= now;
             publish_at(core, entry->resend > now ? entry->resend : now + RESEND_MS);
         }
     }
-    row->granting = waiting;
+    account->granting = waiting;
 }
 
-static void check_rows(struct core *core, uint64_t now) {
+static void check_accounts(struct core *core, uint64_t now) {
     core->allocation.whole = now >= core->whole_due;
     core->allocation.contended_key = core->contended_key;
     bool notes = core->allocation.whole && core->allocation.offline.id != 0;
     core->allocation.offline_held = notes ? core->offline_held : NULL;
-    for (uint32_t i = 0; i < core->rows; i++) {
-        if (ask_for_records(core, now, &core->row[i]) || core->allocation.whole) {
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        if (ask_for_records(core, now, &core->account[i]) || core->allocation.whole) {
             core->offline_held[core->allocation.contended] =
-                notes ? offline_held(core, &core->row[i]) : 0;
-            core->contended_key[core->allocation.contended++] = core->row[i].counter->key;
+                notes ? offline_held(core, &core->account[i]) : 0;
+            core->contended_key[core->allocation.contended++] = core->account[i].counter->key;
         }
-        check_grants(core, now, &core->row[i]);
+        check_grants(core, now, &core->account[i]);
     }
     if (core->allocation.whole) {
         core->whole_due = now + WHOLE_MS;
@@ -177,7 +177,7 @@ static bool know_starts(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (offline_covers(core, peer) && coordinator_complete(core)) {
-            continue; /* M has its starts */
+            continue; /* `unaccounted` has its starts */
         }
         if (peer->lead.lost_state) {
             return false;
@@ -186,9 +186,10 @@ static bool know_starts(struct core *core, uint64_t now) {
             return false;
         }
     }
-    for (uint32_t i = 0; i < core->rows; i++) {
-        const struct row *row = &core->row[i];
-        if (row->counter->starts_stored && (row->granting || account_free_slots(core, row) < 0)) {
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        const struct account *account = &core->account[i];
+        if (account->counter->starts_stored &&
+            (account->granting || account_free_slots(core, account) < 0)) {
             return false;
         }
     }
@@ -237,7 +238,7 @@ bool publish_run(struct core *core, uint64_t now) {
         core->allocation.agreed_digest = core->pending.digest;
     }
     offline_publish(core, now);
-    check_rows(core, now);
+    check_accounts(core, now);
     fill_parts(core, now);
     core->publish_next = pace_next(core, core->publish_next, now);
     if (!core_push(core, (struct core_action){.type = CORE_SEND_ALLOCATION,

@@ -21,7 +21,7 @@ static void refuse_join(struct core *core, const struct core_heartbeat *heartbea
 
 /* ---- reports in a session ---- */
 
-static void learn_record(struct core *core, struct entry *entry, const struct peer *peer,
+static void learn_record(struct core *core, struct account_entry *entry, const struct peer *peer,
                          const struct core_record *record) {
     bool other = record->limit != core->counter[record->key].limit.slots;
 
@@ -31,7 +31,7 @@ static void learn_record(struct core *core, struct entry *entry, const struct pe
     entry->cap = core_clamp(record->cap);
     if (core->counter[record->key].starts_stored) {
         /* Inherited starts count, even if the member has not seen its newest grant. */
-        entry->out = core_max(entry->out, entry->in_use);
+        entry->outstanding = core_max(entry->outstanding, entry->in_use);
     }
     if (record->limit != entry->limit && other && core->pending.epoch == 0) {
         core_push(core, (struct core_action){.type = CORE_WARN_LIMIT,
@@ -44,14 +44,14 @@ static void learn_record(struct core *core, struct entry *entry, const struct pe
  * reserve can be lent. But a proposal can be withdrawn, and then the member has back what it had
  * lowered. Only a promise makes this less. Rule 21. */
 static int32_t least(const struct core *core, const struct core_heartbeat *heartbeat,
-                     const struct row *row, const struct peer *peer) {
-    const struct entry *entry = row_entry(core, row, peer);
+                     const struct account *account, const struct peer *peer) {
+    const struct account_entry *entry = account_entry(core, account, peer);
 
     if (heartbeat->proposed == 0) {
         return 0;
     }
-    int32_t reserve = row_reserve(core, row, peer);
-    return entry->peer != NULL ? core_min(entry->out, reserve) : reserve;
+    int32_t reserve = account_reserve(core, account, peer);
+    return entry->peer != NULL ? core_min(entry->outstanding, reserve) : reserve;
 }
 
 /* Process the records of a member in its session. @return false: they confirm nothing. Rules 15,
@@ -67,13 +67,13 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
         const struct counter *counter = &core->counter[record->key];
         bool rate = table_lingers(counter) != 0;
         int32_t basis = grant_limit_of(record->grant);
-        if (counter->row == NULL && record->wants <= (rate ? record->cap : held) &&
-            (basis == 0 || basis == row_next_basis(core, counter)) &&
+        if (counter->account == NULL && record->wants <= (rate ? record->cap : held) &&
+            (basis == 0 || basis == account_next_basis(core, counter)) &&
             held == table_base_share(core, counter, peer->hash, false)) {
-            continue; /* at its base share, and content with that: needs no row */
+            continue; /* at its base share, and content with that: needs no account */
         }
-        struct row *row = row_make(core, now, record->key);
-        struct entry *entry = row_entry(core, row, peer);
+        struct account *account = account_find_or_create(core, now, record->key);
+        struct account_entry *entry = account_entry(core, account, peer);
         learn_record(core, entry, peer, record);
         if (record->grant >= entry->grant) {
             entry->recorded = entry->grant > peer->lead.grant_proposed;
@@ -84,17 +84,17 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
             } else if (held > entry->pending_cap) {
                 entry->pending_cap = INT32_MAX;
             }
-            int32_t floor = least(core, heartbeat, row, peer);
-            if (row_is_young(now, counter, peer)) {
-                floor = entry->out; /* all of it can be in use */
+            int32_t floor = least(core, heartbeat, account, peer);
+            if (account_predates_segment(now, counter, peer)) {
+                floor = entry->outstanding; /* all of it can be in use */
             }
-            entry->out = core_max(held, floor);
+            entry->outstanding = core_max(held, floor);
             entry->held = held;
             entry->confirmed = true;
             entry->basis = basis;
             entry->share = core_min(entry->share, held);
         }
-        row_touch(core, row);
+        account_mark_dirty(core, account);
     }
     return true;
 }
@@ -103,64 +103,66 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
 
 /* Return what a member in its session reports as its own. Of a rate, this is what it can take: it
  * can count starts that were made under a higher limit, or never. Rule 42. */
-static int32_t reported_part(const struct row *row) {
-    bool rate = table_lingers(row->counter) != 0;
-    return core_clamp(rate ? row->joins->cap : row->joins->held);
+static int32_t reported_part(const struct account *account) {
+    bool rate = table_lingers(account->counter) != 0;
+    return core_clamp(rate ? account->joins->cap : account->joins->held);
 }
 
-/* Return the slots that are no longer part of M because this member is known. Rules 13, 17. */
-static int32_t not_in_mass(const struct core_heartbeat *heartbeat, const struct row *row,
-                           const struct entry *entry) {
-    int32_t held = entry->out;
-    int32_t reported = row->joins != NULL ? reported_part(row) : 0;
-    bool rate = table_lingers(row->counter) != 0;
+/* Return the slots that are no longer part of `unaccounted` because this member is known. Rules 13,
+ * 17. */
+static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
+                                   const struct account *account,
+                                   const struct account_entry *entry) {
+    int32_t held = entry->outstanding;
+    int32_t reported = account->joins != NULL ? reported_part(account) : 0;
+    bool rate = table_lingers(account->counter) != 0;
 
     /* Earlier, it may have reported less than its base share or reserve. Then unknown members may
      * have the rest. */
-    if ((heartbeat->proposed != 0 || (rate && row->joins != NULL)) && reported < held) {
+    if ((heartbeat->proposed != 0 || (rate && account->joins != NULL)) && reported < held) {
         held = reported;
     }
     /* Unknown members may have its reserve, or slots that have drained since its last reading. */
     return heartbeat->join == CORE_JOIN_VALID ? held : 0;
 }
 
-/* Remove from M what a member holds that was unknown. Rules 17, 47. */
-static void take_from_mass(struct core *core, const struct core_heartbeat *heartbeat,
-                           struct row *row, const struct entry *entry) {
+/* Remove from `unaccounted` what a member holds that was unknown. Rules 17, 47. */
+static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
+                                      struct account *account, const struct account_entry *entry) {
     /* The other unknown members have at least their reserves. */
-    int64_t least_mass = row_unknown_reserves(core, row->counter, false) -
-                         (coordinator_is_unknown(entry->peer) ? entry->reserve : 0);
-    int32_t held = not_in_mass(heartbeat, row, entry);
+    int64_t least_unaccounted = account_unknown_reserves(core, account->counter, false) -
+                                (coordinator_is_unknown(entry->peer) ? entry->reserve : 0);
+    int32_t held = slots_now_accounted(heartbeat, account, entry);
 
-    row->mass -= row->mass_raised;
-    row->mass_raised = 0;
-    if (heartbeat->join == CORE_JOIN_VALID && row->joins != NULL) {
-        row_expect(row, grant_limit_of(row->joins->grant));
+    account->unaccounted -= account->unaccounted_raised;
+    account->unaccounted_raised = 0;
+    if (heartbeat->join == CORE_JOIN_VALID && account->joins != NULL) {
+        account_raise_bound(account, grant_limit_of(account->joins->grant));
     }
     /* Of a rate, what has begun under an earlier limit may exceed the present one. */
-    bool more = row->counter->limit.observed || table_lingers(row->counter) != 0;
-    if (row->mass < held && !more && !coordinator_pending(core)) {
-        core->stats.mass_negative++;
+    bool more = account->counter->limit.observed || table_lingers(account->counter) != 0;
+    if (account->unaccounted < held && !more && !coordinator_pending(core)) {
+        core->stats.unaccounted_negative++;
     }
-    row->mass -= held;
-    if (row->mass < least_mass) {
-        row->mass_raised = (int32_t)least_mass - row->mass;
-        row->mass = (int32_t)least_mass;
+    account->unaccounted -= held;
+    if (account->unaccounted < least_unaccounted) {
+        account->unaccounted_raised = (int32_t)least_unaccounted - account->unaccounted;
+        account->unaccounted = (int32_t)least_unaccounted;
     }
 }
 
 /* Rules 23, 29, 39. */
 static void count_held(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                       const struct peer *peer, bool new_boot, struct row *row) {
-    struct entry *entry = row_entry(core, row, peer);
-    const struct core_record *record = row->joins;
+                       const struct peer *peer, bool new_boot, struct account *account) {
+    struct account_entry *entry = account_entry(core, account, peer);
+    const struct core_record *record = account->joins;
     bool valid = heartbeat->join == CORE_JOIN_VALID;
     int32_t held = record != NULL ? core_clamp(record->held)
                    : valid        ? entry->base_share
                                   : entry->reserve;
-    int32_t has = record != NULL ? held : valid ? row_base_share(core, row, peer) : 0;
+    int32_t has = record != NULL ? held : valid ? account_base_share(core, account, peer) : 0;
 
-    int32_t floor = valid ? least(core, heartbeat, row, peer) : entry->reserve;
+    int32_t floor = valid ? least(core, heartbeat, account, peer) : entry->reserve;
     bool behind = valid && heartbeat->epoch != core->committed.epoch;
     if (behind && floor < entry->base_share) {
         floor = entry->base_share; /* it has promised this configuration, and goes to its base share
@@ -170,48 +172,50 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
     entry->recorded = false;
     if (entry->peer == NULL) {
         entry->peer = peer;
-        entry->out = held;
+        entry->outstanding = held;
         entry->held = has;
-        take_from_mass(core, heartbeat, row, entry);
+        subtract_from_unaccounted(core, heartbeat, account, entry);
     } else {
         if (!valid) {
-            row_recall(core, row, peer);
+            account_recall_reserve(core, account, peer);
         }
         /* Its session has certainly ended, so this is all that it holds. */
         bool over = new_boot || peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE ||
                     heartbeat->leaving;
-        bool more = held <= entry->out && row_is_young(now, row->counter, peer);
-        entry->out = (over && !more) || held > entry->out ? held : entry->out;
+        bool more =
+            held <= entry->outstanding && account_predates_segment(now, account->counter, peer);
+        entry->outstanding =
+            (over && !more) || held > entry->outstanding ? held : entry->outstanding;
         entry->held = over ? has : core_max(entry->held, has);
     }
     entry->lingers = false;
     /* The join may report slots that have drained since, or a reserve that others still have. */
-    row->too_much = row->too_much || account_free_slots(core, row) < 0;
+    account->too_much = account->too_much || account_free_slots(core, account) < 0;
     if (record != NULL) {
         learn_record(core, entry, peer, record);
     }
-    row_touch(core, row);
+    account_mark_dirty(core, account);
 }
 
 /* Count what a member holds of all contended counters, and of those that it reports. */
 static void count_all(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                       const struct peer *peer, bool new_boot) {
-    for (uint32_t i = 0; i < core->rows; i++) {
-        core->row[i].joins = NULL;
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        core->account[i].joins = NULL;
     }
     for (uint32_t i = 0; i < heartbeat->records; i++) {
-        row_make(core, now, heartbeat->record[i].key)->joins = &heartbeat->record[i];
+        account_find_or_create(core, now, heartbeat->record[i].key)->joins = &heartbeat->record[i];
     }
-    for (uint32_t i = 0; i < core->rows; i++) {
-        count_held(core, now, heartbeat, peer, new_boot, &core->row[i]);
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        count_held(core, now, heartbeat, peer, new_boot, &core->account[i]);
     }
 }
 
 /* Return the part of its reserve that the member has in its session. Others may have the rest.
  * Rule 39. */
-static int32_t own_part(const struct core_heartbeat *heartbeat, const struct row *row,
-                        const struct entry *entry) {
-    int32_t held = row->joins != NULL ? reported_part(row) : entry->base_share;
+static int32_t own_part(const struct core_heartbeat *heartbeat, const struct account *account,
+                        const struct account_entry *entry) {
+    int32_t held = account->joins != NULL ? reported_part(account) : entry->base_share;
 
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
@@ -221,22 +225,23 @@ static int32_t own_part(const struct core_heartbeat *heartbeat, const struct row
 
 /* Return the most that an admission gives of a lower basis: the new base share, if that is free. In
  * a session, the member keeps what it has, unless too much is out. Rule 50. */
-static int32_t lowered_part(const struct core *core, const struct row *row,
+static int32_t lowered_part(const struct core *core, const struct account *account,
                             const struct peer *peer) {
-    int32_t held = row_entry(core, row, peer)->held, base_share = row_base_share(core, row, peer);
+    int32_t held = account_entry(core, account, peer)->held,
+            base_share = account_base_share(core, account, peer);
     int32_t own = peer->lead.reported ? core_min(held, base_share) : 0;
-    int64_t most = held + row_lowered_free(core, row);
+    int64_t most = held + account_lowered_free(core, account);
 
     return core_max(own, core_min((int32_t)most, core_max(held, base_share)));
 }
 
 /* A member that has lost its state takes all that it may have used as its share, and counts that as
- * used. If it was unknown, that is all of M. Rule 57. */
-static void charge_lost_state(const struct row *row, struct entry *entry) {
+ * used. If it was unknown, that is all of `unaccounted`. Rule 57. */
+static void charge_lost_state(const struct account *account, struct account_entry *entry) {
     if (entry->peer->lead.joined == CORE_JOIN_FRESH) {
-        entry->out = core_max(entry->out, row->mass);
+        entry->outstanding = core_max(entry->outstanding, account->unaccounted);
     }
-    entry->share = entry->out;
+    entry->share = entry->outstanding;
 }
 
 /* Rules 17, 39. */
@@ -249,39 +254,39 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
     peer->lead.reported = heartbeat->join == CORE_JOIN_VALID;
     peer->lead.session = ++core->session_number;
     peer->lead.grant_floor = core->grant_sequence;
-    for (uint32_t i = 0; i < core->rows; i++) {
-        struct entry *entry = row_entry(core, &core->row[i], peer);
-        int64_t left = account_free_slots(core, &core->row[i]);
-        int64_t up = entry->base_share - entry->out;
-        int64_t room = account_grantable_slots(core, &core->row[i]);
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        struct account_entry *entry = account_entry(core, &core->account[i], peer);
+        int64_t left = account_free_slots(core, &core->account[i]);
+        int64_t up = entry->base_share - entry->outstanding;
+        int64_t room = account_grantable_slots(core, &core->account[i]);
         up = up < room ? up : room;
         if (up > 0) {
-            entry->out += (int32_t)up;
+            entry->outstanding += (int32_t)up;
         }
-        entry->share = entry->out;
+        entry->share = entry->outstanding;
         if (left < 0) {
             /* Others have a part of what this member reports: they have borrowed it, or it has
              * drained and was granted again. So count it, but do not grant it. In a session, the
              * member keeps what it has of its reserve. */
-            int64_t less = entry->out + left;
-            int32_t own = own_part(heartbeat, &core->row[i], entry);
+            int64_t less = entry->outstanding + left;
+            int32_t own = own_part(heartbeat, &core->account[i], entry);
             less = less > own ? less : own;
-            entry->share = less < entry->out ? (int32_t)less : entry->out;
+            entry->share = less < entry->outstanding ? (int32_t)less : entry->outstanding;
         }
-        if (row_is_lowered(&core->row[i])) {
-            entry->share = core_min(entry->share, lowered_part(core, &core->row[i], peer));
+        if (account_has_lower_grant_limit(&core->account[i])) {
+            entry->share = core_min(entry->share, lowered_part(core, &core->account[i], peer));
         }
-        if (core->row[i].counter->lowered != 0) {
+        if (core->account[i].counter->lowered != 0) {
             /* Its base share is a part of the whole limit, and others may have all that is left.
              * Rule 20.
              */
-            bool keeps = heartbeat->join == CORE_JOIN_VALID && core->row[i].joins != NULL;
-            entry->share = core_min(entry->share, keeps ? reported_part(&core->row[i]) : 0);
+            bool keeps = heartbeat->join == CORE_JOIN_VALID && core->account[i].joins != NULL;
+            entry->share = core_min(entry->share, keeps ? reported_part(&core->account[i]) : 0);
         }
-        if (peer->lead.lost_state && core->row[i].counter->starts_stored) {
-            charge_lost_state(&core->row[i], entry);
+        if (peer->lead.lost_state && core->account[i].counter->starts_stored) {
+            charge_lost_state(&core->account[i], entry);
         }
-        row_number_grant(core, &core->row[i], entry);
+        account_number_grant(core, &core->account[i], entry);
         entry->resend = CORE_NEVER; /* sent with the admission */
     }
     peer->lead.admit = true;
@@ -296,9 +301,10 @@ static bool waits_for_lenders(const struct core *core, uint64_t now, const struc
     if (coordinator_complete(core) || now >= core->since + core->timers.heartbeat) {
         return false;
     }
-    for (uint32_t i = 0; i < core->rows; i++) {
-        const struct entry *entry = row_entry(core, &core->row[i], peer);
-        if (entry->out > entry->reserve && account_free_slots(core, &core->row[i]) < 0) {
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        const struct account_entry *entry = account_entry(core, &core->account[i], peer);
+        if (entry->outstanding > entry->reserve &&
+            account_free_slots(core, &core->account[i]) < 0) {
             return true;
         }
     }
@@ -343,7 +349,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
     if (coordinator_is_unknown(peer)) {
         peer->lead.state = valid ? PEER_LIVE : PEER_GONE;
         peer->lead.last_ack = now;
-        row_shrink_all(core, now);
+        accounts_shrink_unaccounted(core, now);
     }
     if (heartbeat->leaving) {
         /* What it has in use above its reserve drains, as for a lost member. It has at most its
@@ -401,11 +407,11 @@ static void note_config(struct core *core, uint64_t now, const struct core_heart
     }
     if (peer->lead.proposed != heartbeat->proposed) {
         peer->lead.grant_proposed = core->grant_sequence;
-        for (uint32_t i = 0; i < core->rows; i++) {
-            struct entry *entry = row_entry(core, &core->row[i], peer);
+        for (uint32_t i = 0; i < core->accounts; i++) {
+            struct account_entry *entry = account_entry(core, &core->account[i], peer);
             entry->pending_cap = INT32_MAX;
             entry->recorded = false;
-            row_touch(core, &core->row[i]);
+            account_mark_dirty(core, &core->account[i]);
         }
     }
     peer->lead.proposed = heartbeat->proposed;
@@ -441,7 +447,7 @@ static void note_stranger(struct core *core, uint64_t now, const struct core_hea
         (peer->lead.state == PEER_UNKNOWN && heartbeat->epoch == 0)) {
         count_all(core, now, &nothing, peer, false);
         peer->lead.state = PEER_GONE;
-        row_shrink_all(core, now);
+        accounts_shrink_unaccounted(core, now);
     }
 }
 
@@ -464,7 +470,7 @@ void admit_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     }
     note_config(core, now, heartbeat, peer);
     if (offline_on_heartbeat(core, now, heartbeat, peer)) {
-        row_shrink_all(core, now);
+        accounts_shrink_unaccounted(core, now);
     }
     if (peer->lead.state == PEER_NONE) {
         return;

@@ -308,7 +308,7 @@ bool core_counter_define(struct core *core, uint32_t key, uint64_t hash,
 bool core_counter_forget(struct core *core, uint32_t key) {
     const struct counter *counter = table_find(core, key);
 
-    if (counter == NULL || counter->watch != 0 || counter->row != NULL) {
+    if (counter == NULL || counter->watch != 0 || counter->account != NULL) {
         return counter == NULL && key < core->keys;
     }
     memset(&core->counter[key], 0, sizeof core->counter[key]);

@@ -129,9 +129,9 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
                          .members = note->members,
                          .at_base_share = note->at_base_share,
                          .since = (int64_t)now - (int64_t)core_first(note->age, UINT32_MAX)};
-    for (uint32_t i = 0; i < core->rows; i++) {
-        const struct core_record *record = core->row[i].joins;
-        core->row[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        const struct core_record *record = core->account[i].joins;
+        core->account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
     }
 }
 
@@ -141,8 +141,8 @@ bool offline_covers(const struct core *core, const struct peer *peer) {
 }
 
 /* Rule 56. */
-int32_t offline_bound(const struct core *core, uint64_t now, const struct row *row) {
-    const struct counter *counter = row->counter;
+int32_t offline_bound(const struct core *core, uint64_t now, const struct account *account) {
+    const struct counter *counter = account->counter;
     const uint64_t counts = core_expiry(core) + core_margin(table_lingers(counter));
     int32_t bound = 0;
     bool some = false;
@@ -154,17 +154,17 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct row *r
         const struct peer *peer = &core->peer[i];
         if (peer->holds && offline_covers(core, peer)) {
             some = true;
-            bound += is_named(core->inherited.at_base_share, peer) ? row->entry[i].base_share
-                                                                   : row->entry[i].reserve;
+            bound += is_named(core->inherited.at_base_share, peer) ? account->entry[i].base_share
+                                                                   : account->entry[i].reserve;
         }
     }
-    return some && row->offline != 0 ? row->offline - 1 : bound;
+    return some && account->offline != 0 ? account->offline - 1 : bound;
 }
 
 /* ---- the coordinator that publishes a note ---- */
 
-/* Return true if members that have not joined hold at most their base shares of counters without a
- * row. That is so if all others have joined in a session, and thus have kept their own base
+/* Return true if members that have not joined hold at most their base shares of counters without an
+ * account. That is so if all others have joined in a session, and thus have kept their own base
  * shares. */
 static bool unknown_at_base_share(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
@@ -230,18 +230,19 @@ void offline_publish(struct core *core, uint64_t now) {
     core->allocation.offline = core->published = note;
 }
 
-uint32_t offline_held(const struct core *core, const struct row *row) {
+uint32_t offline_held(const struct core *core, const struct account *account) {
     int64_t held = 0;
     bool unknown = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds && is_named(core->published.members, peer)) {
-            held += row->entry[i].out;
-            unknown = unknown || row->entry[i].peer == NULL || offline_covers(core, peer);
+            held += account->entry[i].outstanding;
+            unknown = unknown || account->entry[i].peer == NULL || offline_covers(core, peer);
         }
     }
-    held += unknown ? row->mass : 0;
-    return row->counter->starts_stored ? (uint32_t)core_first((uint64_t)held, CONF_LIMIT_MAX) + 1
-                                       : 0;
+    held += unknown ? account->unaccounted : 0;
+    return account->counter->starts_stored
+               ? (uint32_t)core_first((uint64_t)held, CONF_LIMIT_MAX) + 1
+               : 0;
 }

@@ -21,7 +21,7 @@ static void count_cores(struct sim *sim) {
 }
 
 static bool wrong_in_stats(const struct sim *sim) {
-    return sim->stats.mass_negative + sim->stats.valid_gone + sim->stats.over_allocated != 0;
+    return sim->stats.unaccounted_negative + sim->stats.valid_gone + sim->stats.over_allocated != 0;
 }
 
 static enum sim_verdict verdict(const struct sim *sim) {
