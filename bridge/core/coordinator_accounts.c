@@ -30,10 +30,10 @@ bool core_raises(const struct core *core) {
     return raises;
 }
 
-/* ---- the basis: the limit of which shares are a part ---- */
+/* ---- the grant limit: the limit of which shares are a part ---- */
 
 /* Rules 47, 50. */
-int32_t account_next_basis(const struct core *core, const struct counter *counter) {
+int32_t account_next_grant_limit(const struct core *core, const struct counter *counter) {
     bool lowers = table_lowers(core, counter);
 
     for (int i = 0; lowers && i < core->peers; i++) {
@@ -59,7 +59,7 @@ int32_t account_base_share(const struct core *core, const struct account *accoun
  * members count with their new base shares, and `unaccounted` covers what they have borrowed. Rule
  * 50. */
 int64_t account_lowered_free(const struct core *core, const struct account *account) {
-    int64_t left = account->basis;
+    int64_t left = account->grant_limit;
 
     if (!account_has_lower_grant_limit(account)) {
         return INT32_MAX;
@@ -72,8 +72,8 @@ int64_t account_lowered_free(const struct core *core, const struct account *acco
         } else if (peer->lead.state == PEER_LIVE && peer->lead.reported) {
             left -= held;
         } else if (!peer->absent) {
-            left -=
-                core_max(held, base_reserve_of(&core->slots.present, peer->hash, account->basis));
+            left -= core_max(
+                held, base_reserve_of(&core->slots.present, peer->hash, account->grant_limit));
         }
     }
     return left;
@@ -81,11 +81,11 @@ int64_t account_lowered_free(const struct core *core, const struct account *acco
 
 /* Rule 47. */
 void account_raise_bound(struct account *account, int32_t most) {
-    int32_t before = core_max(account->basis, account->counter->limit.slots);
+    int32_t before = core_max(account->grant_limit, account->counter->limit.slots);
 
     if (most > before) {
         account->unaccounted += most - before;
-        account->basis = most;
+        account->grant_limit = most;
     }
 }
 
@@ -97,11 +97,12 @@ static bool may_have_session(const struct core *core, uint64_t now, const struct
            now <= core_last(lead->last_ack, core->since) + core_margin(core->timers.session);
 }
 
-/* Return true if each member that can have a session has stored the basis. Rule 47. */
-static bool all_know_basis(const struct core *core, uint64_t now, const struct account *account) {
+/* Return true if each member that can have a session has stored the grant limit. Rule 47. */
+static bool all_know_grant_limit(const struct core *core, uint64_t now,
+                                 const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
-        if ((!entry->confirmed || entry->basis != account->basis) &&
+        if ((!entry->confirmed || entry->grant_limit != account->grant_limit) &&
             may_have_session(core, now, &core->peer[i].lead)) {
             return false;
         }
@@ -112,9 +113,10 @@ static bool all_know_basis(const struct core *core, uint64_t now, const struct a
 void account_number_grant(struct core *core, const struct account *account,
                           struct account_entry *entry) {
     core->grant_sequence += GRANT_NUMBER_STEP;
-    entry->grant = core->grant_sequence - (uint64_t)account->basis;
-    entry->pending_cap = entry->basis == account->basis ? entry->pending_cap : INT32_MAX;
-    entry->basis = account->basis;
+    entry->grant = core->grant_sequence - (uint64_t)account->grant_limit;
+    entry->pending_cap =
+        entry->grant_limit == account->grant_limit ? entry->pending_cap : INT32_MAX;
+    entry->grant_limit = account->grant_limit;
     entry->held = core_max(entry->held, entry->share);
     entry->confirmed = false;
 }
@@ -235,7 +237,7 @@ static bool starts_unknown(const struct core *core, uint64_t now, const struct c
 /* Return true if no unknown member can have a part of a higher limit, because all were gone.
  * Rule 48. */
 static bool only_gone_unknown(const struct core *core, const struct account *account) {
-    bool only = account->basis > account->counter->limit.slots;
+    bool only = account->grant_limit > account->counter->limit.slots;
 
     for (int i = 0; only && i < core->peers; i++) {
         only = core->peer[i].lead.state != PEER_UNKNOWN || core->peer[i].lead.was_gone;
@@ -263,11 +265,12 @@ void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
     }
 }
 
-/* Return true if a member can have more than its base share of the lower basis, as a loan. Rule
+/* Return true if a member can have more than its base share of the lower grant limit, as a loan.
+ * Rule
  * 50. */
 static bool has_loans(const struct core *core, const struct account *account) {
-    bool lowered =
-        table_lowers(core, account->counter) && account->basis == account->counter->pending.slots;
+    bool lowered = table_lowers(core, account->counter) &&
+                   account->grant_limit == account->counter->pending.slots;
 
     for (int i = 0; lowered && i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
@@ -280,21 +283,21 @@ static bool has_loans(const struct core *core, const struct account *account) {
 }
 
 /* Rules 47, 50. */
-void account_set_basis(struct core *core, uint64_t now, struct account *account, bool fits) {
+void account_set_grant_limit(struct core *core, uint64_t now, struct account *account, bool fits) {
     int32_t limit = account->counter->limit.slots;
-    int32_t next =
-        has_loans(core, account) ? account->basis : account_next_basis(core, account->counter);
+    int32_t next = has_loans(core, account) ? account->grant_limit
+                                            : account_next_grant_limit(core, account->counter);
 
-    if (next > core_max(account->basis, limit)) {
+    if (next > core_max(account->grant_limit, limit)) {
         account_raise_bound(account, next);
         shrink_unaccounted(core, now, account);
-    } else if (fits || account->basis <= limit) {
-        account->basis = next;
+    } else if (fits || account->grant_limit <= limit) {
+        account->grant_limit = next;
     }
-    if (account->announced >= account->basis || all_know_basis(core, now, account)) {
-        account->announced = account->basis;
+    if (account->announced >= account->grant_limit || all_know_grant_limit(core, now, account)) {
+        account->announced = account->grant_limit;
     }
-    core->raised_at = account->basis > limit ? now : core->raised_at;
+    core->raised_at = account->grant_limit > limit ? now : core->raised_at;
 }
 
 /* Rule 41. */
@@ -372,12 +375,12 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
     if (counter->account != NULL) {
         return counter->account;
     }
-    int32_t basis = account_next_basis(core, counter);
-    int64_t unaccounted = core_max(basis, counter->limit.slots);
+    int32_t grant_limit = account_next_grant_limit(core, counter);
+    int64_t unaccounted = core_max(grant_limit, counter->limit.slots);
     struct account *account = counter->account = &core->account[core->accounts++];
     *account = (struct account){.counter = counter,
                                 .entry = &core->entry[(size_t)key * CORE_MEMBERS_MAX],
-                                .basis = basis,
+                                .grant_limit = grant_limit,
                                 .calm_since = CORE_NEVER,
                                 .all_first = now,
                                 .recall = CORE_NEVER};

@@ -342,7 +342,7 @@ static void gather(const struct core *core, const struct account *account, int64
     int64_t lowered = table->lowered = account_lowered_free(core, account);
 
     table->recalls = account_has_lower_grant_limit(account) &&
-                     account_next_basis(core, account->counter) != account->basis;
+                     account_next_grant_limit(core, account->counter) != account->grant_limit;
     table->count = 0;
     table->cap = left;
     for (int i = 0; i < core->peers; i++) {
@@ -357,9 +357,10 @@ static void gather(const struct core *core, const struct account *account, int64
         int32_t base_share = entry->base_share;
         if (account_has_lower_grant_limit(account)) {
             base_share = account_base_share(core, account, entry->peer);
-            /* Its first grant of this basis must not raise its cap. */
-            int32_t cap =
-                entry->basis == account->basis ? entry->held : core_min(entry->held, base_share);
+            /* Its first grant of this grant limit must not raise its cap. */
+            int32_t cap = entry->grant_limit == account->grant_limit
+                              ? entry->held
+                              : core_min(entry->held, base_share);
             entry->share = core_min(entry->share, cap);
             most = entry->peer->absent ? 0 : table->recalls ? core_min(most, base_share) : most;
         }
@@ -401,7 +402,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
         const struct account_entry *entry = table->claim[i].entry;
         hungry = hungry || entry->wants > entry->share || entry->wants > table->claim[i].base_share;
         base_share = base_share && entry->outstanding == effective_base_share(&table->claim[i]) &&
-                     entry->confirmed && entry->basis == account->basis;
+                     entry->confirmed && entry->grant_limit == account->grant_limit;
         left -= entry->base_share;
     }
     if (hungry) {
@@ -522,15 +523,15 @@ static void grow(struct core *core, struct account *account, struct table *table
 }
 
 /* Count accounts that exceed the limit for no known reason. Old readings, pending files and a
- * higher basis are such reasons. So are starts of a rate that no member reports, or that were made
- * under a higher limit. */
+ * higher grant limit are such reasons. So are starts of a rate that no member reports, or that were
+ * made under a higher limit. */
 static void count_over_allocated(struct core *core, struct account *account, int64_t left) {
     if (!coordinator_complete(core)) {
         return;
     }
     if (left >= 0) {
         account->too_much = false;
-    } else if (coordinator_pending(core) || account->basis != 0 ||
+    } else if (coordinator_pending(core) || account->grant_limit != 0 ||
                table_lingers(account->counter) != 0) {
         account->too_much = true;
     } else if (!account->too_much && !account->counter->limit.observed &&
@@ -566,7 +567,8 @@ static void grant_again(struct core *core, struct account *account, const struct
         const struct lead *lead = &entry->peer->lead;
         /* It can take less of a rate than its share, until it is granted that (42). */
         bool less = rate && left >= 0 && entry->cap < core_min(entry->share, entry->wants);
-        if ((all && entry->grant <= lead->grant_proposed) || entry->basis != account->basis ||
+        if ((all && entry->grant <= lead->grant_proposed) ||
+            entry->grant_limit != account->grant_limit ||
             (less && entry->confirmed && lead->proposed == 0)) {
             grant(core, account, entry, entry->share);
         }
@@ -577,8 +579,8 @@ void account_allocate(struct core *core, uint64_t now, struct account *account) 
     struct table table;
 
     account_expire_usage(core, now, account);
-    account_set_basis(core, now, account,
-                      account->basis != 0 && account_free_slots(core, account) >= 0);
+    account_set_grant_limit(core, now, account,
+                            account->grant_limit != 0 && account_free_slots(core, account) >= 0);
     int64_t left = account_free_slots(core, account), room = account_grantable_slots(core, account);
     count_over_allocated(core, account, left);
     gather(core, account, left, &table);

@@ -66,9 +66,9 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
         int32_t held = core_clamp(record->held);
         const struct counter *counter = &core->counter[record->key];
         bool rate = table_lingers(counter) != 0;
-        int32_t basis = grant_limit_of(record->grant);
+        int32_t grant_limit = grant_limit_of(record->grant);
         if (counter->account == NULL && record->wants <= (rate ? record->cap : held) &&
-            (basis == 0 || basis == account_next_basis(core, counter)) &&
+            (grant_limit == 0 || grant_limit == account_next_grant_limit(core, counter)) &&
             held == table_base_share(core, counter, peer->hash, false)) {
             continue; /* at its base share, and content with that: needs no account */
         }
@@ -91,7 +91,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
             entry->outstanding = core_max(held, floor);
             entry->held = held;
             entry->confirmed = true;
-            entry->basis = basis;
+            entry->grant_limit = grant_limit;
             entry->share = core_min(entry->share, held);
         }
         account_mark_dirty(core, account);
@@ -223,8 +223,8 @@ static int32_t own_part(const struct core_heartbeat *heartbeat, const struct acc
     return core_min(held, entry->reserve);
 }
 
-/* Return the most that an admission gives of a lower basis: the new base share, if that is free. In
- * a session, the member keeps what it has, unless too much is out. Rule 50. */
+/* Return the most that an admission gives of a lower grant limit: the new base share, if that is
+ * free. In a session, the member keeps what it has, unless too much is out. Rule 50. */
 static int32_t lowered_part(const struct core *core, const struct account *account,
                             const struct peer *peer) {
     int32_t held = account_entry(core, account, peer)->held,

@@ -131,9 +131,9 @@ static int32_t cap_with(const struct core *core, uint64_t now, const struct coun
 
     /* A pending limit that is only observed lowers nothing. */
     if (table_changes(core, counter) && pending_refuses(core, counter)) {
-        int32_t basis = grant_limit_of(grant);
-        bool part = basis != 0 && basis == counter->pending.slots && has_absent(core);
-        int32_t most = part ? basis : counter->pending_base_share;
+        int32_t grant_limit = grant_limit_of(grant);
+        bool part = grant_limit != 0 && grant_limit == counter->pending.slots && has_absent(core);
+        int32_t most = part ? grant_limit : counter->pending_base_share;
         cap = core_min(cap, valid ? most : counter->pending_reserve);
     }
     return cap;

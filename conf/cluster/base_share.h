@@ -61,15 +61,15 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
 bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to);
 
 /**
- * The number of a grant also names its basis: the limit of which the share is a part, if that is
- * not the committed one. Members of all versions store this number with the share, and report it.
- * A coordinator counts from GRANT_NUMBER_FIRST in steps of GRANT_NUMBER_STEP, and subtracts the
- * basis.
+ * The number of a grant also names its grant limit: the limit of which the share is a part, if that
+ * is not the committed one. Members of all versions store this number with the share, and report
+ * it. A coordinator counts from GRANT_NUMBER_FIRST in steps of GRANT_NUMBER_STEP, and subtracts the
+ * grant limit.
  */
 #define GRANT_NUMBER_FIRST (UINT64_C(1) << 40)
 #define GRANT_NUMBER_STEP (UINT64_C(1) << 20)
 
-/** Return the basis of a grant. 0: the committed limit, or the coordinator names none. */
+/** Return the grant limit of a grant. 0: the committed limit, or the coordinator names none. */
 static inline int32_t grant_limit_of(uint64_t grant) {
     return grant > GRANT_NUMBER_FIRST ? (int32_t)((0 - grant) % GRANT_NUMBER_STEP) : 0;
 }

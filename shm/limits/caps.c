@@ -295,15 +295,15 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
 
 /* Lower a cap to the pending set, unless that only observes. Nothing is refused if both sets only
  * observe. So a file that enforces acts at once, and one that only observes acts after its commit.
- * basis: of the grant. While members are absent, a share that is a part of the pending limit can
- * exceed the base share there. Rule 50. */
+ * grant limit: of the grant. While members are absent, a share that is a part of the pending limit
+ * can exceed the base share there. Rule 50. */
 static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uint32_t reserve,
-                          int32_t basis) {
+                          int32_t grant_limit) {
     const bool changes = setup->changes && !setup->next.observed;
     const bool observed = setup->now.observed && !changes && setup->lowered == 0;
     if (changes) {
-        const bool part = setup->absent && basis == setup->next.limit && basis != 0;
-        share = cap_lower(share, cap_number(part ? basis : setup->next.base_share));
+        const bool part = setup->absent && grant_limit == setup->next.limit && grant_limit != 0;
+        share = cap_lower(share, cap_number(part ? grant_limit : setup->next.base_share));
         reserve = cap_lower(reserve, cap_number(setup->next.reserve));
     }
     return cap_make(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |

@@ -8,7 +8,7 @@ enum { D = C + 1 };
 enum { AWAY, BACK, WANT, LOAD, PAUSE, RESTART, BOOT, AT_MOST, HAS };
 
 /* b: a mask of nodes in its lowest byte, and above that a number. */
-static void basis_story(struct sim *sim, uint64_t what, uint64_t b) {
+static void grant_limit_story(struct sim *sim, uint64_t what, uint64_t b) {
     int32_t number = (int32_t)(b >> 8), in_use = 0;
 
     for (int i = 0; i < sim->nodes; i++) {
@@ -56,7 +56,7 @@ static void start_raised(struct sim *sim, uint64_t seed, int nodes) {
     sim_start(sim, seed, nodes, &limit, 1, 50, &timers);
     sim->hold_s = 1e6;
     sim->tail = 0;
-    sim->story = basis_story;
+    sim->story = grant_limit_story;
     sim_add_config(sim, 2 * last - 1, &more);
     sim_add_config(sim, 2 * last - 1, &less);
     step(sim, 3, AWAY, last, 0);
@@ -148,7 +148,7 @@ static void start_lowered(struct sim *sim, uint64_t seed, int nodes) {
     const int32_t less = 4;
     uint64_t last = (uint64_t)1 << (nodes - 1);
 
-    start_nodes(sim, seed, nodes, basis_story);
+    start_nodes(sim, seed, nodes, grant_limit_story);
     sim_add_config(sim, 2 * last - 1, &less);
     sim_add_absent(sim, last);
     node_host_crash(sim, nodes - 1, 1e6);
@@ -237,7 +237,7 @@ static double returns_intercept(struct sim *sim, int from, int to, struct sim_me
 void lower_returns_begin(struct sim *sim, uint64_t seed) {
     const int32_t less = 12;
 
-    start_nodes(sim, seed, 5, basis_story);
+    start_nodes(sim, seed, 5, grant_limit_story);
     sim_add_config(sim, 31, &less);
     sim_add_absent(sim, 16);
     node_host_crash(sim, 4, 1e6);
@@ -262,7 +262,7 @@ void lower_unread_begin(struct sim *sim, uint64_t seed) {
     const int32_t less = 9;
     double s = 0;
 
-    start(sim, seed, basis_story);
+    start(sim, seed, grant_limit_story);
     sim_add_config(sim, 7, &less);
     s = moment(sim, 6, 7);
     step(sim, 4, WANT, OF_B, 11);
@@ -274,7 +274,7 @@ void lower_unread_begin(struct sim *sim, uint64_t seed) {
 
 /* The living ones get 2, although the reserve of C is higher. */
 void lower_reply_begin(struct sim *sim, uint64_t seed) {
-    start(sim, seed, basis_story);
+    start(sim, seed, grant_limit_story);
     node_host_crash(sim, C, 1e6);
     step(sim, 4, WANT, OF_AB, 60);
     plan_step(sim, moment(sim, 13, 14), STEP_LOWER)->a = 2 + 1;
