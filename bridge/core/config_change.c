@@ -5,7 +5,7 @@
 /* ---- the two configurations of this node ---- */
 
 static bool config_good(const struct core_membership *m) {
-    if (m->vacant > CORE_MEMBERS_MAX || m->digest == 0 || m->reserve_percent > 100 ||
+    if (m->quarantined > CORE_MEMBERS_MAX || m->digest == 0 || m->reserve_percent > 100 ||
         m->members == 0 || m->members > CORE_MEMBERS_MAX) {
         return false;
     }
@@ -32,7 +32,8 @@ static void fill_share_holders(struct share_holders *allocation,
             allocation->hash[allocation->count++] = membership->member[i].hash;
         }
     }
-    share_holders_quarantine(allocation, membership->vacant_hash, rates ? membership->vacant : 0);
+    share_holders_quarantine(allocation, membership->quarantined_hash,
+                             rates ? membership->quarantined : 0);
 }
 
 static void fill_parts(struct core *core, struct parts *parts, bool rates) {

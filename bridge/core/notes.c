@@ -35,8 +35,9 @@ void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
                         struct peer *peer) {
     notes_learn_served(core, heartbeat->epoch, heartbeat->epoch_digest,
                        heartbeat->served | peer->bit);
-    if (heartbeat->epoch == core->committed.epoch && heartbeat->vacant == core->committed.vacant) {
-        quarantine_learn(core, now, heartbeat->vacancy);
+    if (heartbeat->epoch == core->committed.epoch &&
+        heartbeat->quarantined == core->committed.quarantined) {
+        quarantine_learn(core, now, heartbeat->quarantine_age);
     }
     /* What it has handed over was not all, if it can send again. */
     peer->inherited = peer->inherited && heartbeat->epoch != 0;
@@ -61,8 +62,8 @@ void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
                                .served = notes_served(core),
                                .offline_id = core->offline.id,
                                .offline_members = core->offline.members,
-                               .vacant = core->committed.vacant};
-    quarantine_ages(core, now, out->vacancy);
+                               .quarantined = core->committed.quarantined};
+    quarantine_ages(core, now, out->quarantine_age);
 }
 
 void notes_restore(struct core *core, uint64_t now, const struct core_notes *notes) {
@@ -70,8 +71,8 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
         return;
     }
     notes_learn_served(core, notes->epoch, core->committed.digest, notes->served);
-    if (notes->vacant == core->committed.vacant) {
-        quarantine_learn(core, now, notes->vacancy);
+    if (notes->quarantined == core->committed.quarantined) {
+        quarantine_learn(core, now, notes->quarantine_age);
     }
     core->offline = (struct offline){.id = notes->offline_id, .members = notes->offline_members};
     core->notes_dirty = false;

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The parts of rate limits that change hands. When a node begins or ceases to hold shares, its part
- * is vacant (quarantined), because mail that was sent with it still counts. This file knows how old
+ * is quarantined, because mail that was sent with it still counts. This file knows how old
  * each quarantine is, and decides when it can end.
  *
  * A quarantine has two ages. `changed` is the time since the part changed hands. `uncounted` is the
@@ -10,7 +10,7 @@
  *
  * Example with 600/1d: c has sent 150, and is drained. It hands the 150 to a, which stores them
  * before the commit. After the commit all holders report their counters, and c's part is divided a
- * second later. Had c died instead, its part would have been vacant for a day. */
+ * second later. Had c died instead, its part would have been quarantined for a day. */
 #include "bridge/core/internal.h"
 
 static const uint64_t for_ever = UINT64_C(1) << 40;
@@ -19,9 +19,9 @@ static uint64_t age_of(uint64_t now, int64_t since) {
     return core_first((uint64_t)((int64_t)now - since), for_ever);
 }
 
-static int find_vacant(const struct core_membership *membership, uint64_t hash) {
-    for (uint32_t i = 0; i < membership->vacant; i++) {
-        if (membership->vacant_hash[i] == hash) {
+static int find_quarantined(const struct core_membership *membership, uint64_t hash) {
+    for (uint32_t i = 0; i < membership->quarantined; i++) {
+        if (membership->quarantined_hash[i] == hash) {
             return (int)i;
         }
     }
@@ -31,16 +31,16 @@ static int find_vacant(const struct core_membership *membership, uint64_t hash) 
 /* ---- ages ---- */
 
 void quarantine_start(struct core *core, uint64_t now) {
-    for (uint32_t i = 0; i < core->committed.vacant; i++) {
+    for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         core->quarantine[i] = (struct quarantine){(int64_t)now, (int64_t)now};
     }
     core->rates_read = false;
 }
 
-void quarantine_ages(const struct core *core, uint64_t now, struct core_vacancy *out) {
-    for (uint32_t i = 0; i < core->committed.vacant; i++) {
-        out[i] = (struct core_vacancy){age_of(now, core->quarantine[i].changed),
-                                       age_of(now, core->quarantine[i].uncounted)};
+void quarantine_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
+    for (uint32_t i = 0; i < core->committed.quarantined; i++) {
+        out[i] = (struct core_quarantine_age){age_of(now, core->quarantine[i].changed),
+                                              age_of(now, core->quarantine[i].uncounted)};
     }
 }
 
@@ -54,8 +54,8 @@ static bool make_older(const struct core *core, uint64_t now, int64_t *since, ui
 }
 
 /* Rule 53. */
-void quarantine_learn(struct core *core, uint64_t now, const struct core_vacancy *ages) {
-    for (uint32_t i = 0; i < core->committed.vacant; i++) {
+void quarantine_learn(struct core *core, uint64_t now, const struct core_quarantine_age *ages) {
+    for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         struct quarantine *part = &core->quarantine[i];
         const bool changed = make_older(core, now, &part->changed, ages[i].changed);
         const bool uncounted = make_older(core, now, &part->uncounted, ages[i].uncounted);
@@ -68,9 +68,9 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
     struct quarantine next[CORE_MEMBERS_MAX];
     const bool follows = core->committed.epoch != 0 && epoch == core->committed.epoch + 1;
 
-    for (uint32_t i = 0; i < core->pending.vacant; i++) {
-        const uint64_t hash = core->pending.vacant_hash[i];
-        const int was = find_vacant(&core->committed, hash), at = core_find_peer(core, hash);
+    for (uint32_t i = 0; i < core->pending.quarantined; i++) {
+        const uint64_t hash = core->pending.quarantined_hash[i];
+        const int was = find_quarantined(&core->committed, hash), at = core_find_peer(core, hash);
         const struct peer *peer = at >= 0 ? &core->peer[at] : NULL;
         const bool leaves = peer != NULL && peer->holds && !peer->pending_holds;
         next[i] = was >= 0 ? core->quarantine[was]
@@ -82,7 +82,7 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
             next[i].uncounted = (int64_t)now;
         }
     }
-    memcpy(core->quarantine, next, core->pending.vacant * sizeof *next);
+    memcpy(core->quarantine, next, core->pending.quarantined * sizeof *next);
     core->rates_read = false;
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].inherited = false;
@@ -104,7 +104,7 @@ static bool all_reported(const struct core *core) {
 bool quarantine_covers(const struct core *core, uint64_t now, const struct counter *counter) {
     const uint64_t counts = core_margin(table_lingers(counter));
 
-    for (uint32_t i = 0; i < core->committed.vacant; i++) {
+    for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quarantine[i];
         const bool counted = counter->starts_stored && age_of(now, part->uncounted) > counts;
         if (age_of(now, part->changed) <= counts && !(counted && all_reported(core))) {
@@ -116,12 +116,12 @@ bool quarantine_covers(const struct core *core, uint64_t now, const struct count
 
 /* Rule 55. */
 bool quarantine_all_counted(const struct core *core, uint64_t now) {
-    for (uint32_t i = 0; i < core->committed.vacant; i++) {
+    for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (age_of(now, core->quarantine[i].uncounted) < for_ever) {
             return false;
         }
     }
-    return core->committed.vacant == 0 || all_reported(core);
+    return core->committed.quarantined == 0 || all_reported(core);
 }
 
 /* ---- the hand-over ---- */
@@ -157,7 +157,7 @@ static bool all_know_ages(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->committed && peer->hash != core->self &&
-            (peer->last.epoch != core->committed.epoch || peer->last.vacant == 0)) {
+            (peer->last.epoch != core->committed.epoch || peer->last.quarantined == 0)) {
             return false;
         }
     }
@@ -165,13 +165,14 @@ static bool all_know_ages(const struct core *core) {
 }
 
 /* Rules 44, 55. */
-uint64_t core_fillable(const struct core *core, uint64_t now, uint64_t longest, uint64_t unstored) {
+uint64_t core_quarantines_over(const struct core *core, uint64_t now, uint64_t longest,
+                               uint64_t unstored) {
     const bool decides = core_leading(core, now) && !core->minority && all_know_ages(core);
     const bool reported = decides && all_reported(core);
     uint64_t parts = 0;
     bool all = true;
 
-    for (uint32_t i = 0; i < core->committed.vacant && i < 64; i++) {
+    for (uint32_t i = 0; i < core->committed.quarantined && i < 64; i++) {
         const uint64_t changed = age_of(now, core->quarantine[i].changed);
         const bool counted = reported && age_of(now, core->quarantine[i].uncounted) >= longest;
         const bool ends = changed >= longest || (counted && changed >= unstored);

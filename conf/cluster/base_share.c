@@ -18,7 +18,7 @@ static uint32_t find_member(const struct share_holders *members, uint64_t member
 
 static bool has_part(const struct share_holders *members, uint64_t member) {
     const uint32_t i = find_member(members, member);
-    return i < members->count && !members->vacant[i];
+    return i < members->count && !members->quarantined[i];
 }
 
 void share_holders_quarantine(struct share_holders *members, const uint64_t *hash, uint32_t count) {
@@ -27,7 +27,7 @@ void share_holders_quarantine(struct share_holders *members, const uint64_t *has
         if (at < CONF_MEMBERS_MAX) {
             members->hash[at] = hash[i];
             members->count += at == members->count ? 1 : 0;
-            members->vacant[at] = true;
+            members->quarantined[at] = true;
         }
     }
 }
@@ -37,7 +37,7 @@ void share_holders_remove(struct share_holders *members, uint64_t member) {
     if (at < members->count && members->count > 1) {
         members->count--;
         members->hash[at] = members->hash[members->count];
-        members->vacant[at] = members->vacant[members->count];
+        members->quarantined[at] = members->quarantined[members->count];
     }
 }
 
@@ -45,7 +45,7 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
     bool same = one->count == other->count && one->reserve_percent == other->reserve_percent;
     for (uint32_t i = 0; same && i < one->count; i++) {
         const uint32_t at = find_member(other, one->hash[i]);
-        same = at < other->count && one->vacant[i] == other->vacant[at];
+        same = at < other->count && one->quarantined[i] == other->quarantined[at];
     }
     return same;
 }

@@ -21,9 +21,9 @@ static inline uint64_t name_hash_text(const char *name) {
 /** The members that hold shares, without witnesses. */
 struct share_holders {
     uint32_t count;
-    uint32_t reserve_percent;        /**< 0 to 100 */
-    uint64_t hash[CONF_MEMBERS_MAX]; /**< name_hash() of each name; all different */
-    bool vacant[CONF_MEMBERS_MAX];   /**< nobody has the part of hash[i] */
+    uint32_t reserve_percent;           /**< 0 to 100 */
+    uint64_t hash[CONF_MEMBERS_MAX];    /**< name_hash() of each name; all different */
+    bool quarantined[CONF_MEMBERS_MAX]; /**< nobody has the part of hash[i] */
 };
 
 /**
@@ -31,7 +31,7 @@ struct share_holders {
  * count, and one more for some members if there is a remainder. These are the first ones by highest
  * random weight (Thaler and Ravishankar, "A name-based mapping scheme for rendezvous", 1996), so
  * they differ between counters. All base shares add up to `limit`, less the parts that nobody has.
- * @return `limit` if it is negative; 0 for a hash that is no member, or whose part is vacant.
+ * @return `limit` if it is negative; 0 for a hash that is no member, or whose part is quarantined.
  */
 int32_t base_share_of(const struct share_holders *members, uint64_t member, uint64_t counter,
                       int32_t limit);

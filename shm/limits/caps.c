@@ -146,7 +146,7 @@ static int compute_node_limit(const struct segment *segment, const struct rulese
         return SLOTSHARE_EDAMAGED;
     }
     if (out->shared && match->seconds != 0) {
-        ruleset_vacate(rules, &out->members);
+        ruleset_apply_quarantine(rules, &out->members);
     }
     /* A drained node refuses everything, and so does one that holds no shares. */
     out->part.observed =

@@ -14,7 +14,7 @@ static size_t bytes_of(const struct core_action *action) {
     if (action->type == CORE_SEND_HEARTBEAT) {
         size += action->heartbeat->records * sizeof *action->heartbeat->record;
         size += action->heartbeat->vouched * sizeof *action->heartbeat->vouched_dead;
-        size += action->heartbeat->vacant * sizeof *action->heartbeat->vacancy;
+        size += action->heartbeat->quarantined * sizeof *action->heartbeat->quarantine_age;
     } else if (action->type == CORE_SEND_ALLOCATION) {
         size += action->allocation->parts * sizeof *action->allocation->part;
         for (uint32_t i = 0; i < action->allocation->parts; i++) {
@@ -83,9 +83,9 @@ static struct sim_message *copy_message(struct sim *sim, const struct core_actio
         message->heartbeat.vouched_dead =
             put(&behind, message->heartbeat.vouched_dead,
                 message->heartbeat.vouched * sizeof *message->heartbeat.vouched_dead);
-        message->heartbeat.vacancy =
-            put(&behind, message->heartbeat.vacancy,
-                message->heartbeat.vacant * sizeof *message->heartbeat.vacancy);
+        message->heartbeat.quarantine_age =
+            put(&behind, message->heartbeat.quarantine_age,
+                message->heartbeat.quarantined * sizeof *message->heartbeat.quarantine_age);
         break;
     case CORE_SEND_ALLOCATION:
         message->allocation = *action->allocation;

@@ -14,7 +14,7 @@ static void start_bridge(struct sim *sim, int node) {
 
     n->generation++;
     n->memory.generation++;
-    n->vacant_since = now;
+    n->quarantined_since = now;
     n->bridge = true;
     n->busy = false;
     n->rung = 0;

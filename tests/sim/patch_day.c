@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /* Patch day: quotas whose window is longer than the run, while an operator drains, resumes, adds,
- * removes, restarts, reboots and reinstalls nodes, and while the quotas rise and fall. Vacant parts
- * are filled as soon as a core allows that. A third of the runs have no faults, and must end with
- * all of each quota used. The others have crashes, cuts, bad weather, and bridges of an earlier
- * version. */
+ * removes, restarts, reboots and reinstalls nodes, and while the quotas rise and fall. Quarantined
+ * parts are filled as soon as a core allows that. A third of the runs have no faults, and must end
+ * with all of each quota used. The others have crashes, cuts, bad weather, and bridges of an
+ * earlier version. */
 #include <stdlib.h>
 #include <string.h>
 
@@ -38,7 +38,7 @@ static uint64_t fillable(struct sim *sim, const struct day *day) {
         const struct sim_node *n = &sim->node[i];
         const uint64_t parts =
             n->bridge && !n->earlier && n->epoch == sim->epoch
-                ? core_fillable(n->core, sim_local(sim, i), longest, day->fills_after)
+                ? core_quarantines_over(n->core, sim_local(sim, i), longest, day->fills_after)
                 : 0;
         if (parts != 0) {
             return parts;
@@ -53,17 +53,19 @@ static void add_file(struct sim *sim, uint64_t members, uint64_t filled, const i
 
     for (int i = 0; i < NODES; i++) {
         const uint64_t hash = sim_name_hash(i);
-        bool vacant = false, stays = false;
-        for (uint32_t j = 0; j < now->membership.vacant; j++) {
-            vacant = vacant || now->membership.vacant_hash[j] == hash;
-            stays = stays || (now->membership.vacant_hash[j] == hash && (filled >> j & 1) == 0);
+        bool quarantined = false, stays = false;
+        for (uint32_t j = 0; j < now->membership.quarantined; j++) {
+            quarantined = quarantined || now->membership.quarantined_hash[j] == hash;
+            stays =
+                stays || (now->membership.quarantined_hash[j] == hash && (filled >> j & 1) == 0);
         }
-        sim->count[COUNT_FILLS] += vacant && !stays;
+        sim->count[COUNT_FILLS] += quarantined && !stays;
         if (stays || sim_is_member(now, hash) != sim_is_member(next, hash)) {
-            next->membership.vacant_hash[next->membership.vacant++] = hash;
+            next->membership.quarantined_hash[next->membership.quarantined++] = hash;
         }
     }
-    share_holders_quarantine(&next->rates, next->membership.vacant_hash, next->membership.vacant);
+    share_holders_quarantine(&next->rates, next->membership.quarantined_hash,
+                             next->membership.quarantined);
     for (int i = 0; i < sim->top; i++) {
         host_allocation(sim, i);
     }
@@ -246,7 +248,7 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
     timers.grace = 300;
     day->calm = seed % 3 == 0;
     day->fills_after = (uint64_t)SIM_PICK(&(uint64_t){seed}, 0, 0, 3000, 60000);
-    sim->stores = sim->hands_over = sim->no_vacant = sim->no_vacancy = true;
+    sim->stores = sim->hands_over = sim->no_quarantined = sim->no_vacancy = true;
     sim->mixed = seed % 9 == 1;
     sim->exact = day->calm;
     sim->window_s = day->calm || seed % 4 != 0 ? 100 : 9;

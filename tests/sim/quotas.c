@@ -120,7 +120,7 @@ void quotas_strip(const struct sim *sim, int from, int to, struct sim_message *m
         return;
     }
     if (message->type == CORE_SEND_HEARTBEAT) {
-        message->heartbeat.served = message->heartbeat.vacant = 0;
+        message->heartbeat.served = message->heartbeat.quarantined = 0;
         message->heartbeat.offline = (struct core_offline){.id = 0};
         message->heartbeat.all_rates = false;
     } else if (message->type == CORE_SEND_ALLOCATION) {

@@ -6,7 +6,7 @@
 
 #include "tests/sim/sim.h"
 
-enum { MEMBERS = 8, FILES = 7 /* at most, with the one that fills vacant parts at the end */ };
+enum { MEMBERS = 8, FILES = 7 /* at most, with the one that fills quarantined parts at the end */ };
 
 struct draw {
     struct sim *sim;
@@ -222,8 +222,8 @@ static void change(struct draw *draw, double at) {
     uint64_t old = draw->members;
     int y = (int)sim_draw(&draw->random, 6), file = sim->configs;
 
-    if (sim->rates && sim->config[file - 1].membership.vacant != 0 && chance(draw, .5)) {
-        sim_fill_vacant(sim);
+    if (sim->rates && sim->config[file - 1].membership.quarantined != 0 && chance(draw, .5)) {
+        sim_fill_quarantined(sim);
         roll_out(draw, at, draw->members, file);
         return;
     }

@@ -214,8 +214,8 @@ void sim_settle(struct sim *sim) {
         files_operate(sim);
         sim_run(sim, now += 1);
     } while (now < end && sim->over == 0 && !committed_everywhere(sim));
-    if (sim->config[sim->committed].membership.vacant != 0 && longest_window(sim) > 0) {
-        sim_fill_vacant(sim);
+    if (sim->config[sim->committed].membership.quarantined != 0 && longest_window(sim) > 0) {
+        sim_fill_quarantined(sim);
         do {
             files_operate(sim);
             sim_run(sim, now += 1);

@@ -192,7 +192,7 @@ void sim_start(struct sim *sim, uint64_t seed, int n, const int32_t *limits, int
 
 /* Note the nodes that hold shares in some configurations, but not in all. Any earlier one may be
  * committed when this one is loaded. */
-static void note_vacant(struct sim *sim, int at) {
+static void note_quarantined(struct sim *sim, int at) {
     struct core_membership *membership = &sim->config[at].membership;
 
     for (int i = 0; i < SIM_NODES && i < 64; i++) {
@@ -202,7 +202,7 @@ static void note_vacant(struct sim *sim, int at) {
             holds += sim_is_member(&sim->config[j], hash);
         }
         if (holds > 0 && holds <= at) {
-            membership->vacant_hash[membership->vacant++] = hash;
+            membership->quarantined_hash[membership->quarantined++] = hash;
         }
     }
 }
@@ -221,12 +221,12 @@ int sim_add_config(struct sim *sim, uint64_t mask, const int32_t *limits) {
         }
     }
     memcpy(config->limit, limits, (size_t)sim->keys * sizeof *limits);
-    if (!sim->no_vacant) {
-        note_vacant(sim, at);
+    if (!sim->no_quarantined) {
+        note_quarantined(sim, at);
     }
     config->rates = config->allocation;
-    share_holders_quarantine(&config->rates, config->membership.vacant_hash,
-                             config->membership.vacant);
+    share_holders_quarantine(&config->rates, config->membership.quarantined_hash,
+                             config->membership.quarantined);
     for (int i = 0; i < sim->top; i++) {
         host_allocation(sim, i);
     }
@@ -256,13 +256,13 @@ void sim_add_absent(struct sim *sim, uint64_t absent) {
     }
 }
 
-void sim_fill_vacant(struct sim *sim) {
+void sim_fill_quarantined(struct sim *sim) {
     struct sim_config *config = &sim->config[sim->configs++];
 
     *config = config[-1];
     config->membership.digest += 1000;
     config->fills = sim->configs - 2;
-    config->membership.vacant = 0;
+    config->membership.quarantined = 0;
     config->rates = config->allocation;
     for (int i = 0; i < sim->top; i++) {
         host_allocation(sim, i);

@@ -188,13 +188,13 @@ void edition_membership(const struct edition *edition, uint64_t epoch,
                                     .digest = edition->digest,
                                     .reserve_percent = conf->reserve_percent,
                                     .members = conf->members,
-                                    .vacant = conf->vacants};
+                                    .quarantined = conf->quarantined_count};
     for (uint32_t i = 0; i < conf->members; i++) {
         out->member[i] = (struct core_member){.hash = name_hash_text(conf->member[i].name),
                                               .witness = !conf_holds_shares(&conf->member[i]),
                                               .absent = conf->member[i].absent};
     }
-    for (uint32_t i = 0; i < conf->vacants; i++) {
-        out->vacant_hash[i] = name_hash_text(conf->vacant[i]);
+    for (uint32_t i = 0; i < conf->quarantined_count; i++) {
+        out->quarantined_hash[i] = name_hash_text(conf->quarantined[i]);
     }
 }

@@ -40,15 +40,15 @@ void daemon_notes_store(struct daemon *daemon) {
     const bool matter = conf_has_quota(committed);
     notes.offline_id = matter ? notes.offline_id : 0;
     store_confirmation(daemon, &notes);
-    if (!matter || (notes.vacant == 0 && notes.epoch == daemon->notes.epoch &&
+    if (!matter || (notes.quarantined == 0 && notes.epoch == daemon->notes.epoch &&
                     notes.served == daemon->notes.served)) {
         return;
     }
     int size = snprintf(text, sizeof text, "served %" PRIu64 "\n", notes.served);
-    for (uint32_t i = 0; i < notes.vacant; i++) {
+    for (uint32_t i = 0; i < notes.quarantined; i++) {
         size +=
             snprintf(text + size, sizeof text - (size_t)size, "vacant %" PRIu64 " %" PRIu64 "\n",
-                     notes.vacancy[i].changed, notes.vacancy[i].uncounted);
+                     notes.quarantine_age[i].changed, notes.quarantine_age[i].uncounted);
     }
     /* Without this file the others tell this node again, so a failure is not reported. */
     if (state_store(daemon->state, STATE_NOTES, notes.epoch, 1, text, (size_t)size, NULL, 0) == 0) {
@@ -64,9 +64,9 @@ void daemon_notes_load(struct daemon *daemon) {
         saved.epoch == notes->epoch && strncmp(saved.text, "served ", 7) == 0) {
         char *at = NULL;
         notes->served = strtoull(saved.text + 7, &at, 10);
-        while (strncmp(at, "\nvacant ", 8) == 0 && notes->vacant < CORE_MEMBERS_MAX) {
-            notes->vacancy[notes->vacant].changed = strtoull(at + 8, &at, 10);
-            notes->vacancy[notes->vacant++].uncounted = strtoull(at, &at, 10);
+        while (strncmp(at, "\nvacant ", 8) == 0 && notes->quarantined < CORE_MEMBERS_MAX) {
+            notes->quarantine_age[notes->quarantined].changed = strtoull(at + 8, &at, 10);
+            notes->quarantine_age[notes->quarantined++].uncounted = strtoull(at, &at, 10);
         }
     }
     free(saved.whole);

@@ -300,7 +300,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
 
 /* ---- timed work ---- */
 
-/* Let the next configuration fill the vacant parts of rates that the core has cleared. The
+/* Let the next configuration fill the quarantined parts of rates that the core has cleared. The
  * coordinator grants these parts already, so there is no hurry. A proposal would cap the shares
  * until its commit, so make none while a member is silent, or just after a drain, when its host may
  * be about to go down. @return false: it is not time. */
@@ -309,7 +309,7 @@ static bool fill_parts(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     struct changes *changes = &daemon->changes;
     struct core_member_state state;
-    if (committed == NULL || committed->vacants == 0 ||
+    if (committed == NULL || committed->quarantined_count == 0 ||
         changes->now.parts_version != 2 * daemon->configs.epoch) {
         return false;
     }
@@ -322,8 +322,9 @@ static bool fill_parts(struct daemon *daemon) {
     const struct conf_windows windows = conf_windows(committed);
     const uint64_t unstored = conf_rate_ms(windows.unstored);
     const uint64_t wait = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
-    const uint64_t parts = core_fillable(daemon->core, daemon->now, conf_rate_ms(windows.longest),
-                                         unstored > wait ? unstored : wait);
+    const uint64_t parts =
+        core_quarantines_over(daemon->core, daemon->now, conf_rate_ms(windows.longest),
+                              unstored > wait ? unstored : wait);
     conf_changes_divide(&changes->now, committed, daemon->configs.epoch, parts);
     return parts != 0;
 }

@@ -8,7 +8,7 @@
  * stores it. Only then does the member report that it is ready, so the commit comes after the
  * hand-over. After the commit, it forgets that usage.
  *
- * Every failure is safe: usage counts twice, or the part stays vacant for a window.
+ * Every failure is safe: usage counts twice, or the part stays quarantined for a window.
  */
 #include <stdbool.h>
 #include <stdint.h>

@@ -21,12 +21,12 @@ static void add_set_aside(const struct daemon *daemon, struct troubles *out) {
     struct core_notes notes;
     char cost[TROUBLE_PART_MAX];
     core_notes(daemon->core, daemon->now, &notes);
-    for (uint32_t i = 0; i < notes.vacant && i < committed->vacants; i++) {
-        const struct core_vacancy *ages = &notes.vacancy[i];
+    for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
+        const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         const struct trouble_facts facts = {.kind = "quota-set-aside",
                                             .level = TROUBLE_WARNING,
                                             .node = "",
-                                            .about = committed->vacant[i],
+                                            .about = committed->quarantined[i],
                                             .cost = cost};
         if (ages->changed < 2 * (uint64_t)daemon->timers.session ||
             ages->changed + SETTLE_MS >= window) {
@@ -45,7 +45,8 @@ static void add_set_aside(const struct daemon *daemon, struct troubles *out) {
         } else {
             continue;
         }
-        trouble_add(out, &facts, "the part of %s in each quota is set aside", committed->vacant[i]);
+        trouble_add(out, &facts, "the part of %s in each quota is set aside",
+                    committed->quarantined[i]);
     }
 }
 

@@ -114,8 +114,8 @@ void lost_base_share_begin(struct sim *sim, uint64_t seed) {
 }
 
 /* C is removed without a hand-over. A and B reboot in turn. A window after the removal they can
- * send all, although no bridge has run for so long, and the part is still vacant. */
-void vacant_age_begin(struct sim *sim, uint64_t seed) {
+ * send all, although no bridge has run for so long, and the part is still quarantined. */
+void quarantined_age_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
 
     start_quota(sim, seed, 30);
@@ -135,7 +135,7 @@ static double unreported_intercept(struct sim *sim, int from, int to, struct sim
     return from == A && (reports || message->type == CORE_SEND_VOTE_REQUEST) ? -1 : 0;
 }
 
-void vacant_unreported_begin(struct sim *sim, uint64_t seed) {
+void quarantined_unreported_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
 
     sim->hands_over = true;
@@ -170,7 +170,7 @@ void reserve_rises_begin(struct sim *sim, uint64_t seed) {
     sim->intercept = unadmitted_intercept;
     sim->witnesses = 0;
     sim_add_config(sim, 7, &limit);
-    sim_fill_vacant(sim);
+    sim_fill_quarantined(sim);
     step(sim, 50, SEND, A, 30);
     step(sim, 52, SENT, A, 30);
     step(sim, 53, LOAD, A, 1);

@@ -240,7 +240,7 @@ void rate_left_begin(struct sim *sim, uint64_t seed) {
 
 /* The same, but the file leaves C's part to the others at once. */
 void rate_part_begin(struct sim *sim, uint64_t seed) {
-    sim->no_vacant = true;
+    sim->no_quarantined = true;
     rate_left_begin(sim, seed);
 }
 
@@ -253,7 +253,7 @@ void rate_again_begin(struct sim *sim, uint64_t seed) {
     sim_add_config(sim, 3, &limit);
     sim_add_config(sim, 7, &limit);
     sim_add_config(sim, 3, &limit);
-    sim_fill_vacant(sim);
+    sim_fill_quarantined(sim);
     at(sim, 34, FILE_1);
     at(sim, 36, FILE_2);
     at(sim, moment(sim, 50, 51), TAKE_C);
@@ -271,9 +271,9 @@ void rate_filled_begin(struct sim *sim, uint64_t seed) {
 
     start_rate(sim, seed, 20);
     sim_add_config(sim, 3, &limit);
-    sim_fill_vacant(sim);
+    sim_fill_quarantined(sim);
     sim_add_config(sim, 7, &limit);
-    sim_fill_vacant(sim);
+    sim_fill_quarantined(sim);
     at(sim, 34, FILE_1);
     at(sim, 57, FILE_2);
     at(sim, 60, TAKE_B);
@@ -344,7 +344,7 @@ void stored_lent_begin(struct sim *sim, uint64_t seed) {
 }
 
 /* C is removed soon after all hosts have started. The others can use their parts at once. */
-void stored_vacant_begin(struct sim *sim, uint64_t seed) {
+void stored_quarantined_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
 
     sim->stores = true;
