@@ -149,14 +149,14 @@ static int32_t level_wanted(const struct claim *claim) {
 }
 
 /* A member in a burst gets as much again as it wants. Others keep as much of what they have. */
-static int32_t level_ahead(const struct claim *claim) {
+static int32_t level_headroom(const struct claim *claim) {
     return core_min(2 * claim->target,
-                    claim->bursts ? INT32_MAX : claim->entry->share - claim->entry->ahead);
+                    claim->bursts ? INT32_MAX : claim->entry->share - claim->entry->headroom);
 }
 
 static int32_t level_kept(const struct claim *claim) {
     const struct account_entry *entry = claim->entry;
-    return core_max(entry->share - entry->ahead, core_min(entry->share, entry->reserve));
+    return core_max(entry->share - entry->headroom, core_min(entry->share, entry->reserve));
 }
 
 static int32_t level_reserve(const struct claim *claim) {
@@ -167,14 +167,14 @@ static int32_t level_reserve(const struct claim *claim) {
  * what it got ahead. Rule 18. */
 static void note_burst(uint64_t now, struct claim *claim) {
     struct account_entry *entry = claim->entry;
-    int32_t ahead = core_max(core_min(entry->ahead, entry->share - entry->wants), 0);
-    bool lasts = now < entry->burst && (entry->wants > entry->in_use || ahead < entry->ahead);
+    int32_t headroom = core_max(core_min(entry->headroom, entry->share - entry->wants), 0);
+    bool lasts = now < entry->burst && (entry->wants > entry->in_use || headroom < entry->headroom);
 
     if (entry->limit >= 0 && (claim->target > entry->share || lasts)) {
         entry->burst = now + BURST_MS;
     }
     claim->bursts = now < entry->burst;
-    entry->ahead = ahead;
+    entry->headroom = headroom;
 }
 
 /* Return the member with the largest overdue message, if that needs more than a quarter of a rate
@@ -272,8 +272,8 @@ static void set_targets(const struct core *core, uint64_t now, struct account *a
     }
     /* Near the limit, slots would only move to and fro. Before all have reported, the first idle
      * member would give them all. */
-    if (table->left >= AHEAD_LEAST * users && reported) {
-        fill_level(table, level_ahead);
+    if (table->left >= HEADROOM_MIN * users && reported) {
+        fill_level(table, level_headroom);
     }
     fill_level(table, level_kept);
     fill_level(table, level_reserve);
@@ -460,7 +460,7 @@ static void shrink(struct core *core, struct account *account, struct table *tab
     for (int i = 0; i < table->count && missing > 0 && spare(sorted[i]) > 0; i++) {
         int32_t most = spare(sorted[i]);
         int32_t less = most < missing ? most : (int32_t)missing;
-        sorted[i]->entry->ahead -= less;
+        sorted[i]->entry->headroom -= less;
         grant(core, account, sorted[i]->entry, sorted[i]->entry->share - less);
         missing -= less;
     }
@@ -511,7 +511,7 @@ static void grow(struct core *core, struct account *account, struct table *table
         most = entry->held + table->lowered < most ? entry->held + table->lowered : most;
         int64_t next = sorted[i]->target < most ? sorted[i]->target : most;
         if (next > entry->share) {
-            entry->ahead += sorted[i]->bursts ? (int32_t)next - entry->share : 0;
+            entry->headroom += sorted[i]->bursts ? (int32_t)next - entry->share : 0;
             table->lowered -= next > entry->held ? next - entry->held : 0;
             if (next > entry->outstanding) {
                 left -= next - entry->outstanding;

@@ -19,19 +19,20 @@ static const char *write_utc(int64_t seconds, char out[TIME_TEXT]) {
                : "?";
 }
 
-void hours_write_closed(uint32_t opens, int32_t east, char *out) {
+void hours_write_closed(uint32_t opens_at, int32_t utc_offset_min, char *out) {
     enum { DAY = 24 * 60, WEEK = 7 * DAY };
     static const char *const since_1970[] = {"Thursday", "Friday",  "Saturday", "Sunday",
                                              "Monday",   "Tuesday", "Wednesday"};
-    if (opens == 0) {
+    if (opens_at == 0) {
         *out = '\0';
         return;
     }
-    east %= DAY;
-    const uint32_t local = (uint32_t)(((int64_t)opens + east + WEEK) % WEEK);
+    utc_offset_min %= DAY;
+    const uint32_t local = (uint32_t)(((int64_t)opens_at + utc_offset_min + WEEK) % WEEK);
     (void)snprintf(out, HOURS_TEXT, "closed until %s, %02u:%02u (UTC%c%02d:%02d)",
-                   since_1970[local / DAY], local % DAY / 60, local % 60, east < 0 ? '-' : '+',
-                   abs(east) / 60, abs(east) % 60);
+                   since_1970[local / DAY], local % DAY / 60, local % 60,
+                   utc_offset_min < 0 ? '-' : '+', abs(utc_offset_min) / 60,
+                   abs(utc_offset_min) % 60);
 }
 
 void describe_cause(const struct slotshare_detail *detail, const char *until,

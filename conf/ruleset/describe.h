@@ -7,9 +7,10 @@
 
 enum { DESCRIBE_CAUSE_TEXT = 256, HOURS_TEXT = 64 };
 
-/** Write "closed until Monday, 09:00 (UTC+01:00)". opens, east: as in struct conf_limit
+/** Write "closed until Monday, 09:00 (UTC+01:00)". opens_at, utc_offset_min: as in struct
+ * conf_limit
  * @param out  HOURS_TEXT bytes; "" if opens is 0 */
-void hours_write_closed(uint32_t opens, int32_t east, char *out);
+void hours_write_closed(uint32_t opens_at, int32_t utc_offset_min, char *out);
 
 /**
  * Write why a limit differs from the configuration's: "override until 07:38", "lowered until 07:38

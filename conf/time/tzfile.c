@@ -18,12 +18,13 @@ static int64_t start_of_month(int year, int month) {
 }
 
 /* Append a step. One before the first year replaces the first step. at, east: seconds */
-static void add_step(struct zone *zone, int64_t at, int64_t east) {
+static void add_step(struct zone *zone, int64_t at, int64_t utc_offset_min) {
     if (at < start_of_month(YEAR_FIRST, 1)) {
-        zone->step[0].east = (int32_t)(east / 60);
+        zone->step[0].utc_offset_min = (int32_t)(utc_offset_min / 60);
     } else if (at < start_of_month(YEAR_LAST + 1, 1) && zone->steps < ZONE_STEPS &&
                at / 60 > zone->step[zone->steps - 1].minute) {
-        zone->step[zone->steps++] = (struct zone_step){(uint32_t)(at / 60), (int32_t)(east / 60)};
+        zone->step[zone->steps++] =
+            (struct zone_step){(uint32_t)(at / 60), (int32_t)(utc_offset_min / 60)};
     }
 }
 
@@ -76,19 +77,19 @@ static int64_t time_in(const struct yearly *rule, int year) {
 /* Add the steps of summer time after the last one that the file lists. */
 static void add_rule(struct zone *zone, const char *text, int64_t last) {
     struct yearly change[2];
-    int64_t east[2]; /* before each change */
+    int64_t utc_offset_min[2]; /* before each change */
     skip_name(&text);
-    east[0] = -take_time(&text, 0);
+    utc_offset_min[0] = -take_time(&text, 0);
     skip_name(&text);
-    east[1] = -take_time(&text, -east[0] - 3600);
+    utc_offset_min[1] = -take_time(&text, -utc_offset_min[0] - 3600);
     if (!take_yearly(&text, &change[0]) || !take_yearly(&text, &change[1])) {
         return;
     }
     for (int i = 2 * (YEAR_FIRST - 1); i < 2 * (YEAR_LAST + 1); i++) {
         const int which = (i + (change[0].month > change[1].month ? 1 : 0)) % 2;
-        const int64_t at = time_in(&change[which], i / 2) - east[which];
+        const int64_t at = time_in(&change[which], i / 2) - utc_offset_min[which];
         if (at > last) {
-            add_step(zone, at, east[1 - which]);
+            add_step(zone, at, utc_offset_min[1 - which]);
         }
     }
 }
@@ -131,12 +132,13 @@ static bool parse(const unsigned char *file, size_t size, struct zone *out) {
     int64_t at = INT64_MIN;
     for (uint64_t i = 0; i <= times; i++) { /* type 0 applies before the first time */
         const size_t which = i > 0 ? time[8 * times + i - 1] : 0;
-        const int32_t east = which < types ? (int32_t)big_endian(type + 6 * which, 4) : DAY_S;
-        if (east <= -DAY_S || east >= DAY_S) {
+        const int32_t utc_offset_min =
+            which < types ? (int32_t)big_endian(type + 6 * which, 4) : DAY_S;
+        if (utc_offset_min <= -DAY_S || utc_offset_min >= DAY_S) {
             return false;
         }
         at = i > 0 ? (int64_t)big_endian(time + 8 * (i - 1), 8) : at;
-        add_step(out, at, east);
+        add_step(out, at, utc_offset_min);
     }
     add_rule(out, (const char *)file + end + 1, at);
     return true;

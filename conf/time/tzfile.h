@@ -12,8 +12,8 @@ enum { ZONE_STEPS = 512 };
 struct zone {
     uint32_t steps; /**< at least 1 */
     struct zone_step {
-        uint32_t minute; /**< since 1970, UTC; they rise, and the first one is 0 */
-        int32_t east;    /**< minutes that local time is ahead of UTC from then on */
+        uint32_t minute;        /**< since 1970, UTC; they rise, and the first one is 0 */
+        int32_t utc_offset_min; /**< minutes that local time is ahead of UTC from then on */
     } step[ZONE_STEPS];
 };
 

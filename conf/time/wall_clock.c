@@ -3,19 +3,19 @@
 
 #include <time.h>
 
-int64_t wall_ahead(uint64_t boot_ms) {
-    const int64_t ahead = time(NULL) - (int64_t)(boot_ms / 1000);
-    return ahead != 0 ? ahead : 1;
+int64_t wall_clock_offset(uint64_t boot_ms) {
+    const int64_t clock_offset = time(NULL) - (int64_t)(boot_ms / 1000);
+    return clock_offset != 0 ? clock_offset : 1;
 }
 
-int64_t wall_agree(const int64_t *ahead, uint32_t count) {
+int64_t wall_majority_offset(const int64_t *clock_offset, uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
         uint32_t same = 0;
-        for (uint32_t j = 0; ahead[i] != 0 && j < count; j++) {
-            same += ahead[j] != 0 && wall_is_same(ahead[i], ahead[j]);
+        for (uint32_t j = 0; clock_offset[i] != 0 && j < count; j++) {
+            same += clock_offset[j] != 0 && wall_is_same(clock_offset[i], clock_offset[j]);
         }
         if (2 * same > count) {
-            return ahead[i];
+            return clock_offset[i];
         }
     }
     return 0;

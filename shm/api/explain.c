@@ -124,7 +124,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     decisive->of_node = conf_is_local(match->option);
     decisive->count = conf_is_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = find_is_too_small(segment, match, recipients);
-    hours_write_closed(setup.opens, setup.east, decisive->closed);
+    hours_write_closed(setup.opens_at, setup.utc_offset_min, decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
         cap = look_cap(look, counter, match->counter, &setup);
@@ -151,8 +151,8 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     } else if (match->seconds != 0) {
         out->retry_ms = rate_wait_new(segment, match->seconds, clock_boot());
     }
-    if (setup.opens != 0) {
-        const int64_t left_s = 60 * (int64_t)setup.opens - time(NULL);
+    if (setup.opens_at != 0) {
+        const int64_t left_s = 60 * (int64_t)setup.opens_at - time(NULL);
         out->retry_ms = 1000 * (uint64_t)(left_s > 1 ? left_s : 1);
     }
     out->share = look_share(look, cap, &setup);

@@ -70,8 +70,8 @@ void look_detail(const struct segment *segment, const struct ruleset_match *matc
                  const struct counter_setup *setup, struct slotshare_detail *out) {
     const struct ruleset rules = segment_rules_at(segment, setup->rules);
     struct ruleset_match now = *match;
-    now.opens = setup->opens;
-    now.east = setup->east;
+    now.opens_at = setup->opens_at;
+    now.utc_offset_min = setup->utc_offset_min;
     now.until = setup->until;
     now.base = match->overridden ? match->base : match->limit;
     now.overridden = setup->until != 0;

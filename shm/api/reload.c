@@ -75,11 +75,13 @@ struct change {
 
 static const struct error_text nowhere = {.text = NULL, .size = 0};
 
-/* Return `ahead` of wall_clock.h for this host. */
-static int64_t ahead_of(const struct segment *segment) {
+/* Return `clock_offset` of wall_clock.h for this host. */
+static int64_t host_clock_offset(const struct segment *segment) {
     /* relaxed: a number for itself */
-    const int64_t ahead = atomic_load_explicit(&segment->header->ahead, memory_order_relaxed);
-    return ahead != 0 ? ahead : wall_ahead(clock_boot()); /* 0: of an earlier version */
+    const int64_t clock_offset =
+        atomic_load_explicit(&segment->header->clock_offset, memory_order_relaxed);
+    return clock_offset != 0 ? clock_offset
+                             : wall_clock_offset(clock_boot()); /* 0: of an earlier version */
 }
 
 /* Follow the wall clock. Only the process that changes limits does this, so relaxed is enough. */
@@ -87,11 +89,11 @@ static void follow_clock(const struct segment *segment) {
     struct header *header = segment->header;
     const uint64_t now = clock_boot();
     const uint64_t jumped = atomic_load_explicit(&header->jumped, memory_order_relaxed);
-    const int64_t clock = wall_ahead(now);
-    const bool counts = wall_is_same(clock, ahead_of(segment)) ||
+    const int64_t clock = wall_clock_offset(now);
+    const bool counts = wall_is_same(clock, host_clock_offset(segment)) ||
                         (jumped != 0 && now >= jumped + UINT64_C(1000) * WALL_DAY_S);
     if (counts) {
-        atomic_store_explicit(&header->ahead, clock, memory_order_relaxed);
+        atomic_store_explicit(&header->clock_offset, clock, memory_order_relaxed);
     }
     if (counts || jumped == 0) {
         atomic_store_explicit(&header->jumped, counts ? 0 : now, memory_order_relaxed);
@@ -121,7 +123,8 @@ static int edit(struct change *change) {
         return errno == ENOMEM ? SLOTSHARE_ESYSTEM : SLOTSHARE_EDAMAGED;
     }
     drop_ended(&change->conf->changes);
-    conf_changes_set_time(&change->conf->changes, wall_time(ahead_of(segment), clock_boot()));
+    conf_changes_set_time(&change->conf->changes,
+                          wall_time(host_clock_offset(segment), clock_boot()));
     int result = change->edit != NULL ? change->edit(change) : SLOTSHARE_OK;
     if (result == SLOTSHARE_OK && conf_changes_apply(change->conf) != 0) {
         error_set(change->error, "%s: no memory for the overrides that are in force",
@@ -151,7 +154,7 @@ static int put_in_force(const struct segment *segment, uint32_t me, const struct
                         const struct error_text *error) {
     const uint64_t before =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
-    const uint64_t end = conf_changes_end(conf, ahead_of(segment));
+    const uint64_t end = conf_changes_end(conf, host_clock_offset(segment));
     /* First, because a process that dies before the last line then leaves a session that is too
      * short. The next refusal corrects that. */
     if (end < before) {

@@ -205,9 +205,9 @@ static void find_ceiling(const struct segment *segment, const char *name,
     setup->ceiling = lowers || drains ? (uint32_t)most + 1 : 0;
     setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)computed.part.limit + 1 : 0;
     setup->until = lowers && lower.overridden ? lower.until : setup->until;
-    if (lowers && lower.opens != 0) { /* a member closes its hours by this set */
-        setup->opens = lower.opens;
-        setup->east = lower.east;
+    if (lowers && lower.opens_at != 0) { /* a member closes its hours by this set */
+        setup->opens_at = lower.opens_at;
+        setup->utc_offset_min = lower.utc_offset_min;
     }
 }
 
@@ -247,8 +247,8 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
     struct ruleset_match later;
     *setup = (struct counter_setup){.line = match->line,
                                     .until = match->overridden ? match->until : 0,
-                                    .opens = match->opens,
-                                    .east = match->east,
+                                    .opens_at = match->opens_at,
+                                    .utc_offset_min = match->utc_offset_min,
                                     .scope = match->scope,
                                     .node = conf_is_local(match->option),
                                     .rules = rules};
@@ -276,9 +276,9 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         find_parts(&pending, &later, &next);
     }
     setup->next = next.part;
-    if (setup->ceiling_limit == 0 || setup->opens == 0) {
-        setup->opens = later.opens;
-        setup->east = later.east;
+    if (setup->ceiling_limit == 0 || setup->opens_at == 0) {
+        setup->opens_at = later.opens_at;
+        setup->utc_offset_min = later.utc_offset_min;
     }
     if (!next.part.observed && is_lower(next.part.limit, caps_effective_limit(setup))) {
         setup->reply[0] = '\0';

@@ -42,8 +42,8 @@ struct counter_setup {
     uint64_t until;         /* end of the override that sets the limit (UTC, s); 0: no override */
     bool waits;             /* a lower limit, of that override or of a file, is not committed yet */
     uint32_t ceiling_limit; /* a lower limit that cannot be proposed yet, + 1; 0: none */
-    uint32_t opens;         /* as in struct conf_limit, like east; also before the commit */
-    int32_t east;
+    uint32_t opens_at; /* as in struct conf_limit, like utc_offset_min; also before the commit */
+    int32_t utc_offset_min;
     enum slotshare_scope scope;
     uint64_t rules;         /* generation of the rule set in force */
     uint64_t pending;       /* generation of the next one; 0: none */

@@ -20,12 +20,13 @@ static void need_zones(void) {
     }
 }
 
-static void assert_east(const char *name, uint32_t minute, int32_t east) {
+static void assert_east(const char *name, uint32_t minute, int32_t utc_offset_min) {
     const time_t at = 60 * (time_t)minute;
     struct tm local;
     assert_non_null(localtime_r(&at, &local));
-    if (local.tm_gmtoff != 60L * east) {
-        fail_msg("%s in minute %u: %d, not %ld", name, minute, east, local.tm_gmtoff / 60);
+    if (local.tm_gmtoff != 60L * utc_offset_min) {
+        fail_msg("%s in minute %u: %d, not %ld", name, minute, utc_offset_min,
+                 local.tm_gmtoff / 60);
     }
 }
 
@@ -48,10 +49,10 @@ TEST(zones_are_those_of_the_c_library) {
         uint32_t step = 0;
         for (uint32_t minute = MONDAY; minute < MONDAY + 73 * 365 * DAY; minute += 100 * DAY + 7) {
             for (; step + 1 < zone.steps && zone.step[step + 1].minute <= minute; step++) {
-                assert_east(name, zone.step[step + 1].minute - 1, zone.step[step].east);
-                assert_east(name, zone.step[step + 1].minute, zone.step[step + 1].east);
+                assert_east(name, zone.step[step + 1].minute - 1, zone.step[step].utc_offset_min);
+                assert_east(name, zone.step[step + 1].minute, zone.step[step + 1].utc_offset_min);
             }
-            assert_east(name, minute, zone.step[step].east);
+            assert_east(name, minute, zone.step[step].utc_offset_min);
         }
         zones++;
     }
@@ -140,7 +141,7 @@ TEST(a_limit_is_closed_outside_its_hours) {
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         (void)snprintf(section, sizeof section, SECTION "%s", rows[i].hours);
         const struct conf_limit *limit = at_minute(section, rows[i].minute)->limit;
-        hours_write_closed(limit->opens, limit->east, closed);
+        hours_write_closed(limit->opens_at, limit->utc_offset_min, closed);
         assert_string_equal(closed + (*closed != '\0' ? strlen("closed until ") : 0),
                             rows[i].closed != NULL ? rows[i].closed : "");
         assert_int_equal(limit->limit, rows[i].closed != NULL ? 0 : 20);

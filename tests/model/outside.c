@@ -176,8 +176,8 @@ int ruleset_counter(const struct ruleset *rules, const char *name, struct rulese
     out->option = CONF_OPEN;
     out->seconds = out->line = out->back_off.seconds = 0;
     out->observed = out->overridden = out->has_hours = false;
-    out->opens = 0;
-    out->east = 0;
+    out->opens_at = 0;
+    out->utc_offset_min = 0;
     out->length = sizeof(uint32_t);
     world_copy(out->counter, name, out->length);
     return SLOTSHARE_OK;

@@ -15,12 +15,12 @@
 #define MANY "421 4.7.0 too many concurrent connections"
 #define FAST "421 4.7.0 unusual rate"
 
-static time_t ahead; /* in s, on all clocks */
+static time_t clock_offset; /* in s, on all clocks */
 
 /* This replaces the function of the C library. */
 int clock_gettime(clockid_t id, struct timespec *out) {
     const int result = (int)syscall(SYS_clock_gettime, id, out);
-    out->tv_sec += ahead;
+    out->tv_sec += clock_offset;
     return result;
 }
 
@@ -30,7 +30,7 @@ static slotshare *open_with(struct place *place, const char *limits) {
     (void)unlink(place->segment);
     place_config(place, text);
     slotshare *handle = place_open(place);
-    ahead += 70; /* until a new segment has its rates */
+    clock_offset += 70; /* until a new segment has its rates */
     return handle;
 }
 
@@ -167,7 +167,7 @@ PLACE_TEST(large_receivers, NULL) {
         to.binding = "good";
         assert_int_equal(send_all(handle, to, 2, NULL), 2);
         assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
-        ahead += 1;
+        clock_offset += 1;
     }
 }
 
@@ -175,15 +175,15 @@ PLACE_TEST(large_receivers, NULL) {
 PLACE_TEST(rises_by_the_clock, NULL) {
     slotshare *handle = open_with(place, GOOGLE);
     assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
-    ahead += 3000;
+    clock_offset += 3000;
     assert_int_equal(send_all(handle, from("bad"), 9, NULL), 2);
-    ahead += 700;
+    clock_offset += 700;
     assert_int_equal(send_all(handle, from("bad"), 9, NULL), 3);
-    ahead += 900;
+    clock_offset += 900;
     assert_lowered(handle, "");
     assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
     assert_lowered(handle, "limit:g,binding:bad=3 ");
-    ahead += 86400;
+    clock_offset += 86400;
     assert_int_equal(send_all(handle, from("bad"), 9, NULL), 4);
     assert_lowered(handle, "");
 }
@@ -191,9 +191,9 @@ PLACE_TEST(rises_by_the_clock, NULL) {
 PLACE_TEST(closed_for_its_time, NULL) {
     slotshare *handle = open_with(place, GOOGLE "back_off = 0% for 2h\n");
     assert_int_equal(send_all(handle, from("bad"), 9, FAST), 4);
-    ahead += 6600;
+    clock_offset += 6600;
     assert_int_equal(send_all(handle, from("bad"), 9, NULL), 0);
-    ahead += 700;
+    clock_offset += 700;
     assert_int_equal(send_all(handle, from("bad"), 9, NULL), 1);
 }
 
@@ -219,7 +219,7 @@ PLACE_TEST(no_reply_stops_a_large_message, NULL) {
         open_with(place, "[host \"mx\"]\ncluster_outbound_throttle_recipients = 50/10\n");
     assert_int_equal(send_all(handle, to, 4, FAST), 4);
     assert_lowered(handle, "host:mx,recipients=2 ");
-    ahead += 20;
+    clock_offset += 20;
     assert_int_equal(slotshare_acquire_for(handle, &to, 15, &slot, 60000, -1), SLOTSHARE_OK);
     assert_lowered(handle, "host:mx,recipients=15 ");
 }
@@ -231,17 +231,17 @@ PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX 
     slotshare *handle = place_join(place);
     struct throttle_entry found;
     session_until(control, UINT64_MAX);
-    ahead += 600;
+    clock_offset += 600;
     assert_int_equal(send_all(handle, from("a"), 4, MANY), 4);
     assert_lowered(handle, "host:mx=2 ");
-    ahead -= 600; /* however slow this machine is */
+    clock_offset -= 600; /* however slow this machine is */
     for (int32_t sum = 12; sum <= 20; sum += 8) {
         uint32_t next = 0;
         assert_true(control_next_throttle(control, &next, &found));
         control_cluster_in_use(control, found.index, sum);
         assert_int_equal(control_review_throttle(control, &found), sum == 12);
         assert_lowered(handle, "host:mx=6 ");
-        ahead += 700;
+        clock_offset += 700;
     }
 }
 
@@ -297,7 +297,7 @@ PLACE_TEST(by_hand, NULL) {
     assert_int_equal(slotshare_changes(handle, text, sizeof text), SLOTSHARE_OK);
     assert_non_null(strstr(text, "[override counter \"limit:g,binding:bad\"]\nlimit = 3\n"));
     assert_non_null(strstr(text, "user = anna\n;+ reason = cold\n"));
-    ahead += 3601;
+    clock_offset += 3601;
     assert_int_equal(send_all(handle, from("bad"), 9, NULL), 4);
 
     const struct slotshare_section ends[] = {bad, {.limit = "g"}};
@@ -355,7 +355,7 @@ PLACE_TEST(damaged_rows, NODE_SMALL GOOGLE) {
             struct conf_changes changes;
             uint32_t next = 0;
             assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
-            ahead += 1;
+            clock_offset += 1;
             assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
             assert_true(throttle_next(&handle->segment, &next, &found));
             handle->segment.throttles[next - 1].word[word] =

@@ -9,13 +9,13 @@
 #include "tests/shm/run_with_mutants.h"
 #include "tests/shm/support.h"
 
-static _Atomic uint64_t ahead; /* ms */
+static _Atomic uint64_t clock_offset; /* ms */
 
 /* NOLINTBEGIN(bugprone-reserved-identifier): names of the linker's --wrap */
 uint64_t __real_clock_boot(void);
 uint64_t __wrap_clock_boot(void);
 uint64_t __wrap_clock_boot(void) {
-    return __real_clock_boot() + ahead;
+    return __real_clock_boot() + clock_offset;
 }
 /* NOLINTEND(bugprone-reserved-identifier) */
 
@@ -48,7 +48,7 @@ static struct counter *counter_of(slotshare *handle, const char *name) {
 
 static slotshare *open_aged(struct place *place) {
     slotshare *handle = place_open(place);
-    ahead += 4000000;
+    clock_offset += 4000000;
     return handle;
 }
 
@@ -221,7 +221,7 @@ static struct outcome send_beside_small_ones(slotshare *handle, int steps,
     assert_int_equal(pthread_barrier_init(&large.step, NULL, 2), 0);
     assert_int_equal(pthread_create(&thread, NULL, try_large, &large), 0);
     for (int i = -20; i < steps && !large.sent; i++) {
-        ahead += 520;
+        clock_offset += 520;
         for (int more = i < 0 ? 1 : 20; more > 0; more--) {
             outcome.passed += send_now(handle, &bulk, 1) == SLOTSHARE_OK && i >= 0;
             if (also != NULL) {
@@ -249,7 +249,7 @@ PLACE_TEST(a_large_message_is_not_starved, RATE_OF_MX) {
     const struct outcome outcome = send_beside_small_ones(handle, 400, NULL);
     assert_true(outcome.sent);
     assert_true(outcome.passed >= 10); /* until it was overdue */
-    ahead += 20000;
+    clock_offset += 20000;
     assert_int_equal(send_now(handle, &bulk, 20), SLOTSHARE_OK); /* nothing stays claimed */
 }
 
@@ -281,7 +281,7 @@ static struct control *open_member(struct place *place, slotshare **handle) {
     struct control *control = bridge_open(place);
     session_until(control, UINT64_MAX);
     *handle = place_join(place);
-    ahead += 4000000;
+    clock_offset += 4000000;
     return control;
 }
 
@@ -315,7 +315,7 @@ PLACE_TEST(an_exhausted_rate_limit_takes_nothing_from_other_nodes,
     set_share(control, "limit:tx,starts", 10);
     for (int i = 0; i < 10; i++) {
         assert_int_equal(send_now(handle, &tx, 1), SLOTSHARE_OK);
-        ahead += 1100;
+        clock_offset += 1100;
     }
     set_share(control, "limit:all,starts", 0);
     assert_int_equal(send_now(handle, &tx, 1), SLOTSHARE_FULL);
@@ -382,7 +382,7 @@ PLACE_TEST(a_caller_between_a_slot_and_a_rate_limit_is_not_starved,
         release(handle, slot);
         await_tries(handle, "limit:tx,starts");
         slot = hold(handle, &bulk);
-        ahead += 4000000;
+        clock_offset += 4000000;
         await_tries(handle, "limit:all");
     }
     release(handle, slot);

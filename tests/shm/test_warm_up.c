@@ -8,13 +8,13 @@
 
 enum { DAY_S = 86400 };
 
-static time_t ahead;  /* in s, on all clocks */
-static time_t jumped; /* on the wall clock alone */
+static time_t clock_offset; /* in s, on all clocks */
+static time_t jumped;       /* on the wall clock alone */
 
 /* These replace the functions of the C library. */
 int clock_gettime(clockid_t id, struct timespec *out) {
     const int result = (int)syscall(SYS_clock_gettime, id, out);
-    out->tv_sec += ahead + (id == CLOCK_REALTIME ? jumped : 0);
+    out->tv_sec += clock_offset + (id == CLOCK_REALTIME ? jumped : 0);
     return result;
 }
 
@@ -34,7 +34,7 @@ static slotshare *open_warm(struct place *place, const char *option) {
     char config[300];
     char date[16];
     struct tm utc;
-    ahead = DAY_S + DAY_S / 2 - time(NULL) % DAY_S;
+    clock_offset = DAY_S + DAY_S / 2 - time(NULL) % DAY_S;
     const time_t now = time(NULL);
     assert_non_null(gmtime_r(&now, &utc));
     assert_int_not_equal(strftime(date, sizeof date, "%Y-%m-%d", &utc), 0);
@@ -58,7 +58,7 @@ PLACE_TEST(rises_each_day, NULL) {
             assert_int_equal(take_host(handle, "x", &slot), SLOTSHARE_OK);
         }
         assert_int_equal(take_host(handle, "x", &slot), SLOTSHARE_FULL);
-        ahead += DAY_S;
+        clock_offset += DAY_S;
     }
 }
 
@@ -69,7 +69,7 @@ PLACE_TEST(a_jump_changes_nothing, NULL) {
     slotshare_slot slot;
     slotshare *handle = open_warm(place, "cluster_max_outbound_connections = 9");
     assert_int_equal(take_host(handle, "x", &slot), SLOTSHARE_OK);
-    ahead += DAY_S;
+    clock_offset += DAY_S;
     assert_int_equal(slotshare_drain(handle, 0, text, sizeof text), SLOTSHARE_OK);
     assert_int_equal(stat_of(handle, "host:x").limit, limits[1]);
     for (size_t i = 0; i < sizeof days / sizeof *days; i++) {
@@ -78,7 +78,7 @@ PLACE_TEST(a_jump_changes_nothing, NULL) {
         assert_int_equal(stat_of(handle, "host:x").limit, limits[1]);
     }
     jumped = DAY_S;
-    ahead += DAY_S;
+    clock_offset += DAY_S;
     assert_int_equal(slotshare_drain(handle, 0, text, sizeof text), SLOTSHARE_OK);
     assert_int_equal(stat_of(handle, "host:x").limit, limits[3]);
     jumped = 0;
@@ -87,7 +87,7 @@ PLACE_TEST(a_jump_changes_nothing, NULL) {
 /* Set all clocks to noon of the next Monday. */
 static slotshare *open_hours(struct place *place, const char *limit) {
     char config[300];
-    ahead += 7L * DAY_S - (time(NULL) - 4L * DAY_S) % (7L * DAY_S) + DAY_S / 2;
+    clock_offset += 7L * DAY_S - (time(NULL) - 4L * DAY_S) % (7L * DAY_S) + DAY_S / 2;
     (void)snprintf(config, sizeof config,
                    NODE_SMALL "[limit \"x\"]\nhosts = x\n%s\nhours = Mon-Fri 9-17 UTC\n", limit);
     place_config(place, config);
@@ -106,7 +106,7 @@ PLACE_TEST(hours_close_and_open, NULL) {
         for (int day = 0; day < 8; day++) {
             const bool open = day != 5 && day != 6;
             assert_int_equal(take_host(handle, "x", &slot), open ? SLOTSHARE_OK : SLOTSHARE_FULL);
-            ahead += 6L * 3600;
+            clock_offset += 6L * 3600;
             assert_int_equal(slotshare_explain(handle, &to, &why), SLOTSHARE_OK);
             assert_non_null(strstr(why.reason, day >= 4 && day < 7 ? "closed until Monday, 09:00"
                                                                    : "closed until "));
@@ -116,7 +116,7 @@ PLACE_TEST(hours_close_and_open, NULL) {
                 assert_int_equal(slotshare_excess(handle, slot, NULL), SLOTSHARE_EXCESS);
                 assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
             }
-            ahead += 18L * 3600;
+            clock_offset += 18L * 3600;
         }
         place_close(handle);
         assert_int_equal(unlink(place->segment), 0);
@@ -132,17 +132,17 @@ PLACE_TEST(hours_outlast_overrides_and_jumps, NULL) {
     jumped = 10L * 3600;
     assert_int_equal(slotshare_override_set(handle, &other, 1, 60, text, sizeof text),
                      SLOTSHARE_OK);
-    ahead += 61;
+    clock_offset += 61;
     assert_int_equal(slotshare_excess(handle, slot, NULL), SLOTSHARE_OK);
     jumped = 0;
-    ahead += 6L * 3600;
+    clock_offset += 6L * 3600;
     assert_int_equal(slotshare_override_set(handle, &section, 2, 60, text, sizeof text),
                      SLOTSHARE_OK);
     assert_int_equal(take_host(handle, "x", &late), SLOTSHARE_OK);
     assert_int_equal(slotshare_release(handle, late), SLOTSHARE_OK);
-    ahead += 61;
+    clock_offset += 61;
     assert_int_equal(take_host(handle, "x", &late), SLOTSHARE_FULL);
-    ahead += 18L * 3600;
+    clock_offset += 18L * 3600;
     assert_int_equal(stat_of(handle, "limit:x").limit, 9);
 }
 
@@ -150,14 +150,14 @@ PLACE_TEST(hours_outlast_overrides_and_jumps, NULL) {
 PLACE_TEST(a_rate_rises, NULL) {
     slotshare_slot slot;
     slotshare *handle = open_warm(place, "cluster_outbound_throttle_connections = 9/60");
-    ahead += 100; /* a new segment waits for the time of the rate */
+    clock_offset += 100; /* a new segment waits for the time of the rate */
     for (size_t day = 0; day < sizeof limits / sizeof *limits; day++) {
         for (int i = 0; i < limits[day]; i++) {
             assert_int_equal(take_host(handle, "x", &slot), SLOTSHARE_OK);
             assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
         }
         assert_int_equal(take_host(handle, "x", &slot), SLOTSHARE_FULL);
-        ahead += DAY_S;
+        clock_offset += DAY_S;
     }
 }
 
@@ -166,7 +166,7 @@ PLACE_TEST(a_rate_rises, NULL) {
 PLACE_TEST(observers_see_the_next_step, NULL) {
     enum { HOSTS = 8, OPEN = 10 };
     slotshare_slot slot[OPEN];
-    ahead = 0;
+    clock_offset = 0;
     place_config(place, NODE_SMALL "[global]\ncluster_max_outbound_connections = 24\n"
                                    "count_per = host\nback_off = 99% for 1h\n");
     slotshare *handle = place_open(place);
@@ -181,6 +181,6 @@ PLACE_TEST(observers_see_the_next_step, NULL) {
         }
     }
     assert_int_equal(stat_of(watch, "host:a").limit, 9);
-    ahead = 3601;
+    clock_offset = 3601;
     assert_int_equal(stat_of(watch, "host:a").limit, 13);
 }

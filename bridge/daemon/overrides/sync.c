@@ -366,9 +366,9 @@ static bool end_overrides(struct daemon *daemon) {
  * then agreed like any other. */
 static void change_day(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
-    const uint32_t today = (uint32_t)(wall_time(changes->ahead, daemon->now) / WALL_DAY_S);
+    const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
     const uint32_t day = changes->now.day;
-    if (changes->ahead == 0 || today == changes->today || !daemon_may_change(daemon) ||
+    if (changes->clock_offset == 0 || today == changes->today || !daemon_may_change(daemon) ||
         !core_leading(daemon->core, daemon->now)) {
         return;
     }
@@ -387,8 +387,8 @@ static void change_day(struct daemon *daemon) {
 static bool change_minute(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const struct conf *conf = daemon_latest_edition(daemon)->conf;
-    const uint32_t minute = (uint32_t)(wall_time(changes->ahead, daemon->now) / 60);
-    if (changes->ahead != 0 &&
+    const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / 60);
+    if (changes->clock_offset != 0 &&
         (minute > changes->now.minute || minute + 2 * WALL_SAME_S / 60 < changes->now.minute)) {
         changes->now.minute = minute;
     }
@@ -398,8 +398,9 @@ static bool change_minute(struct daemon *daemon) {
     changes->hours_next = daemon->now + AGAIN_MS;
     /* Also each hour, because a ceiling says when its hours open, and the clock can be corrected.
      */
-    if (changes->ahead != 0 && (changes->closed_at / 60 != changes->now.minute / 60 ||
-                                hours_differ(conf, changes->closed_at, changes->now.minute))) {
+    if (changes->clock_offset != 0 &&
+        (changes->closed_at / 60 != changes->now.minute / 60 ||
+         hours_differ(conf, changes->closed_at, changes->now.minute))) {
         daemon->due.ceiling = true;
     }
     const uint32_t wanted = daemon_hours_minute(daemon, conf);

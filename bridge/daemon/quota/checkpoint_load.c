@@ -150,7 +150,7 @@ static void read_records(struct daemon *daemon, const struct state_records *file
 int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct state_records file;
-    checkpoint->ahead = wall_ahead(control_now());
+    checkpoint->clock_offset = wall_clock_offset(control_now());
     if (!daemon->conf->clustered) {
         char id[CONTROL_BOOT_ID];
         control_boot_id(id);
@@ -188,8 +188,8 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
 /* Each of the two times can differ by WALL_SAME_S from that of the majority. */
 static int64_t seconds_off(const struct daemon *daemon) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
-    return wall_time(daemon->changes.ahead, checkpoint->loaded_at) - checkpoint->loaded_time -
-           INT64_C(2) * WALL_SAME_S;
+    return wall_time(daemon->changes.clock_offset, checkpoint->loaded_at) -
+           checkpoint->loaded_time - INT64_C(2) * WALL_SAME_S;
 }
 
 static int make_older(const struct control_rate *rate, void *arg) {
@@ -201,7 +201,7 @@ static int make_older(const struct control_rate *rate, void *arg) {
 
 void checkpoint_catch_up(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
-    if (checkpoint->loaded_time == 0 || daemon->changes.ahead == 0) {
+    if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
         return;
     }
     if (seconds_off(daemon) > 0) {
