@@ -66,7 +66,7 @@ bool core_in_contact(const struct core *core, uint64_t now, const struct peer *p
 }
 
 bool core_in_session(const struct core *core, uint64_t now) {
-    return now < core->memory.session_end;
+    return now < core->persistent.session_end;
 }
 
 bool core_leading(const struct core *core, uint64_t now) {
@@ -92,10 +92,10 @@ static bool has_room(const struct core *core, uint32_t spare) {
 }
 
 void core_store_if_dirty(struct core *core) {
-    if (core->memory_dirty && has_room(core, 0)) {
+    if (core->persistent_dirty && has_room(core, 0)) {
         core->action[core->action_tail++] =
-            (struct core_action){.type = CORE_STORE_MEMORY, .memory = core->memory};
-        core->memory_dirty = false;
+            (struct core_action){.type = CORE_STORE_PERSISTENT, .persistent = core->persistent};
+        core->persistent_dirty = false;
     }
     if (core->notes_dirty && core->stores && has_room(core, 0)) {
         core->action[core->action_tail++] = (struct core_action){.type = CORE_STORE_NOTES};
@@ -129,7 +129,7 @@ struct core_refusal core_next_refusal(struct core *core) {
 
 const struct core_action *core_next_action(struct core *core) {
     core->queued[core->taken] = false;
-    core->taken = CORE_STORE_MEMORY;
+    core->taken = CORE_STORE_PERSISTENT;
     if (core->action_head == core->action_tail) {
         core->action_head = core->action_tail = 0;
         return NULL;

@@ -121,7 +121,7 @@ void config_start(struct core *core, const struct core_options *options, uint64_
     if (!core->promised && core->pending.members != 0) {
         core->pending.epoch = core->committed.epoch + 1;
     }
-    core->raised_at = core->memory.raised != 0 ? now : 0;
+    core->raised_at = core->persistent.raised != 0 ? now : 0;
     core->lost_state = options->lost_state;
     take_effect(core, now);
     quarantine_start(core, now);
@@ -144,13 +144,13 @@ bool config_options_good(const struct core_options *options) {
 
 /* End the session of this node. Until the next admission, it has at most its reserve. Rule 21. */
 static void end_session(struct core *core, uint64_t now) {
-    if (core->memory.session_end > now) {
-        core->memory.session_end = now;
+    if (core->persistent.session_end > now) {
+        core->persistent.session_end = now;
         core->scan = SCAN_NEEDED;
     }
     core->admitting = false;
-    core->memory.session.number = 0;
-    core->memory_dirty = true;
+    core->persistent.session.number = 0;
+    core->persistent_dirty = true;
     /* An admission under way would return what the node has just given up. Its session cannot be
      * compared with the old one, so accept only answers to later joins. */
     core->joins_from = core->sequence + 1;
@@ -314,8 +314,8 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
 
 void config_note_raised(struct core *core, uint64_t now, uint64_t digest) {
     core->raised_at = digest != 0 ? now : core->raised_at;
-    core->memory_dirty = core->memory_dirty || core->memory.raised != digest;
-    core->memory.raised = digest;
+    core->persistent_dirty = core->persistent_dirty || core->persistent.raised != digest;
+    core->persistent.raised = digest;
 }
 
 /* ---- commits ---- */
@@ -458,7 +458,7 @@ struct core_config_state core_config_state(const struct core *core) {
         .promised = core->promised ? core->pending.epoch : 0,
         .overtaken = core->overtaken,
         .fits = core->fits,
-        .raised = core->pending.members != 0 && core->memory.raised == core->pending.digest,
+        .raised = core->pending.members != 0 && core->persistent.raised == core->pending.digest,
         .foreign = core->foreign.epoch,
         .foreign_digest = core->foreign.digest,
     };

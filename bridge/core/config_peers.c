@@ -213,8 +213,8 @@ bool peers_allow_raise(const struct core *core, uint64_t now) {
         }
     }
     bool most = 2 * have > members;
-    return most &&
-           (core->memory.raised == core->pending.digest || raise_begins(core, have, gone, members));
+    return most && (core->persistent.raised == core->pending.digest ||
+                    raise_begins(core, have, gone, members));
 }
 
 /* ---- members that an operator has declared dead ---- */

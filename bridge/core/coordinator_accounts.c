@@ -17,7 +17,7 @@ bool coordinator_complete(const struct core *core) {
 /* ---- `unaccounted`: what unknown members can hold ---- */
 
 bool account_raises_early(const struct core *core, const struct counter *counter) {
-    return core->memory.raised != 0 && core->memory.raised == core->pending.digest &&
+    return core->persistent.raised != 0 && core->persistent.raised == core->pending.digest &&
            table_rises(core, counter) && !table_changes(core, counter);
 }
 

@@ -351,7 +351,7 @@ static void gather(const struct core *core, const struct account *account, int64
             continue;
         }
         int32_t most = entry->pending_cap;
-        if (entry->peer->lead.proposed != core->memory.raised) {
+        if (entry->peer->lead.proposed != core->persistent.raised) {
             most = core_min(most, limit); /* it refuses more than the limit in its file */
         }
         int32_t base_share = entry->base_share;

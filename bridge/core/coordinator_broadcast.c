@@ -232,7 +232,7 @@ bool publish_run(struct core *core, uint64_t now) {
                                  .minority = core->minority,
                                  .starts_known = !core->minority && know_starts(core, now),
                                  .part = core->part};
-    core->allocation.agreed_digest = core->memory.raised;
+    core->allocation.agreed_digest = core->persistent.raised;
     if (!core->minority && peers_agree(core, now)) {
         core->allocation.agreed = core->pending.epoch;
         core->allocation.agreed_digest = core->pending.digest;

@@ -113,7 +113,7 @@ void local_compute_base_shares(struct core *core, struct counter *counter) {
  * Rule 38. */
 static int32_t own_part(const struct core *core, uint64_t now, const struct counter *counter,
                         int32_t share) {
-    uint64_t end = core->memory.session_end;
+    uint64_t end = core->persistent.session_end;
     bool fresh = end == 0;
     uint64_t regain = core_regain_ms(&core->timers) + table_lingers(counter);
 
@@ -147,7 +147,7 @@ int32_t table_usable(const struct core *core, uint64_t now, const struct counter
     int32_t cap = table_cap(core, now, counter);
     uint32_t lingers = table_lingers(counter);
     bool granted = counter->record == RECORD_STORED;
-    bool known = counter->starts_stored && core->memory.starts_known != 0;
+    bool known = counter->starts_stored && core->persistent.starts_known != 0;
 
     if (lingers == 0 || granted || known) {
         return cap;
@@ -155,7 +155,7 @@ int32_t table_usable(const struct core *core, uint64_t now, const struct counter
     if (now < core->created + core_regain_ms(&core->timers) + lingers) {
         return 0; /* this host has forgotten what it had lent */
     }
-    bool sure = now >= core->memory.sure_since + lingers || !core_in_session(core, now);
+    bool sure = now >= core->persistent.sure_since + lingers || !core_in_session(core, now);
     return sure ? cap : core_min(cap, counter->reserve);
 }
 
@@ -172,7 +172,7 @@ int32_t table_held(const struct core *core, uint64_t now, const struct counter *
 
 /* Rule 5. */
 uint64_t table_grant(const struct core *core, const struct counter *counter) {
-    return counter->record != RECORD_NONE ? counter->grant : core->memory.grant_floor;
+    return counter->record != RECORD_NONE ? counter->grant : core->persistent.grant_floor;
 }
 
 void table_watch(struct core *core, uint64_t now, struct counter *counter) {
@@ -399,7 +399,8 @@ void core_scan_begin(struct core *core, uint64_t now) {
 
 void table_scan_done(struct core *core, uint64_t now, bool complete) {
     /* Only a scan that began after the session shows what is in use above the reserve. */
-    bool good = core->scan == SCAN_RUNS && complete && core->scan_from >= core->memory.session_end;
+    bool good =
+        core->scan == SCAN_RUNS && complete && core->scan_from >= core->persistent.session_end;
     core->scan = good ? SCAN_DONE : SCAN_NEEDED;
     for (uint32_t i = 0; good && i < core->watched_count; i++) {
         /* The scan reports all counters with more than their reserve in use. */
@@ -409,7 +410,7 @@ void table_scan_done(struct core *core, uint64_t now, bool complete) {
         } else if (!counter->scanned && table_lowers(core, counter)) {
             /* Of a lower limit, others can get what is below the reserve, too. So until the next
              * reading, all of the last cap counts as in use (50). */
-            int32_t cap = table_cap(core, core_last(core->memory.session_end, 1) - 1, counter);
+            int32_t cap = table_cap(core, core_last(core->persistent.session_end, 1) - 1, counter);
             counter->in_use = core_max(counter->in_use, core_min(cap, counter->reserve));
         }
     }

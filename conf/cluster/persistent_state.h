@@ -17,10 +17,11 @@ struct core_session {
 };
 
 /**
- * What a core must remember when its bridge restarts. CORE_STORE_MEMORY stores it. All zero after a
- * boot of the host. The segment has these numbers in this order, so add fields only at the end.
+ * What a core must remember when its bridge restarts. CORE_STORE_PERSISTENT stores it. All zero
+ * after a boot of the host. The segment has these numbers in this order, so add fields only at the
+ * end.
  */
-struct core_memory {
+struct core_persistent {
     uint64_t generation;         /**< of the bridge: it grows with each start */
     uint64_t sequence;           /**< heartbeats sent so far, rounded up */
     struct core_term term;       /**< the highest seen */

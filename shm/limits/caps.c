@@ -235,8 +235,8 @@ static void find_lowered(const struct segment *segment, const struct ruleset_mat
  * displayed. */
 static bool is_raised(const struct segment *segment, const struct ruleset *pending) {
     const struct header *header = segment->header;
-    uint64_t version = atomic_load_explicit(&header->memory_version, memory_order_relaxed);
-    return atomic_load_explicit(&header->memory[version & 1].word[MEMORY_RAISED],
+    uint64_t version = atomic_load_explicit(&header->persistent_version, memory_order_relaxed);
+    return atomic_load_explicit(&header->persistent[version & 1].word[PERSISTENT_RAISED],
                                 memory_order_relaxed) == ruleset_about(pending).digest;
 }
 

@@ -128,15 +128,15 @@ static int measure(struct bridge *bridge, const struct conf *next) {
 
 static int run(struct bridge *bridge, const struct conf *now, const struct conf *next) {
     struct slotshare_options options = SLOTSHARE_OPTIONS_INIT;
-    struct core_memory memory;
+    struct core_persistent memory;
     int result =
         control_open(&bridge->control, now, NULL, NULL, bridge->error, sizeof bridge->error);
     if (result != SLOTSHARE_OK) {
         return fail(bridge, "segment", result);
     }
-    control_memory_load(bridge->control, &memory);
+    control_persistent_load(bridge->control, &memory);
     memory.session_end = control_now() + SESSION_MS;
-    control_memory_store(bridge->control, &memory);
+    control_persistent_store(bridge->control, &memory);
     options.directory = now->directory;
     result = slotshare_open(&bridge->worker, now->segment, &options);
     return result != SLOTSHARE_OK ? fail(bridge, "worker", result)

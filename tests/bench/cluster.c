@@ -17,10 +17,10 @@ static int create(const struct conf *conf, const char *name, const char *directo
         fprintf(stderr, "slot-bench-cluster: %s\n", *error ? error : slotshare_strerror(result));
         return EXIT_FAILURE;
     }
-    struct core_memory memory;
-    control_memory_load(control, &memory);
+    struct core_persistent memory;
+    control_persistent_load(control, &memory);
     memory.session_end = control_now() + SESSION_MS;
-    control_memory_store(control, &memory);
+    control_persistent_store(control, &memory);
     control_close(control);
     return EXIT_SUCCESS;
 }

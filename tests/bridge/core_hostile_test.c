@@ -36,7 +36,7 @@ static struct core_options options_of(void) {
                                                  .reserve_percent = 25,
                                                  .members = MEMBERS,
                                                  .member = {{11, false}, {22, false}, {33, false}}},
-                                   .memory = {.generation = 1}};
+                                   .persistent = {.generation = 1}};
     return options;
 }
 

@@ -39,7 +39,7 @@ int32_t in_use(struct sim *sim, int node) {
 }
 
 bool has_session(struct sim *sim, int node) {
-    return sim->node[node].memory.session_end > sim_local(sim, node);
+    return sim->node[node].persistent.session_end > sim_local(sim, node);
 }
 
 double expiry(struct sim *sim) {

@@ -35,7 +35,7 @@ struct core_options cluster_options(const struct cluster *cluster, int self) {
                                  .seed = (uint64_t)self,
                                  .keys = KEYS,
                                  .timers = cluster_timers,
-                                 .memory = {.generation = 1}};
+                                 .persistent = {.generation = 1}};
 }
 
 /* Set the limits of the counters in both files: the one in force and the pending one. */
@@ -119,8 +119,8 @@ int64_t cluster_held(const struct cluster *cluster, int key) {
  * everything after a long time. */
 static int32_t own_part(const struct cluster *cluster, const struct host *host, int32_t share,
                         int32_t reserve) {
-    bool fresh = host->memory.session_end == 0;
-    uint64_t from = fresh ? CREATED_MS : host->memory.session_end;
+    bool fresh = host->persistent.session_end == 0;
+    uint64_t from = fresh ? CREATED_MS : host->persistent.session_end;
 
     if (cluster->now >= from + core_regain_ms(&cluster_timers)) {
         return reserve;
@@ -135,7 +135,7 @@ static bool changes(const struct cluster *cluster, const struct host *host, int 
 }
 
 static int32_t cap_of(const struct cluster *cluster, const struct host *host, int key) {
-    bool valid = cluster->now < host->memory.session_end;
+    bool valid = cluster->now < host->persistent.session_end;
     int32_t cap = host->record[key] ? host->share[key] : host->base_share[host->file][key];
     cap = valid ? cap : own_part(cluster, host, cap, host->reserve[host->file][key]);
     if (changes(cluster, host, host->loaded, key)) {
@@ -216,8 +216,8 @@ static void perform(struct cluster *cluster, int at) {
     while ((action = core_next_action(host->core)) != NULL) {
         must(++count < ACTIONS_MAX, "actions without end");
         switch (action->type) {
-        case CORE_STORE_MEMORY:
-            host->memory = action->memory;
+        case CORE_STORE_PERSISTENT:
+            host->persistent = action->persistent;
             break;
         case CORE_SET_SHARE:
             set_share(cluster, at, action);

@@ -73,10 +73,10 @@ static void begin(void) {
     conf_errors_free(&errors);
     must(control_open(&control, fuzz.conf, NULL, fuzz.directory, text, sizeof text) == SLOTSHARE_OK,
          text);
-    struct core_memory memory;
-    control_memory_load(control, &memory);
+    struct core_persistent memory;
+    control_persistent_load(control, &memory);
     memory.session_end = control_now() + UINT64_C(1000) * 3600;
-    control_memory_store(control, &memory);
+    control_persistent_store(control, &memory);
     fuzz.valid = fuzz_make(fuzz.directory, &fuzz.size);
     control_close(control);
     fuzz.changed = malloc(fuzz.size);
@@ -224,9 +224,9 @@ static void serve(void) {
         must(error[0] != '\0', "a bridge's open that failed without an error");
         return;
     }
-    struct core_memory memory;
+    struct core_persistent memory;
     uint32_t index;
-    control_memory_load(control, &memory);
+    control_persistent_load(control, &memory);
     control_each_wanted(control, see_control, control);
     control_each_busy(control, see_control, control);
     control_each_record(control, see_control, control);
@@ -237,7 +237,7 @@ static void serve(void) {
     }
     (void)control_reap(control);
     (void)control_retire(control);
-    control_memory_store(control, &memory);
+    control_persistent_store(control, &memory);
     (void)control_still_there(control);
     control_close(control);
 }

@@ -224,10 +224,10 @@ uint32_t find_counter(struct control *control, const char *name) {
 }
 
 void session_until(struct control *control, uint64_t end) {
-    struct core_memory memory;
-    control_memory_load(control, &memory);
+    struct core_persistent memory;
+    control_persistent_load(control, &memory);
     memory.session_end = end;
-    control_memory_store(control, &memory);
+    control_persistent_store(control, &memory);
 }
 
 void session_was(struct control *control) {

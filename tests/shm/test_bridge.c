@@ -50,7 +50,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         struct control *control = bridge_open(place);
         uint32_t index;
         struct control_counter counter;
-        struct core_memory memory;
+        struct core_persistent memory;
         assert_int_equal(control_counter_look(control, "host:edge", &index), SLOTSHARE_OK);
         assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
         assert_true(counter.record);
@@ -58,7 +58,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         assert_int_equal(counter.grant, 50 + round);
         assert_int_equal(counter.base_share, 12);
         assert_int_equal(counter.reserve, 3); /* 25% of 24 in two parts: a witness holds none */
-        control_memory_load(control, &memory);
+        control_persistent_load(control, &memory);
         assert_int_equal(memory.generation, 2 * round);
         assert_int_equal(control_counter_look(control, "host:other", &index), SLOTSHARE_EINVAL);
         bridge_close(control);
@@ -69,23 +69,23 @@ PLACE_TEST(memory_round_trip, clustered) {
     struct control *control = bridge_open(place);
     const uint64_t incarnation = control_incarnation(control);
     const uint64_t created = control_created(control);
-    struct core_memory memory;
-    control_memory_load(control, &memory);
-    struct core_memory fresh = {.generation = 1};
+    struct core_persistent memory;
+    control_persistent_load(control, &memory);
+    struct core_persistent fresh = {.generation = 1};
     assert_memory_equal(&memory, &fresh, sizeof memory);
     assert_true(created <= control_now());
     uint64_t *word = (uint64_t *)(void *)&memory;
     for (uint64_t round = 1; round <= 5; round++) {
-        struct core_memory again;
+        struct core_persistent again;
         for (size_t i = 1; i < sizeof memory / sizeof *word; i++) {
             word[i] = round << 56 | i;
         }
-        control_memory_store(control, &memory);
-        control_memory_load(control, &again);
+        control_persistent_store(control, &memory);
+        control_persistent_load(control, &again);
         assert_memory_equal(&again, &memory, sizeof memory);
         bridge_close(control);
         control = bridge_open(place);
-        control_memory_load(control, &again);
+        control_persistent_load(control, &again);
         memory.generation++;
         assert_memory_equal(&again, &memory, sizeof memory);
         assert_true(control_incarnation(control) == incarnation);

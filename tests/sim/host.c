@@ -81,8 +81,8 @@ void host_allocation(struct sim *sim, int node) {
 static int32_t own_part(struct sim *sim, int node, int key, int32_t share, int32_t reserve) {
     const struct sim_node *n = &sim->node[node];
     uint32_t lingers = sim->regains_early ? 0 : sim_lingers(sim, key);
-    bool fresh = n->memory.session_end == 0 && !sim->boots_at_reserve;
-    uint64_t from = fresh ? n->created : n->memory.session_end;
+    bool fresh = n->persistent.session_end == 0 && !sim->boots_at_reserve;
+    uint64_t from = fresh ? n->created : n->persistent.session_end;
 
     if (sim_local(sim, node) >= from + core_regain_ms(&sim->timers) + lingers || sim->no_loan) {
         return reserve;
@@ -93,7 +93,7 @@ static int32_t own_part(struct sim *sim, int node, int key, int32_t share, int32
 int32_t node_share(struct sim *sim, int node, int key) {
     struct sim_node *n = &sim->node[node];
     const struct sim_segment_counter *counter = &n->counter[key];
-    bool valid = sim_local(sim, node) < n->memory.session_end || sim->no_end;
+    bool valid = sim_local(sim, node) < n->persistent.session_end || sim->no_end;
 
     if (n->allocated_for != n->file_limit + 1) {
         host_allocation(sim, node);
@@ -131,7 +131,7 @@ int32_t node_cap(struct sim *sim, int node, int key) {
     }
     uint32_t lingers = sim_lingers(sim, key);
     uint64_t now = sim_local(sim, node);
-    bool known = n->counter[key].record || (sim->stores && n->memory.starts_known != 0);
+    bool known = n->counter[key].record || (sim->stores && n->persistent.starts_known != 0);
     if (lingers == 0 || known) {
         return share;
     }
@@ -139,7 +139,7 @@ int32_t node_cap(struct sim *sim, int node, int key) {
         return 0;
     }
     int32_t reserve = n->reserve[n->config + 1][key];
-    bool sure = now >= n->memory.sure_since + lingers || now >= n->memory.session_end;
+    bool sure = now >= n->persistent.sure_since + lingers || now >= n->persistent.session_end;
     return !sure && reserve < share ? reserve : share;
 }
 

@@ -13,7 +13,7 @@ static void start_bridge(struct sim *sim, int node) {
     uint64_t now = sim_local(sim, node);
 
     n->generation++;
-    n->memory.generation++;
+    n->persistent.generation++;
     n->quarantined_since = now;
     n->bridge = true;
     n->busy = false;
@@ -28,7 +28,7 @@ static void start_bridge(struct sim *sim, int node) {
                                    .seed = sim_draw(&n->random, UINT64_MAX),
                                    .keys = (uint32_t)sim->keys,
                                    .timers = sim->timers,
-                                   .memory = n->memory,
+                                   .persistent = n->persistent,
                                    .stores = sim->stores};
     files_options(sim, n, &options);
     quotas_options(sim, node, &options);
@@ -76,7 +76,7 @@ static void new_segment(struct sim *sim, int node) {
         n->offset_us = 1e6 - n->rate * (double)sim->now;
         n->local = 0;
     }
-    memset(&n->memory, 0, sizeof n->memory);
+    memset(&n->persistent, 0, sizeof n->persistent);
     memset(n->counter, 0, sizeof n->counter);
     memset(n->over_since, 0, sizeof n->over_since);
     files_new_segment(sim, node);

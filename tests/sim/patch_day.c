@@ -118,7 +118,7 @@ static bool is_quiet(struct sim *sim) {
         if ((sim->config[sim->committed].mask & bit(i)) != 0) {
             quiet = quiet && n->exists && n->bridge && n->config == sim->committed &&
                     (!sim_is_member(&sim->config[n->config], n->hash) ||
-                     (sim_local(sim, i) < n->memory.session_end && !n->disk.lost_state));
+                     (sim_local(sim, i) < n->persistent.session_end && !n->disk.lost_state));
         }
     }
     return quiet;

@@ -98,8 +98,8 @@ static bool all_in_session(struct sim *sim, uint64_t term) {
     for (int i = 0; i < sim->top; i++) {
         const struct sim_node *node = &sim->node[i];
         if (node->host &&
-            (node->memory.session_end <= sim_local(sim, i) || node->memory.session.number == 0 ||
-             node->memory.session.term.number < term)) {
+            (node->persistent.session_end <= sim_local(sim, i) ||
+             node->persistent.session.number == 0 || node->persistent.session.term.number < term)) {
             return false;
         }
     }
@@ -196,7 +196,7 @@ static void measure_nodes(struct sim *sim, int n) {
         run_until(sim, now(sim) + 5);
     }
     int leader = node_leader(sim);
-    uint64_t term = sim->node[leader].memory.term.number + 1;
+    uint64_t term = sim->node[leader].persistent.term.number + 1;
     node_host_crash(sim, leader, 1e6);
     double taken_over = until_sessions(sim, term);
     fprintf(stderr,

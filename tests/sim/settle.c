@@ -177,7 +177,7 @@ static bool full(struct sim *sim) {
     for (int i = 0; i < sim->top; i++) {
         const struct sim_node *node = &sim->node[i];
         if (node->exists && sim_is_member(config, node->hash) &&
-            node->memory.session_end <= sim_local(sim, i)) {
+            node->persistent.session_end <= sim_local(sim, i)) {
             snprintf(sim->stuck, sizeof sim->stuck, "node %d has no session", i);
         } else if (sim->sets > 0 && node->host && sim_is_member(config, node->hash) &&
                    starves(sim, node)) {

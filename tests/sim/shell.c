@@ -64,15 +64,15 @@ static void perform(struct sim *sim, int node, const struct core_action *action)
     struct sim_node *n = &sim->node[node];
 
     switch (action->type) {
-    case CORE_STORE_MEMORY:
-        if (sim->trace && (n->memory.session.number != action->memory.session.number ||
-                           n->memory.term.number != action->memory.term.number)) {
+    case CORE_STORE_PERSISTENT:
+        if (sim->trace && (n->persistent.session.number != action->persistent.session.number ||
+                           n->persistent.term.number != action->persistent.term.number)) {
             sim_log(sim, "node %d: term %llu session %llu until %.3f", node,
-                    (unsigned long long)action->memory.term.number,
-                    (unsigned long long)action->memory.session.number,
-                    (double)action->memory.session_end / 1e3);
+                    (unsigned long long)action->persistent.term.number,
+                    (unsigned long long)action->persistent.session.number,
+                    (double)action->persistent.session_end / 1e3);
         }
-        n->memory = action->memory;
+        n->persistent = action->persistent;
         node_workers(sim, node);
         break;
     case CORE_STORE_NOTES:

@@ -12,14 +12,14 @@
 enum { SESSION_MS = 3600000, LONG_AGO_MS = 10000, SHARE = 1, IN_CLUSTER = 2, GRANT = 5 };
 
 static int store(struct control *control, const char *counter) {
-    struct core_memory memory;
+    struct core_persistent memory;
     uint32_t index = 0;
     uint64_t now = control_now();
 
-    control_memory_load(control, &memory);
+    control_persistent_load(control, &memory);
     memory.session.number = 1;
     memory.session_end = now + SESSION_MS;
-    control_memory_store(control, &memory);
+    control_persistent_store(control, &memory);
     if (control_counter_find(control, counter, &index) != SLOTSHARE_OK ||
         control_share_set(control, index, SHARE, GRANT) < 0) {
         fprintf(stderr, "cluster_segment: cannot set the share of '%s'\n", counter);

@@ -111,10 +111,10 @@ static void log_refused_slot(struct daemon *daemon, const struct control_counter
 static void perform(struct daemon *daemon, const struct core_action *action) {
     uint32_t index;
     switch (action->type) {
-    case CORE_STORE_MEMORY:
-        daemon->memory = action->memory;
+    case CORE_STORE_PERSISTENT:
+        daemon->persistent = action->persistent;
         if (daemon->serving) {
-            control_memory_store(daemon->control, &daemon->memory);
+            control_persistent_store(daemon->control, &daemon->persistent);
         }
         break;
     case CORE_STORE_NOTES:

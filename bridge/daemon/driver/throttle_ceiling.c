@@ -8,7 +8,7 @@ enum { USAGE_MS = 3000 }; /* after which this node knows what the others have op
 /* Does the node have a session with the present coordinator? Otherwise its next shares come with an
  * admission. */
 static bool is_admitted(const struct daemon *daemon) {
-    const struct core_memory *memory = &daemon->memory;
+    const struct core_persistent *memory = &daemon->persistent;
     return daemon_in_session(daemon) && memory->session.number != 0 &&
            memcmp(&memory->session.term, &memory->term, sizeof memory->term) == 0;
 }

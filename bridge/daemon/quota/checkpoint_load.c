@@ -98,7 +98,7 @@ static void read_about(struct daemon *daemon, const char *line, struct reading *
     } else if (is_about(line, "time", number)) {
         /* An earlier bridge of this segment may have aged the usage already. */
         checkpoint->loaded_time =
-            daemon->memory.generation == 1 && number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
+            daemon->persistent.generation == 1 && number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
     } else if (is_about(line, "unlisted", number)) {
         reading->unlisted = true;
     } else if (is_about(line, "assume-unlisted", number)) {

@@ -70,10 +70,10 @@ const char *world_config(const struct world *world, struct limits limits) {
 
 /* A session that does not end while the harness runs. */
 static void open_session(struct control *control) {
-    struct core_memory memory;
-    control_memory_load(control, &memory);
+    struct core_persistent memory;
+    control_persistent_load(control, &memory);
     memory.session_end = control_now() + UINT64_C(24) * 3600 * 1000;
-    control_memory_store(control, &memory);
+    control_persistent_store(control, &memory);
 }
 
 static bool find(struct world *world, const char *which, slotshare_counters *counter, int share) {

@@ -37,7 +37,7 @@ static void delay_story(struct sim *sim, uint64_t what, uint64_t b) {
         break;
     case LATER_C: /* as if it had obeyed a coordinator that no other member knows of */
         node_bridge_crash(sim, C, 0.05);
-        sim->node[C].memory.term.number += 5;
+        sim->node[C].persistent.term.number += 5;
         break;
     case C_HAS_ALL:
         expect_that(sim, sim->node[C].in_use[0] == 30, "C does not have the limit");

@@ -18,7 +18,7 @@ enum {
 };
 
 static int64_t session_left_ms(struct sim *sim, int node) {
-    return (int64_t)sim->node[node].memory.session_end - (int64_t)sim_local(sim, node);
+    return (int64_t)sim->node[node].persistent.session_end - (int64_t)sim_local(sim, node);
 }
 
 static void session_story(struct sim *sim, uint64_t what, uint64_t b) {
