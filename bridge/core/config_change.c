@@ -320,7 +320,7 @@ void config_note_raised(struct core *core, uint64_t now, uint64_t digest) {
 
 /* ---- commits ---- */
 
-/* Let the shell commit a configuration. Promises of earlier epochs are kept or obsolete. A dead
+/* Let the driver commit a configuration. Promises of earlier epochs are kept or obsolete. A dead
  * member can return under the next configuration, as a new node. @return false: not possible now
  * Rule 27. */
 static bool store_commit(struct core *core, uint64_t epoch, const struct core_membership *config) {

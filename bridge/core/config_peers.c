@@ -232,7 +232,7 @@ uint32_t peers_list_dead(struct core *core, uint64_t now) {
 /* ---- promises of others ----
  *
  * Another member may have promised a proposal just when a newer file replaced it here (rule 22).
- * Then nothing else can be committed. If the shell ignores these functions, no limit is exceeded,
+ * Then nothing else can be committed. If the driver ignores these functions, no limit is exceeded,
  * but its newer file is never committed. */
 
 /* Return another member that has promised a configuration and not committed it. It must be in

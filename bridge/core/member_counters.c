@@ -278,7 +278,7 @@ void table_read_draining(struct core *core, uint64_t now) {
     }
 }
 
-/* ---- events from the shell ---- */
+/* ---- events from the driver ---- */
 
 static void set_in_use(struct counter *counter, int32_t in_use) {
     counter->in_use = counter->last_read = core_clamp(in_use);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The shell's part of rule 22. A configuration that others have promised cannot be replaced. If it
+/* The driver's part of rule 22. A configuration that others have promised cannot be replaced. If it
  * was replaced before their promise arrived, it is proposed again. A bridge requests it from those
  * that have promised it. Here, a node remembers it, except now and then. */
 #include "tests/sim/node.h"

@@ -47,7 +47,7 @@ static void start_bridge(struct sim *sim, int node) {
     }
     quotas_start(sim, node);
     files_changed(sim, node);
-    shell_perform_all(sim, node);
+    driver_perform_all(sim, node);
 }
 
 static void stop_bridge(struct sim *sim, int node) {
@@ -150,7 +150,7 @@ void node_bridge_crash(struct sim *sim, int node, double down_s) {
 void node_bridge_leave(struct sim *sim, int node, double down_s) {
     struct sim_node *n = &sim->node[node];
 
-    if (!n->bridge || n->busy || sim->now < shell_stopped_until(n)) {
+    if (!n->bridge || n->busy || sim->now < driver_stopped_until(n)) {
         return;
     }
     sim_log(sim, "node %d: LEAVE for %g s", node, down_s);
@@ -160,7 +160,7 @@ void node_bridge_leave(struct sim *sim, int node, double down_s) {
         return;
     }
     core_leave(n->core, sim_local(sim, node));
-    shell_perform_all(sim, node);
+    driver_perform_all(sim, node);
     /* The bridge exits after this time, even if its leave was not received. */
     sim_at(sim, sim->leave_s > 0 ? sim->leave_s : SIM_PICK(&sim->random, .02, .2, 1, 3),
            (struct sim_event){.type = EVENT_BRIDGE_END,
@@ -214,10 +214,10 @@ void node_handle(struct sim *sim, const struct sim_event *event) {
 
     switch (event->type) {
     case EVENT_TICK:
-        shell_on_tick(sim, event);
+        driver_on_tick(sim, event);
         break;
     case EVENT_CONTINUE:
-        shell_on_continue(sim, event);
+        driver_on_continue(sim, event);
         break;
     case EVENT_DELIVER:
         count_order(sim, event->node, event->message);
@@ -247,7 +247,7 @@ void node_handle(struct sim *sim, const struct sim_event *event) {
         baseline_event(sim, event);
         break;
     case EVENT_SCAN:
-        shell_on_scan(sim, event);
+        driver_on_scan(sim, event);
         break;
     case EVENT_HOST_UP:
         if (!n->host && n->exists) {
@@ -261,7 +261,7 @@ void node_handle(struct sim *sim, const struct sim_event *event) {
         }
         break;
     case EVENT_BRIDGE_END:
-        if (shell_runs(sim, event->node, event->a)) {
+        if (driver_runs(sim, event->node, event->a)) {
             node_bridge_crash(sim, event->node, sim->settling ? .5 : (double)event->b / 1e6);
         }
         break;

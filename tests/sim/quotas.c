@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* The shell's part in quotas, which are rates whose starts are stored: what a host has on its disk,
- * the hand-over of a node that ceases to hold shares, hosts that lose their disks, and bridges of
- * an earlier version, which know none of this. */
+/* The driver's part in quotas, which are rates whose starts are stored: what a host has on its
+ * disk, the hand-over of a node that ceases to hold shares, hosts that lose their disks, and
+ * bridges of an earlier version, which know none of this. */
 #include <string.h>
 
 #include "tests/sim/node.h"
@@ -195,7 +195,7 @@ bool quotas_tick(struct sim *sim, int node) {
         n->disk.lost_state = false;
     }
     read_rates(sim, node);
-    shell_perform_all(sim, node);
+    driver_perform_all(sim, node);
     return n->busy || (!n->fits_told && hand_over(sim, node));
 }
 

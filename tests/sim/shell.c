@@ -128,7 +128,7 @@ static double stop(const struct sim *sim, int node, enum core_action_type type) 
 
 /* Perform the actions of the core. Sometimes the bridge is stopped between two actions, as by a
  * page fault or the scheduler, and continues later. */
-void shell_perform_all(struct sim *sim, int node) {
+void driver_perform_all(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
     const struct core_action *action = NULL;
 
@@ -158,7 +158,7 @@ static void feed_counters(struct sim *sim, int node) {
     for (int key = 0; key < sim->keys; key++) {
         if (sim->lowers) {
             core_counter_throttle(n->core, now, (uint32_t)key, sim->lowered[key] - 1);
-            shell_perform_all(sim, node);
+            driver_perform_all(sim, node);
             if (n->busy) {
                 return;
             }
@@ -176,7 +176,7 @@ static void feed_counters(struct sim *sim, int node) {
         if (feed) {
             core_counter_first(n->core, 0, n->first);
             core_counter_update(n->core, now, (uint32_t)key, n->in_use[key], wants);
-            shell_perform_all(sim, node);
+            driver_perform_all(sim, node);
             if (n->busy) {
                 return;
             }
@@ -196,23 +196,23 @@ static void feed_counters(struct sim *sim, int node) {
         if (fits) {
             n->fits_told = true;
             core_config_fits(n->core, now);
-            shell_perform_all(sim, node);
+            driver_perform_all(sim, node);
         }
     }
 }
 
-bool shell_runs(const struct sim *sim, int node, uint64_t generation) {
+bool driver_runs(const struct sim *sim, int node, uint64_t generation) {
     const struct sim_node *n = &sim->node[node];
     return n->bridge && n->host && n->generation == generation;
 }
 
-sim_time shell_stopped_until(const struct sim_node *n) {
+sim_time driver_stopped_until(const struct sim_node *n) {
     return n->paused_until > n->frozen_until ? n->paused_until : n->frozen_until;
 }
 
 /* If the bridge is paused, schedule the event again. @return true: it is paused */
 static bool postponed(struct sim *sim, const struct sim_event *event) {
-    sim_time until = shell_stopped_until(&sim->node[event->node]);
+    sim_time until = driver_stopped_until(&sim->node[event->node]);
 
     if (sim->now >= until) {
         return false;
@@ -221,11 +221,11 @@ static bool postponed(struct sim *sim, const struct sim_event *event) {
     return true;
 }
 
-void shell_on_tick(struct sim *sim, const struct sim_event *event) {
+void driver_on_tick(struct sim *sim, const struct sim_event *event) {
     struct sim_node *n = &sim->node[event->node];
     bool rung = event->b == UINT64_MAX;
 
-    if (!shell_runs(sim, event->node, event->a) || (!rung && event->b != n->tick_order)) {
+    if (!driver_runs(sim, event->node, event->a) || (!rung && event->b != n->tick_order)) {
         return;
     }
     n->tick_due = rung ? n->tick_due : CORE_NEVER;
@@ -241,18 +241,18 @@ void shell_on_tick(struct sim *sim, const struct sim_event *event) {
         return;
     }
     core_tick(n->core, sim_local(sim, event->node));
-    shell_perform_all(sim, event->node);
+    driver_perform_all(sim, event->node);
 }
 
-void shell_on_continue(struct sim *sim, const struct sim_event *event) {
+void driver_on_continue(struct sim *sim, const struct sim_event *event) {
     struct sim_node *n = &sim->node[event->node];
 
-    if (!shell_runs(sim, event->node, event->a) || !n->busy || postponed(sim, event)) {
+    if (!driver_runs(sim, event->node, event->a) || !n->busy || postponed(sim, event)) {
         return;
     }
     n->busy = false;
     perform(sim, event->node, &n->action);
-    shell_perform_all(sim, event->node);
+    driver_perform_all(sim, event->node);
     for (int i = 0; i < n->inboxed && !n->busy; i++) {
         struct sim_message *message = n->inbox[i];
         memmove(n->inbox, n->inbox + 1, (size_t)(n->inboxed - 1) * sizeof(void *));
@@ -263,10 +263,10 @@ void shell_on_continue(struct sim *sim, const struct sim_event *event) {
     }
 }
 
-void shell_on_scan(struct sim *sim, const struct sim_event *event) {
+void driver_on_scan(struct sim *sim, const struct sim_event *event) {
     struct sim_node *n = &sim->node[event->node];
 
-    if (!shell_runs(sim, event->node, event->a) || postponed(sim, event)) {
+    if (!driver_runs(sim, event->node, event->a) || postponed(sim, event)) {
         return;
     }
     if (n->busy) {
@@ -282,7 +282,7 @@ void shell_on_scan(struct sim *sim, const struct sim_event *event) {
         }
     }
     core_scan_done(n->core, now, true);
-    shell_perform_all(sim, event->node);
+    driver_perform_all(sim, event->node);
 }
 
 static void hand_over(struct sim *sim, int node, const struct sim_message *message) {
@@ -317,7 +317,7 @@ void node_message(struct sim *sim, int node, struct sim_message *message) {
     if (!n->bridge || !n->host) {
         return;
     }
-    sim_time until = shell_stopped_until(n);
+    sim_time until = driver_stopped_until(n);
     if (n->busy || sim->now < until) {
         if (n->inboxed == SIM_INBOX) {
             net_release(sim, n->inbox[0]);
@@ -337,7 +337,7 @@ void node_message(struct sim *sim, int node, struct sim_message *message) {
         return;
     }
     hand_over(sim, node, message);
-    shell_perform_all(sim, node);
+    driver_perform_all(sim, node);
     if (message->type == CORE_SEND_HEARTBEAT) {
         former_heard(sim, node, &message->heartbeat);
     }
