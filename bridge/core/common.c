@@ -3,18 +3,20 @@
  * the next message. */
 #include "bridge/core/internal.h"
 
-uint64_t core_margin(uint64_t ms) {
+uint64_t core_add_clock_drift(uint64_t ms) {
     return ms + ms / 50 + 2;
 }
 
 uint64_t core_regain_ms(const struct core_timers *timers) {
-    uint64_t expiry = core_margin((uint64_t)timers->session + timers->drain + timers->grace);
-    return core_margin(expiry + (uint64_t)LENT_SESSIONS * timers->session);
+    uint64_t expiry =
+        core_add_clock_drift((uint64_t)timers->session + timers->drain + timers->grace);
+    return core_add_clock_drift(expiry + (uint64_t)LENT_SESSIONS * timers->session);
 }
 
 /* Rule 16. */
-uint64_t core_expiry(const struct core *core) {
-    return core_margin((uint64_t)core->timers.session + core->timers.drain + core->timers.grace);
+uint64_t core_drain_timeout_ms(const struct core *core) {
+    return core_add_clock_drift((uint64_t)core->timers.session + core->timers.drain +
+                                core->timers.grace);
 }
 
 uint64_t core_random(struct core *core, uint64_t below) {
@@ -62,7 +64,8 @@ bool core_has_member(const struct core_membership *membership, uint64_t hash) {
 }
 
 bool core_in_contact(const struct core *core, uint64_t now, const struct peer *peer) {
-    return peer->received != 0 && now <= peer->received + core_margin(core->timers.session);
+    return peer->received != 0 &&
+           now <= peer->received + core_add_clock_drift(core->timers.session);
 }
 
 bool core_in_session(const struct core *core, uint64_t now) {
@@ -73,7 +76,7 @@ bool core_leading(const struct core *core, uint64_t now) {
     return core->leading && now < core->lease_end;
 }
 
-bool coordinator_pending(const struct core *core) {
+bool core_any_config_pending(const struct core *core) {
     bool pending = core->pending.members != 0;
     for (int i = 0; i < core->peers; i++) {
         pending = pending || core->peer[i].lead.proposed != 0;
@@ -83,7 +86,7 @@ bool coordinator_pending(const struct core *core) {
 
 /* ---- actions ---- */
 
-bool core_drained(const struct core *core) {
+bool core_action_queue_is_empty(const struct core *core) {
     return core->action_head == core->action_tail;
 }
 
@@ -103,7 +106,7 @@ void core_store_if_dirty(struct core *core) {
     }
 }
 
-bool core_push(struct core *core, struct core_action action) {
+bool core_push_action(struct core *core, struct core_action action) {
     /* core_create() has reserved room for these four. */
     if (action.type != CORE_SET_SHARE && action.type != CORE_DROP_RECORD &&
         action.type != CORE_COMMIT && action.type != CORE_READ) {
@@ -141,17 +144,17 @@ const struct core_action *core_next_action(struct core *core) {
 
 /* ---- when to send ---- */
 
-uint64_t pace_next(const struct core *core, uint64_t next, uint64_t now) {
+uint64_t next_send_time(const struct core *core, uint64_t next, uint64_t now) {
     uint64_t burst = (uint64_t)(BURST - 1) * core->timers.coalesce;
-    uint64_t paid = core_last(next + burst, now) + core->timers.coalesce;
+    uint64_t paid = core_later(next + burst, now) + core->timers.coalesce;
     return paid > burst ? paid - burst : 0;
 }
 
 void heartbeat_soon(struct core *core, uint64_t now) {
-    uint64_t at = core_last(now, core->heartbeat_next);
-    core->heartbeat_due = core_first(core->heartbeat_due, at);
+    uint64_t at = core_later(now, core->heartbeat_next);
+    core->heartbeat_due = core_earlier(core->heartbeat_due, at);
 }
 
-void publish_at(struct core *core, uint64_t at) {
-    core->publish_due = core_first(core->publish_due, at);
+void broadcast_at(struct core *core, uint64_t at) {
+    core->publish_due = core_earlier(core->publish_due, at);
 }

@@ -36,7 +36,7 @@ static void fill_share_holders(struct share_holders *allocation,
                              rates ? membership->quarantined : 0);
 }
 
-static void fill_parts(struct core *core, struct parts *parts, bool rates) {
+static void fill_parts(struct core *core, struct division *parts, bool rates) {
     fill_share_holders(&parts->committed, &core->committed, rates);
     fill_share_holders(&parts->pending,
                        core->pending.members != 0 ? &core->pending : &core->committed, rates);
@@ -104,12 +104,12 @@ static void take_effect(struct core *core, uint64_t now) {
     enter_peers(core, &core->pending);
     core->holds = holds_shares(&core->committed, core->self);
     core->pending_holds = holds_shares(&core->pending, core->self);
-    table_resend_records(core); /* records under the old ones count no more */
+    local_resend_records(core); /* records under the old ones count no more */
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
             local_compute_base_shares(core, counter);
-            table_watch(core, now, counter);
+            local_update_watched(core, now, counter);
         }
     }
 }
@@ -128,7 +128,7 @@ void config_start(struct core *core, const struct core_options *options, uint64_
     notes_restore(core, now, options->notes);
 }
 
-bool config_options_good(const struct core_options *options) {
+bool config_options_are_valid(const struct core_options *options) {
     const struct core_membership *committed = &options->committed, *pending = &options->pending;
 
     if (committed->epoch == 0 ? committed->members != 0 || pending->members == 0
@@ -200,7 +200,7 @@ static void distrust_reads(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
-            counter->in_use = core_max(counter->in_use, table_cap(core, now, counter));
+            counter->in_use = core_max(counter->in_use, local_cap(core, now, counter));
         }
     }
 }
@@ -219,7 +219,7 @@ static void read_again(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->watch != 0) {
-            table_read(core, counter);
+            local_request_reading(core, counter);
         } else {
             counter->in_use = counter->last_read;
         }
@@ -233,7 +233,8 @@ static void read_again(struct core *core) {
  */
 
 /* Rule 21. */
-void core_config_hold(struct core *core, uint64_t now, const struct core_membership *config) {
+void core_config_freeze_shares(struct core *core, uint64_t now,
+                               const struct core_membership *config) {
     enum core_config_result result = core_config_check(core, config);
     bool replaces = result == CORE_CONFIG_PROPOSED || result == CORE_CONFIG_WITHDRAWN;
 
@@ -242,12 +243,12 @@ void core_config_hold(struct core *core, uint64_t now, const struct core_members
                  core->applying == 0 && core_in_session(core, now);
     for (uint32_t i = 0; core->held && i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
-        int32_t cap = table_cap(core, now, counter);
+        int32_t cap = local_cap(core, now, counter);
         if (cap < counter->share) {
             /* Workers can use all of a stored share, also of a rate with unknown starts (42). */
-            core->held = table_usable(core, now, counter) == cap;
+            core->held = local_usable(core, now, counter) == cap;
             if (core->held) {
-                table_set_share(core, counter, cap, table_grant(core, counter), 0);
+                local_set_share(core, counter, cap, local_last_grant(core, counter), 0);
             }
         }
     }
@@ -256,7 +257,7 @@ void core_config_hold(struct core *core, uint64_t now, const struct core_members
     }
 }
 
-/* Return true if core_config_hold() has stored all shares. */
+/* Return true if core_config_freeze_shares() has stored all shares. */
 static bool is_held(const struct core *core, uint64_t now) {
     return core->held && core->applying == 0 && core_in_session(core, now);
 }
@@ -305,8 +306,8 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
         core->pending.digest != digest || epoch <= core->committed.epoch) {
         return;
     }
-    if (core_push(core,
-                  (struct core_action){.type = CORE_PROMISE, .commit = {epoch, digest, true}})) {
+    if (core_push_action(
+            core, (struct core_action){.type = CORE_PROMISE, .commit = {epoch, digest, true}})) {
         core->pending.epoch = epoch;
         core->promising = true;
     }
@@ -326,8 +327,8 @@ void config_note_raised(struct core *core, uint64_t now, uint64_t digest) {
 static bool store_commit(struct core *core, uint64_t epoch, const struct core_membership *config) {
     bool member = core_has_member(config, core->self);
 
-    if (!core_push(core, (struct core_action){.type = CORE_COMMIT,
-                                              .commit = {epoch, config->digest, member}})) {
+    if (!core_push_action(core, (struct core_action){.type = CORE_COMMIT,
+                                                     .commit = {epoch, config->digest, member}})) {
         return false;
     }
     core->promised = core->overtaken = false;
@@ -345,10 +346,10 @@ static void forget_changed(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         bool absent = counter->record != RECORD_STORED;
-        if (table_keeps(core, counter)) {
+        if (local_rate_keeps_shares(core, counter)) {
             counter->share = absent ? counter->pending_base_share
                                     : core_min(counter->share, counter->pending_base_share);
-        } else if (table_changes(core, counter)) {
+        } else if (local_limit_changes(core, counter)) {
             counter->record = RECORD_NONE;
         } else if (absent) {
             counter->share = core_max(counter->share, counter->pending_base_share);
@@ -401,8 +402,8 @@ static void learn_foreign(struct core *core, uint64_t now, uint64_t from, uint64
     core->foreign.epoch = epoch;
     core->foreign.digest = digest;
     keep_to_reserve(core, now);
-    core_push(core,
-              (struct core_action){.type = CORE_FOREIGN_CONFIG, .config = {from, epoch, digest}});
+    core_push_action(
+        core, (struct core_action){.type = CORE_FOREIGN_CONFIG, .config = {from, epoch, digest}});
 }
 
 /* Adopt a later epoch of the committed content. The stored epoch was lost, or is old. */
@@ -412,7 +413,7 @@ static void adopt_epoch(struct core *core, uint64_t now, uint64_t epoch) {
         core->pending.epoch = core->pending.members != 0 ? epoch + 1 : 0;
         quarantine_start(core, now);
         notes_new_epoch(core);
-        table_resend_records(core);
+        local_resend_records(core);
     }
 }
 

@@ -22,8 +22,8 @@ static void compare_files(struct core *core, uint64_t now, struct peer *peer) {
     } else if (now > peer->differs_since + DIFFER_MS && peer->warned != theirs &&
                (core->committed.epoch == 0 || peer->last.epoch <= core->committed.epoch)) {
         uint64_t epoch = peer->last.proposed != 0 ? 0 : peer->last.epoch;
-        if (core_push(core, (struct core_action){.type = CORE_WARN_FILE,
-                                                 .config = {peer->hash, epoch, theirs}})) {
+        if (core_push_action(core, (struct core_action){.type = CORE_WARN_FILE,
+                                                        .config = {peer->hash, epoch, theirs}})) {
             peer->warned = theirs;
         }
     }
@@ -144,7 +144,7 @@ bool peers_can_found(const struct core *core, uint64_t now) {
  * for a new node. */
 static bool agrees(const struct core *core, uint64_t now, const struct peer *peer) {
     return peer->lead.proposed == core->pending.digest &&
-           now <= peer->lead.proposed_at + core_margin(core->timers.session);
+           now <= peer->lead.proposed_at + core_add_clock_drift(core->timers.session);
 }
 
 /* Rule 46. */
@@ -189,7 +189,7 @@ bool peers_outvote(const struct core *core, uint64_t now) {
 /* Return true if a raise can begin, because all members that lack it are not expected to propose it
  * soon (`gone`). Rule 45. */
 static bool raise_begins(const struct core *core, int have, int gone, int members) {
-    return coordinator_complete(core) && have + gone >= members && have < members;
+    return coordinator_knows_all_members(core) && have + gone >= members && have < members;
 }
 
 /* A raise that has begun goes on while most members have the file. So a member that returns with an
@@ -252,7 +252,7 @@ static const struct peer *promiser(const struct core *core, uint64_t now) {
     return found;
 }
 
-uint64_t peers_bind(const struct core *core, uint64_t now) {
+uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
     bool open = core->pending.members != 0 && !core->promised;
     const struct peer *other = open ? promiser(core, now) : NULL;
 
@@ -276,12 +276,12 @@ static uint64_t promised_elsewhere(const struct core *core, uint64_t now) {
     return other != NULL ? other->last.ready_digest : 0;
 }
 
-bool core_former_binds(const struct core *core, uint64_t now) {
+bool core_pending_promised_elsewhere(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised &&
            promised_elsewhere(core, now) == core->pending.digest;
 }
 
-uint64_t core_former_wanted(const struct core *core, uint64_t now) {
+uint64_t core_other_promised_digest(const struct core *core, uint64_t now) {
     bool bound = core->promised || core->overtaken;
     uint64_t digest = bound ? 0 : promised_elsewhere(core, now);
 
@@ -301,7 +301,7 @@ static bool proposes(const struct core *core, uint64_t now, const struct peer *p
 /* Several members can have returned to a proposal, and then its only promise is lost with a disk.
  * So members that only propose it do not keep it alive, unless all do. One of them can have
  * promised it without being ready. Then this node returns to it later. */
-bool core_former_obsolete(const struct core *core, uint64_t now) {
+bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised && !core->overtaken &&
            promised_elsewhere(core, now) == 0 && all_others(core, now, has_not_committed) &&
            !all_others(core, now, proposes);

@@ -5,7 +5,7 @@
 
 /* ---- what is known of the members ---- */
 
-bool coordinator_complete(const struct core *core) {
+bool coordinator_knows_all_members(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].lead.state == PEER_UNKNOWN) {
             return false;
@@ -18,7 +18,7 @@ bool coordinator_complete(const struct core *core) {
 
 bool account_raises_early(const struct core *core, const struct counter *counter) {
     return core->persistent.raised != 0 && core->persistent.raised == core->pending.digest &&
-           table_rises(core, counter) && !table_changes(core, counter);
+           local_limit_rises(core, counter) && !local_limit_changes(core, counter);
 }
 
 bool core_raises(const struct core *core) {
@@ -34,10 +34,10 @@ bool core_raises(const struct core *core) {
 
 /* Rules 47, 50. */
 int32_t account_next_grant_limit(const struct core *core, const struct counter *counter) {
-    bool lowers = table_lowers(core, counter);
+    bool lowers = local_lowers_without_absent(core, counter);
 
     for (int i = 0; lowers && i < core->peers; i++) {
-        const struct lead *lead = &core->peer[i].lead;
+        const struct coordinator_view *lead = &core->peer[i].lead;
         lowers = lead->state != PEER_LIVE || lead->proposed == core->pending.digest;
     }
     return lowers || account_raises_early(core, counter) ? counter->pending.slots : 0;
@@ -48,7 +48,7 @@ int32_t account_base_share(const struct core *core, const struct account *accoun
     const struct counter *counter = account->counter;
     int32_t base_share = account_entry(core, account, peer)->base_share;
 
-    if (!table_lowers(core, counter)) {
+    if (!local_lowers_without_absent(core, counter)) {
         return base_share;
     }
     return core_min(base_share, base_share_of(&core->slots.present, peer->hash, counter->hash,
@@ -90,11 +90,13 @@ void account_raise_bound(struct account *account, int32_t most) {
 }
 
 /* Return true if the member may join the next coordinator in a session. */
-static bool may_have_session(const struct core *core, uint64_t now, const struct lead *lead) {
+static bool may_have_session(const struct core *core, uint64_t now,
+                             const struct coordinator_view *lead) {
     bool unknown = lead->state == PEER_UNKNOWN && !lead->was_gone;
 
     return (unknown || lead->state == PEER_LIVE || (lead->state == PEER_LOST && !lead->left)) &&
-           now <= core_last(lead->last_ack, core->since) + core_margin(core->timers.session);
+           now <=
+               core_later(lead->last_ack, core->since) + core_add_clock_drift(core->timers.session);
 }
 
 /* Return true if each member that can have a session has stored the grant limit. Rule 47. */
@@ -123,7 +125,7 @@ void account_number_grant(struct core *core, const struct account *account,
 
 /* Rule 44. */
 bool account_division_changes(const struct core *core, const struct counter *counter) {
-    return table_lingers(counter) != 0 && table_changes(core, counter);
+    return local_window_ms(counter) != 0 && local_limit_changes(core, counter);
 }
 
 int32_t account_after_raise(const struct core *core, const struct account *account,
@@ -132,9 +134,9 @@ int32_t account_after_raise(const struct core *core, const struct account *accou
     int32_t least = 0;
 
     if (entry->peer->lead.state != PEER_LIVE) {
-        least = table_reserve(core, account->counter, member, true);
+        least = member_reserve(core, account->counter, member, true);
     } else if (!entry->recorded) {
-        least = table_base_share(core, account->counter, member, true);
+        least = member_base_share(core, account->counter, member, true);
     }
     return core_max(entry->outstanding, least);
 }
@@ -144,7 +146,7 @@ int64_t account_unknown_reserves(const struct core *core, const struct counter *
     int64_t sum = 0;
     for (int i = 0; i < core->peers; i++) {
         if (coordinator_is_unknown(&core->peer[i])) {
-            sum += table_reserve(core, counter, core->peer[i].hash, pending);
+            sum += member_reserve(core, counter, core->peer[i].hash, pending);
         }
     }
     return sum;
@@ -161,11 +163,11 @@ int32_t account_reserve(const struct core *core, const struct account *account,
     bool promised = peer->lead.ready != 0 && peer->lead.ready == core->pending.epoch &&
                     peer->lead.ready_digest == core->pending.digest;
 
-    if (!promised || !table_changes(core, account->counter) ||
+    if (!promised || !local_limit_changes(core, account->counter) ||
         account_will_observe(account->counter, peer)) {
         return reserve;
     }
-    return core_min(reserve, table_reserve(core, account->counter, peer->hash, true));
+    return core_min(reserve, member_reserve(core, account->counter, peer->hash, true));
 }
 
 /* Rules 39, 45, 50. */
@@ -175,7 +177,7 @@ void account_recall_reserve(struct core *core, struct account *account, const st
     uint64_t due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
 
     if (account_raises_early(core, account->counter)) {
-        reserve = core_max(reserve, table_reserve(core, account->counter, peer->hash, true));
+        reserve = core_max(reserve, member_reserve(core, account->counter, peer->hash, true));
     }
     if (entry->peer != NULL && entry->outstanding < reserve) {
         entry->outstanding = reserve;
@@ -183,7 +185,7 @@ void account_recall_reserve(struct core *core, struct account *account, const st
     } else if (!account_has_lower_grant_limit(account)) {
         return;
     }
-    account->recall = core_first(account->recall, due);
+    account->recall = core_earlier(account->recall, due);
     account_mark_dirty(core, account);
 }
 
@@ -191,14 +193,14 @@ void account_recall_reserve(struct core *core, struct account *account, const st
 
 /* How long after its last acknowledgement can a member have more than its reserve in use? */
 static uint64_t account_expiry(const struct core *core, const struct counter *counter) {
-    return core_expiry(core) + core_margin(table_lingers(counter));
+    return core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
 }
 
 /* Rules 42, 57. */
 bool account_predates_segment(uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
-    uint32_t lingers = table_lingers(counter);
-    return lingers != 0 && now <= peer->lead.created + core_margin(lingers) &&
+    uint32_t lingers = local_window_ms(counter);
+    return lingers != 0 && now <= peer->lead.created + core_add_clock_drift(lingers) &&
            (!counter->starts_stored || peer->lead.lost_state);
 }
 
@@ -207,14 +209,14 @@ bool account_may_miss_usage(const struct core *core, uint64_t now, const struct 
     if (counter->starts_stored && core->starts_known) {
         return false;
     }
-    uint64_t silent = core->minority ? core_regain_ms(&core->timers) : core_expiry(core);
-    return now <= core->since + silent + core_margin(table_lingers(counter));
+    uint64_t silent = core->minority ? core_regain_ms(&core->timers) : core_drain_timeout_ms(core);
+    return now <= core->since + silent + core_add_clock_drift(local_window_ms(counter));
 }
 
 /* Return true if starts of this rate can count that no member has reported in this leadership. They
  * are part of `unaccounted`. Rules 42, 44. */
 static bool starts_unknown(const struct core *core, uint64_t now, const struct counter *counter) {
-    if (table_lingers(counter) == 0) {
+    if (local_window_ms(counter) == 0) {
         return false;
     }
     if (quarantine_covers(core, now, counter)) {
@@ -247,7 +249,7 @@ static bool only_gone_unknown(const struct core *core, const struct account *acc
 
 /* Rule 13. */
 static void shrink_unaccounted(const struct core *core, uint64_t now, struct account *account) {
-    bool known = coordinator_complete(core) || only_gone_unknown(core, account);
+    bool known = coordinator_knows_all_members(core) || only_gone_unknown(core, account);
 
     if (known && !starts_unknown(core, now, account->counter)) {
         int64_t most = account_unknown_reserves(core, account->counter, false);
@@ -269,7 +271,7 @@ void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
  * Rule
  * 50. */
 static bool has_loans(const struct core *core, const struct account *account) {
-    bool lowered = table_lowers(core, account->counter) &&
+    bool lowered = local_lowers_without_absent(core, account->counter) &&
                    account->grant_limit == account->counter->pending.slots;
 
     for (int i = 0; lowered && i < core->peers; i++) {
@@ -306,7 +308,7 @@ void account_reduce_to_reserve(const struct core *core, uint64_t now, const stru
     struct account_entry *entry = account_entry(core, account, peer);
     uint64_t until = peer->lead.ended + account_expiry(core, account->counter);
 
-    entry->lingers = table_lingers(account->counter) != 0 && now <= until;
+    entry->lingers = local_window_ms(account->counter) != 0 && now <= until;
     if (!entry->lingers) {
         entry->outstanding = core_min(entry->outstanding, entry->reserve);
     }
@@ -320,7 +322,7 @@ void account_expire_usage(struct core *core, uint64_t now, struct account *accou
             account_reduce_to_reserve(core, now, account, &core->peer[i]);
         }
     }
-    if (account->unaccounted > 0 && table_lingers(account->counter) != 0) {
+    if (account->unaccounted > 0 && local_window_ms(account->counter) != 0) {
         shrink_unaccounted(core, now, account);
     }
 }
@@ -337,7 +339,7 @@ void account_mark_dirty(struct core *core, struct account *account) {
 static bool was_at_base_share(const struct core *core, uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
     if (peer->lead.state == PEER_GONE) { /* its starts may still count */
-        return table_lingers(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
+        return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
                now <= peer->lead.ended + account_expiry(core, counter);
     }
     return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !peer->lead.left);
@@ -365,7 +367,7 @@ static int32_t count_unreported(const struct core *core, uint64_t now,
     entry->first = 0;
     /* Unknown members may have what a proposal has lowered, and a reserve without a session. */
     int32_t known = base_share && entry->peer->lead.proposed == 0 ? entry->outstanding : 0;
-    bool new = table_lingers(counter) != 0 && account_may_miss_usage(core, now, counter);
+    bool new = local_window_ms(counter) != 0 && account_may_miss_usage(core, now, counter);
     return new ? core_min(own_starts(entry), known) : known;
 }
 
@@ -384,15 +386,15 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
                                 .calm_since = CORE_NEVER,
                                 .all_first = now,
                                 .recall = CORE_NEVER};
-    publish_at(core, 0); /* row->ask_due is 0: ask for records at once */
+    broadcast_at(core, 0); /* row->ask_due is 0: ask for records at once */
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];
         *entry = (struct account_entry){
             .confirmed = true, .pending_cap = INT32_MAX, .limit = -1, .resend = CORE_NEVER};
         if (peer->lead.state != PEER_NONE) {
-            entry->base_share = table_base_share(core, counter, peer->hash, false);
-            entry->reserve = table_reserve(core, counter, peer->hash, false);
+            entry->base_share = member_base_share(core, counter, peer->hash, false);
+            entry->reserve = member_reserve(core, counter, peer->hash, false);
             entry->peer = coordinator_is_unknown(peer) ? NULL : peer;
             unaccounted -= entry->peer != NULL ? count_unreported(core, now, counter, entry) : 0;
             entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));

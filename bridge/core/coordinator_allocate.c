@@ -3,7 +3,7 @@
 #include "bridge/core/internal.h"
 
 /* A member among which slots are divided. */
-struct claim {
+struct demand {
     struct account_entry *entry;
     int32_t base_share, most; /* its base share, and the most that it takes */
     int32_t asks;             /* on the level that is divided, above its target */
@@ -15,7 +15,7 @@ struct claim {
 };
 
 struct table {
-    struct claim claim[CORE_MEMBERS_MAX]; /* of members with a session */
+    struct demand demand[CORE_MEMBERS_MAX]; /* of members with a session */
     int count;
     int64_t cap;     /* what they can have together */
     int64_t left;    /* what the targets leave of that */
@@ -23,44 +23,44 @@ struct table {
     bool recalls;    /* the loans of that limit end, because a member lacks its proposal */
 };
 
-/* Sort the claims. Equal ones keep their order, but begin with number `first`.
+/* Sort the demands. Equal ones keep their order, but begin with number `first`.
  * @return their number */
 static int sort(struct table *table, uint64_t first,
-                bool (*before)(const struct claim *, const struct claim *),
-                struct claim *sorted[]) {
+                bool (*before)(const struct demand *, const struct demand *),
+                struct demand *sorted[]) {
     const int count = table->count;
 
     for (int i = 0; i < count; i++) {
-        struct claim *claim = &table->claim[(first + (uint64_t)i) % (uint64_t)count];
+        struct demand *demand = &table->demand[(first + (uint64_t)i) % (uint64_t)count];
         int at = i;
-        for (; at > 0 && before(claim, sorted[at - 1]); at--) {
+        for (; at > 0 && before(demand, sorted[at - 1]); at--) {
             sorted[at] = sorted[at - 1];
         }
-        sorted[at] = claim;
+        sorted[at] = demand;
     }
     return count;
 }
 
 /* ---- max-min fairness ---- */
 
-static bool asks_less(const struct claim *a, const struct claim *b) {
+static bool asks_less(const struct demand *a, const struct demand *b) {
     return a->asks < b->asks;
 }
 
 /* What a member asks for on one level, including all that it got on the levels before. */
-typedef int32_t (*level)(const struct claim *claim);
+typedef int32_t (*level)(const struct demand *demand);
 
 /* Divide what the levels before have left, by integer max-min fairness. No member could get more
  * unless another one with no more got less. @return the most that one member got. Rule 18. */
 static int32_t fill_level(struct table *table, level asks) {
-    struct claim *sorted[CORE_MEMBERS_MAX];
+    struct demand *sorted[CORE_MEMBERS_MAX];
     int32_t each = 0;
     int64_t all = 0;
 
     for (int i = 0; i < table->count; i++) {
-        struct claim *claim = &table->claim[i];
-        claim->asks = core_max(core_min(asks(claim), claim->most) - claim->target, 0);
-        all += claim->asks;
+        struct demand *demand = &table->demand[i];
+        demand->asks = core_max(core_min(asks(demand), demand->most) - demand->target, 0);
+        all += demand->asks;
     }
     if (all == 0 || table->left <= 0) {
         return 0;
@@ -115,14 +115,14 @@ static void note_served(const struct core *core, uint64_t now, struct account_en
     }
 }
 
-static bool ranks_before(const struct claim *a, const struct claim *b) {
+static bool ranks_before(const struct demand *a, const struct demand *b) {
     return a->entry->rank < b->entry->rank;
 }
 
 /* Give the odd slots of a level to the members that used one the longest ago. Rule 36.
  * @param each  from fill_level() */
 static void give_odd(const struct account *account, struct table *table, int32_t each) {
-    struct claim *sorted[CORE_MEMBERS_MAX];
+    struct demand *sorted[CORE_MEMBERS_MAX];
 
     /* Of equal ranks, another one is first each time, but the same for all counters. All that use
      * an odd slot have equal ranks. */
@@ -139,57 +139,57 @@ static void give_odd(const struct account *account, struct table *table, int32_t
 
 /* ---- levels: the target of each member ---- */
 
-static int32_t level_first(const struct claim *claim) {
-    return claim->entry->first;
+static int32_t level_first(const struct demand *demand) {
+    return demand->entry->first;
 }
 
 /* Callers that go first have had their part. */
-static int32_t level_wanted(const struct claim *claim) {
-    return claim->ends ? 0 : claim->first + claim->entry->wants - claim->entry->first;
+static int32_t level_wanted(const struct demand *demand) {
+    return demand->ends ? 0 : demand->first + demand->entry->wants - demand->entry->first;
 }
 
 /* A member in a burst gets as much again as it wants. Others keep as much of what they have. */
-static int32_t level_headroom(const struct claim *claim) {
-    return core_min(2 * claim->target,
-                    claim->bursts ? INT32_MAX : claim->entry->share - claim->entry->headroom);
+static int32_t level_headroom(const struct demand *demand) {
+    return core_min(2 * demand->target,
+                    demand->bursts ? INT32_MAX : demand->entry->share - demand->entry->headroom);
 }
 
-static int32_t level_kept(const struct claim *claim) {
-    const struct account_entry *entry = claim->entry;
+static int32_t level_kept(const struct demand *demand) {
+    const struct account_entry *entry = demand->entry;
     return core_max(entry->share - entry->headroom, core_min(entry->share, entry->reserve));
 }
 
-static int32_t level_reserve(const struct claim *claim) {
-    return claim->entry->reserve;
+static int32_t level_reserve(const struct demand *demand) {
+    return demand->entry->reserve;
 }
 
 /* A burst begins when a share is short, and lasts while the member is refused or wants more of
  * what it got ahead. Rule 18. */
-static void note_burst(uint64_t now, struct claim *claim) {
-    struct account_entry *entry = claim->entry;
+static void note_burst(uint64_t now, struct demand *demand) {
+    struct account_entry *entry = demand->entry;
     int32_t headroom = core_max(core_min(entry->headroom, entry->share - entry->wants), 0);
     bool lasts = now < entry->burst && (entry->wants > entry->in_use || headroom < entry->headroom);
 
-    if (entry->limit >= 0 && (claim->target > entry->share || lasts)) {
+    if (entry->limit >= 0 && (demand->target > entry->share || lasts)) {
         entry->burst = now + BURST_MS;
     }
-    claim->bursts = now < entry->burst;
+    demand->bursts = now < entry->burst;
     entry->headroom = headroom;
 }
 
 /* Return the member with the largest overdue message, if that needs more than a quarter of a rate
  * limit at once. It shows by a `first` that is all that the member wants beyond its usage, whereas
  * that of priority bindings includes the usage. Rule 52. */
-static struct claim *find_large_message(const struct account *account, struct table *table) {
-    struct claim *found = NULL;
+static struct demand *find_large_message(const struct account *account, struct table *table) {
+    struct demand *found = NULL;
     int64_t above = table->cap / FIRST_PARTS;
 
-    for (int i = 0; table_lingers(account->counter) != 0 && i < table->count; i++) {
-        const struct account_entry *entry = table->claim[i].entry;
+    for (int i = 0; local_window_ms(account->counter) != 0 && i < table->count; i++) {
+        const struct account_entry *entry = table->demand[i].entry;
         if (entry->first == entry->wants - entry->in_use &&
             entry->first > core_max((int32_t)above, 1) && entry->first <= table->cap &&
-            entry->first <= table->claim[i].most) {
-            found = &table->claim[i];
+            entry->first <= table->demand[i].most) {
+            found = &table->demand[i];
             above = entry->first;
         }
     }
@@ -203,8 +203,8 @@ static void fill_first(const struct core *core, uint64_t now, struct account *ac
     int64_t first = 0, others = 0, kept = table->cap / FIRST_PARTS;
 
     for (int i = 0; i < table->count; i++) {
-        first += table->claim[i].entry->first;
-        others += table->claim[i].entry->wants - table->claim[i].entry->first;
+        first += table->demand[i].entry->first;
+        others += table->demand[i].entry->wants - table->demand[i].entry->first;
     }
     if (first == 0 || first < table->cap || others == 0) {
         account->all_first = now;
@@ -213,14 +213,14 @@ static void fill_first(const struct core *core, uint64_t now, struct account *ac
         kept = now - account->all_first >= (uint64_t)(FIRST_PARTS - 1) * core->timers.rotation;
     }
     table->left = table->cap - (kept < others ? kept : others);
-    struct claim *large = find_large_message(account, table);
+    struct demand *large = find_large_message(account, table);
     if (large != NULL) { /* a part would be of no use to it */
         large->target = large->entry->first;
         table->left = table->left > large->target ? table->left - large->target : 0;
     }
     give_odd(account, table, fill_level(table, level_first));
     for (int i = 0; i < table->count; i++) {
-        table->claim[i].first = table->claim[i].target;
+        table->demand[i].first = table->demand[i].target;
     }
 }
 
@@ -233,17 +233,17 @@ static int32_t fill_wanted(struct table *table) {
     for (bool again = true; again;) {
         table->left = table->cap;
         for (int i = 0; i < table->count; i++) {
-            struct claim *claim = &table->claim[i];
-            claim->target = claim->ends ? claim->first : 0;
-            table->left -= claim->target;
+            struct demand *demand = &table->demand[i];
+            demand->target = demand->ends ? demand->first : 0;
+            table->left -= demand->target;
         }
         each = fill_level(table, level_wanted);
         again = false;
         for (int i = 0; i < table->count; i++) {
-            struct claim *claim = &table->claim[i];
-            again = again || claim->first > claim->target;
-            claim->ends = claim->ends || claim->first > claim->target;
-            claim->odd = claim->odd && claim->ends;
+            struct demand *demand = &table->demand[i];
+            again = again || demand->first > demand->target;
+            demand->ends = demand->ends || demand->first > demand->target;
+            demand->odd = demand->odd && demand->ends;
         }
     }
     return each;
@@ -260,15 +260,15 @@ static void set_targets(const struct core *core, uint64_t now, struct account *a
     int32_t each = fill_wanted(table);
     give_odd(account, table, each);
     for (int i = 0; i < table->count; i++) {
-        struct claim *claim = &table->claim[i];
-        int32_t unwanted = claim->ends ? 0 : core_max(each - claim->asks, 0);
-        note_served(core, now, claim->entry, claim->target - claim->odd + unwanted);
-        note_burst(now, claim);
-        if (claim->target > claim->first && claim->entry->in_use >= claim->target) {
+        struct demand *demand = &table->demand[i];
+        int32_t unwanted = demand->ends ? 0 : core_max(each - demand->asks, 0);
+        note_served(core, now, demand->entry, demand->target - demand->odd + unwanted);
+        note_burst(now, demand);
+        if (demand->target > demand->first && demand->entry->in_use >= demand->target) {
             account->all_first = now;
         }
-        users += claim->target > 0 ? 1 : 0;
-        reported = reported && claim->entry->limit >= 0;
+        users += demand->target > 0 ? 1 : 0;
+        reported = reported && demand->entry->limit >= 0;
     }
     /* Near the limit, slots would only move to and fro. Before all have reported, the first idle
      * member would give them all. */
@@ -364,8 +364,8 @@ static void gather(const struct core *core, const struct account *account, int64
             entry->share = core_min(entry->share, cap);
             most = entry->peer->absent ? 0 : table->recalls ? core_min(most, base_share) : most;
         }
-        table->claim[table->count++] =
-            (struct claim){.entry = entry, .base_share = base_share, .most = most};
+        table->demand[table->count++] =
+            (struct demand){.entry = entry, .base_share = base_share, .most = most};
         table->cap += counted(core, account, entry);
         lowered += entry->held;
     }
@@ -379,14 +379,14 @@ static void keep_to_lowered(const struct account *account, struct table *table) 
 
     table->cap = most < table->cap ? most : table->cap;
     for (int i = 0; i < table->count; i++) {
-        most -= table->claim[i].entry->held;
+        most -= table->demand[i].entry->held;
     }
     table->lowered = most < table->lowered ? most : table->lowered;
 }
 
 /* Return its base share, or less if a pending file of the member allows less. */
-static int32_t effective_base_share(const struct claim *claim) {
-    return core_min(claim->base_share, claim->entry->pending_cap);
+static int32_t effective_base_share(const struct demand *demand) {
+    return core_min(demand->base_share, demand->entry->pending_cap);
 }
 
 /* If no member has wanted more than its share for a while, return all shares to the base shares,
@@ -399,9 +399,10 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
     bool base_share = true, all = true;
 
     for (int i = 0; i < table->count; i++) {
-        const struct account_entry *entry = table->claim[i].entry;
-        hungry = hungry || entry->wants > entry->share || entry->wants > table->claim[i].base_share;
-        base_share = base_share && entry->outstanding == effective_base_share(&table->claim[i]) &&
+        const struct account_entry *entry = table->demand[i].entry;
+        hungry =
+            hungry || entry->wants > entry->share || entry->wants > table->demand[i].base_share;
+        base_share = base_share && entry->outstanding == effective_base_share(&table->demand[i]) &&
                      entry->confirmed && entry->grant_limit == account->grant_limit;
         left -= entry->base_share;
     }
@@ -423,11 +424,11 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
     bool forgets = left < 0;
     if (base_share && all && !forgets) {
         account_drop(core, account);
-        core->whole_due = core_first(core->whole_due, now + WHOLE_LESS_MS);
+        core->whole_due = core_earlier(core->whole_due, now + WHOLE_LESS_MS);
         return true;
     }
     for (int i = 0; i < table->count; i++) {
-        table->claim[i].target = effective_base_share(&table->claim[i]);
+        table->demand[i].target = effective_base_share(&table->demand[i]);
     }
     return false;
 }
@@ -439,22 +440,22 @@ static void grant(struct core *core, struct account *account, struct account_ent
     account_number_grant(core, account, entry);
     entry->resend = 0;
     account->granting = true;
-    publish_at(core, 0);
+    broadcast_at(core, 0);
     core->stats.grants++;
 }
 
-static int32_t spare(const struct claim *claim) {
-    return claim->entry->share - claim->target;
+static int32_t spare(const struct demand *demand) {
+    return demand->entry->share - demand->target;
 }
 
-static bool spares_more(const struct claim *a, const struct claim *b) {
+static bool spares_more(const struct demand *a, const struct demand *b) {
     return spare(a) > spare(b);
 }
 
 /* Reduce shares by what is missing, first where most can be spared. */
 static void shrink(struct core *core, struct account *account, struct table *table,
                    int64_t missing) {
-    struct claim *sorted[CORE_MEMBERS_MAX];
+    struct demand *sorted[CORE_MEMBERS_MAX];
 
     sort(table, 0, spares_more, sorted);
     for (int i = 0; i < table->count && missing > 0 && spare(sorted[i]) > 0; i++) {
@@ -473,23 +474,24 @@ static bool ask_all(struct table *table, int64_t left) {
     int64_t needed = 0;
 
     for (int i = 0; i < table->count; i++) {
-        const struct claim *claim = &table->claim[i];
-        bool fits = claim->first == claim->entry->first; /* else, such callers take turns anyway */
-        needed += fits ? core_max(claim->first - claim->entry->outstanding, 0) : 0;
-        left += core_max(claim->entry->outstanding - claim->entry->wants, 0);
+        const struct demand *demand = &table->demand[i];
+        bool fits =
+            demand->first == demand->entry->first; /* else, such callers take turns anyway */
+        needed += fits ? core_max(demand->first - demand->entry->outstanding, 0) : 0;
+        left += core_max(demand->entry->outstanding - demand->entry->wants, 0);
     }
     if (needed == 0 || needed <= left) {
         return false;
     }
     for (int i = 0; i < table->count; i++) {
-        struct claim *claim = &table->claim[i];
-        claim->target =
-            core_max(core_min(claim->target, claim->entry->outstanding - 1), claim->first);
+        struct demand *demand = &table->demand[i];
+        demand->target =
+            core_max(core_min(demand->target, demand->entry->outstanding - 1), demand->first);
     }
     return true;
 }
 
-static bool grows_before(const struct claim *a, const struct claim *b) {
+static bool grows_before(const struct demand *a, const struct demand *b) {
     const struct account_entry *one = a->entry, *other = b->entry;
     if ((one->share < a->first) != (other->share < b->first)) {
         return one->share < a->first;
@@ -500,7 +502,7 @@ static bool grows_before(const struct claim *a, const struct claim *b) {
 /* Raise shares, but only from free slots: for callers that go first, then the smallest.
  * `outstanding` rises before the grant is sent. Rules 15, 50. */
 static void grow(struct core *core, struct account *account, struct table *table, int64_t left) {
-    struct claim *sorted[CORE_MEMBERS_MAX];
+    struct demand *sorted[CORE_MEMBERS_MAX];
 
     sort(table, 0, grows_before, sorted);
     for (int i = 0; i < table->count; i++) {
@@ -526,13 +528,13 @@ static void grow(struct core *core, struct account *account, struct table *table
  * higher grant limit are such reasons. So are starts of a rate that no member reports, or that were
  * made under a higher limit. */
 static void count_over_allocated(struct core *core, struct account *account, int64_t left) {
-    if (!coordinator_complete(core)) {
+    if (!coordinator_knows_all_members(core)) {
         return;
     }
     if (left >= 0) {
         account->too_much = false;
-    } else if (coordinator_pending(core) || account->grant_limit != 0 ||
-               table_lingers(account->counter) != 0) {
+    } else if (core_any_config_pending(core) || account->grant_limit != 0 ||
+               local_window_ms(account->counter) != 0) {
         account->too_much = true;
     } else if (!account->too_much && !account->counter->limit.observed &&
                limit_to_allocate(core, account) == account->counter->limit.slots) {
@@ -554,7 +556,7 @@ static void note_drain(struct account *account, uint64_t now, struct account_ent
 /* Grant shares again that members have, but must store. Rules 43, 45, 47. */
 static void grant_again(struct core *core, struct account *account, const struct table *table,
                         int64_t left) {
-    bool rate = table_lingers(account->counter) != 0;
+    bool rate = local_window_ms(account->counter) != 0;
     /* Other members can have what a commit would give to a member without a record: if a higher
      * limit is allocated before its commit, if the parts of a rate change, or if too many of its
      * starts count. */
@@ -563,8 +565,8 @@ static void grant_again(struct core *core, struct account *account, const struct
     bool all = account_raises_early(core, account->counter) || gives;
 
     for (int i = 0; i < table->count; i++) {
-        struct account_entry *entry = table->claim[i].entry;
-        const struct lead *lead = &entry->peer->lead;
+        struct account_entry *entry = table->demand[i].entry;
+        const struct coordinator_view *lead = &entry->peer->lead;
         /* It can take less of a rate than its share, until it is granted that (42). */
         bool less = rate && left >= 0 && entry->cap < core_min(entry->share, entry->wants);
         if ((all && entry->grant <= lead->grant_proposed) ||
@@ -593,8 +595,8 @@ void account_allocate(struct core *core, uint64_t now, struct account *account) 
     bool all = ask_all(&table, table.lowered < room ? table.lowered : room) || table.recalls;
     int64_t needed = 0, coming = left, lowered = table.lowered; /* free, or draining */
     for (int i = 0; i < table.count; i++) {
-        struct account_entry *entry = table.claim[i].entry;
-        needed += core_max(table.claim[i].target - entry->share, 0);
+        struct account_entry *entry = table.demand[i].entry;
+        needed += core_max(table.demand[i].target - entry->share, 0);
         coming += core_max(entry->outstanding - entry->share, 0);
         lowered += core_max(entry->held - entry->share, 0);
         note_drain(account, now, entry);

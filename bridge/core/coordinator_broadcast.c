@@ -127,7 +127,7 @@ static bool ask_for_records(struct core *core, uint64_t now, struct account *acc
         account->ask_due = ask ? now + RESEND_MS : CORE_NEVER;
         account->asks++;
     }
-    publish_at(core, account->ask_due);
+    broadcast_at(core, account->ask_due);
     return ask;
 }
 
@@ -137,11 +137,11 @@ static void check_grants(struct core *core, uint64_t now, struct account *accoun
 
     for (int i = 0; account->granting && i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
-        struct lead *lead = &core->peer[i].lead;
+        struct coordinator_view *lead = &core->peer[i].lead;
         if (lead->state == PEER_LIVE && entry->peer != NULL && !entry->confirmed) {
             waiting = true;
             lead->held_back = lead->held_back || account->recall <= now;
-            publish_at(core, entry->resend > now ? entry->resend : now + RESEND_MS);
+            broadcast_at(core, entry->resend > now ? entry->resend : now + RESEND_MS);
         }
     }
     account->granting = waiting;
@@ -176,7 +176,7 @@ static bool know_starts(struct core *core, uint64_t now) {
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (offline_covers(core, peer) && coordinator_complete(core)) {
+        if (offline_covers(core, peer) && coordinator_knows_all_members(core)) {
             continue; /* `unaccounted` has its starts */
         }
         if (peer->lead.lost_state) {
@@ -200,13 +200,13 @@ static bool know_starts(struct core *core, uint64_t now) {
 /* Return the members that hold only their reserves, while shares can be parts of a higher limit.
  * Rule 48. */
 static uint64_t name_gone(struct core *core, uint64_t now) {
-    uint64_t gone = 0, expiry = core_expiry(core);
+    uint64_t gone = 0, expiry = core_drain_timeout_ms(core);
     bool raised = core->raised_at != 0 && now <= core->raised_at + expiry && !core->minority;
 
     for (int i = 0; raised && i < core->peers; i++) {
-        struct lead *lead = &core->peer[i].lead;
+        struct coordinator_view *lead = &core->peer[i].lead;
         if ((lead->state == PEER_UNKNOWN && lead->was_gone) || lead->state == PEER_UNKNOWN_GONE ||
-            (lead->state == PEER_GONE && now > core_last(lead->last_ack, core->since) + expiry)) {
+            (lead->state == PEER_GONE && now > core_later(lead->last_ack, core->since) + expiry)) {
             gone |= core->peer[i].bit;
             lead->named = now;
         }
@@ -214,7 +214,7 @@ static uint64_t name_gone(struct core *core, uint64_t now) {
     return gone;
 }
 
-bool publish_run(struct core *core, uint64_t now) {
+bool broadcast_if_due(struct core *core, uint64_t now) {
     if (!core_leading(core, now) || core->queued[CORE_SEND_ALLOCATION] ||
         now < core->publish_next || (now < core->publish_due && now < core->whole_due)) {
         return false;
@@ -240,9 +240,9 @@ bool publish_run(struct core *core, uint64_t now) {
     offline_publish(core, now);
     check_accounts(core, now);
     fill_parts(core, now);
-    core->publish_next = pace_next(core, core->publish_next, now);
-    if (!core_push(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
-                                              .allocation = &core->allocation})) {
+    core->publish_next = next_send_time(core, core->publish_next, now);
+    if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
+                                                     .allocation = &core->allocation})) {
         return false;
     }
     return true;

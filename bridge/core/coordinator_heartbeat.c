@@ -34,8 +34,9 @@ static void learn_record(struct core *core, struct account_entry *entry, const s
         entry->outstanding = core_max(entry->outstanding, entry->in_use);
     }
     if (record->limit != entry->limit && other && core->pending.epoch == 0) {
-        core_push(core, (struct core_action){.type = CORE_WARN_LIMIT,
-                                             .warn = {peer->hash, record->key, record->limit}});
+        core_push_action(core,
+                         (struct core_action){.type = CORE_WARN_LIMIT,
+                                              .warn = {peer->hash, record->key, record->limit}});
     }
     entry->limit = record->limit;
 }
@@ -65,11 +66,11 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
         const struct core_record *record = &heartbeat->record[i];
         int32_t held = core_clamp(record->held);
         const struct counter *counter = &core->counter[record->key];
-        bool rate = table_lingers(counter) != 0;
+        bool rate = local_window_ms(counter) != 0;
         int32_t grant_limit = grant_limit_of(record->grant);
         if (counter->account == NULL && record->wants <= (rate ? record->cap : held) &&
             (grant_limit == 0 || grant_limit == account_next_grant_limit(core, counter)) &&
-            held == table_base_share(core, counter, peer->hash, false)) {
+            held == member_base_share(core, counter, peer->hash, false)) {
             continue; /* at its base share, and content with that: needs no account */
         }
         struct account *account = account_find_or_create(core, now, record->key);
@@ -104,7 +105,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
 /* Return what a member in its session reports as its own. Of a rate, this is what it can take: it
  * can count starts that were made under a higher limit, or never. Rule 42. */
 static int32_t reported_part(const struct account *account) {
-    bool rate = table_lingers(account->counter) != 0;
+    bool rate = local_window_ms(account->counter) != 0;
     return core_clamp(rate ? account->joins->cap : account->joins->held);
 }
 
@@ -115,7 +116,7 @@ static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
                                    const struct account_entry *entry) {
     int32_t held = entry->outstanding;
     int32_t reported = account->joins != NULL ? reported_part(account) : 0;
-    bool rate = table_lingers(account->counter) != 0;
+    bool rate = local_window_ms(account->counter) != 0;
 
     /* Earlier, it may have reported less than its base share or reserve. Then unknown members may
      * have the rest. */
@@ -140,8 +141,8 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
         account_raise_bound(account, grant_limit_of(account->joins->grant));
     }
     /* Of a rate, what has begun under an earlier limit may exceed the present one. */
-    bool more = account->counter->limit.observed || table_lingers(account->counter) != 0;
-    if (account->unaccounted < held && !more && !coordinator_pending(core)) {
+    bool more = account->counter->limit.observed || local_window_ms(account->counter) != 0;
+    if (account->unaccounted < held && !more && !core_any_config_pending(core)) {
         core->stats.unaccounted_negative++;
     }
     account->unaccounted -= held;
@@ -291,14 +292,14 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
     }
     peer->lead.admit = true;
     peer->lead.ack = heartbeat->sequence;
-    publish_at(core, now);
+    broadcast_at(core, now);
     core->stats.admissions++;
 }
 
 /* Just after a take-over, return true if the member may have borrowed from others that have not
  * joined yet. Rule 40. */
 static bool waits_for_lenders(const struct core *core, uint64_t now, const struct peer *peer) {
-    if (coordinator_complete(core) || now >= core->since + core->timers.heartbeat) {
+    if (coordinator_knows_all_members(core) || now >= core->since + core->timers.heartbeat) {
         return false;
     }
     for (uint32_t i = 0; i < core->accounts; i++) {
@@ -326,10 +327,10 @@ static void learn_gone(struct core *core, const struct core_heartbeat *heartbeat
 /* Return true if a member in a session can still report this one as gone. Rule 48. */
 static bool passes_for_gone(const struct core *core, uint64_t now, const struct peer *peer) {
     uint64_t named = peer->lead.named;
-    bool recent = named != 0 && now <= named + core_margin(core->timers.session);
+    bool recent = named != 0 && now <= named + core_add_clock_drift(core->timers.session);
 
     for (int i = 0; recent && i < core->peers; i++) {
-        const struct lead *lead = &core->peer[i].lead;
+        const struct coordinator_view *lead = &core->peer[i].lead;
         if ((lead->state == PEER_LIVE || lead->state == PEER_LOST) && lead->contact <= named) {
             return true;
         }
@@ -361,10 +362,10 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
         peer->lead.ended = now;
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;
-        publish_at(core, now);
+        broadcast_at(core, now);
         return;
     }
-    if (!valid && !coordinator_complete(core)) {
+    if (!valid && !coordinator_knows_all_members(core)) {
         if (was != PEER_LIVE) {
             peer->lead.state = PEER_GONE;
         }
@@ -452,7 +453,8 @@ static void note_stranger(struct core *core, uint64_t now, const struct core_hea
 }
 
 /* Rule 39. */
-void admit_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
+void coordinator_on_heartbeat(struct core *core, uint64_t now,
+                              const struct core_heartbeat *heartbeat) {
     if (!core_leading(core, now) || core_compare_terms(&heartbeat->term, &core->term) != 0) {
         return;
     }
@@ -514,6 +516,6 @@ void admit_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
         }
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;
-        publish_at(core, now + ACK_MS);
+        broadcast_at(core, now + ACK_MS);
     }
 }

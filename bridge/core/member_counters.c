@@ -3,26 +3,26 @@
  * apply. */
 #include "bridge/core/internal.h"
 
-struct counter *table_find(const struct core *core, uint32_t key) {
+struct counter *local_counter_find(const struct core *core, uint32_t key) {
     return key < core->keys && core->counter[key].defined ? &core->counter[key] : NULL;
 }
 
 /* ---- base shares ---- */
 
-static const struct parts *parts_of(const struct core *core, const struct counter *counter) {
-    return table_lingers(counter) != 0 ? &core->rates : &core->slots;
+static const struct division *parts_of(const struct core *core, const struct counter *counter) {
+    return local_window_ms(counter) != 0 ? &core->rates : &core->slots;
 }
 
-int32_t table_base_share(const struct core *core, const struct counter *counter, uint64_t member,
-                         bool pending) {
-    const struct parts *parts = parts_of(core, counter);
+int32_t member_base_share(const struct core *core, const struct counter *counter, uint64_t member,
+                          bool pending) {
+    const struct division *parts = parts_of(core, counter);
     return base_share_of(pending ? &parts->pending : &parts->committed, member, counter->hash,
                          pending ? counter->pending.slots : counter->limit.slots);
 }
 
-int32_t table_reserve(const struct core *core, const struct counter *counter, uint64_t member,
-                      bool pending) {
-    const struct parts *parts = parts_of(core, counter);
+int32_t member_reserve(const struct core *core, const struct counter *counter, uint64_t member,
+                       bool pending) {
+    const struct division *parts = parts_of(core, counter);
     return base_reserve_of(pending ? &parts->pending : &parts->committed, member,
                            pending ? counter->pending.slots : counter->limit.slots);
 }
@@ -42,24 +42,24 @@ static bool refuses_nothing(const struct core *core, const struct counter *count
 }
 
 /* Rule 34. */
-int32_t table_in_use(const struct core *core, uint64_t now, const struct counter *counter) {
+int32_t local_in_use(const struct core *core, uint64_t now, const struct counter *counter) {
     if (!refuses_nothing(core, counter)) {
         return counter->in_use;
     }
-    return core_min(counter->in_use, table_cap(core, now, counter));
+    return core_min(counter->in_use, local_cap(core, now, counter));
 }
 
 /* Rule 35. */
-bool table_changes(const struct core *core, const struct counter *counter) {
+bool local_limit_changes(const struct core *core, const struct counter *counter) {
     bool enforced = counter->limit.observed != counter->pending.observed;
     return core->pending.epoch != 0 &&
            (parts_of(core, counter)->change || enforced ||
-            counter->limit.lingers != counter->pending.lingers ||
-            (counter->limit.slots != counter->pending.slots && !table_rises(core, counter)));
+            counter->limit.window_ms != counter->pending.window_ms ||
+            (counter->limit.slots != counter->pending.slots && !local_limit_rises(core, counter)));
 }
 
 /* Rule 23. */
-bool table_rises(const struct core *core, const struct counter *counter) {
+bool local_limit_rises(const struct core *core, const struct counter *counter) {
     const struct share_holders *members = &parts_of(core, counter)->committed;
     return core->pending.epoch != 0 &&
            raise_keeps_shares(members, counter->limit.slots, counter->pending.slots);
@@ -69,40 +69,40 @@ bool core_lowers(const struct core *core) {
     bool lowers = false;
 
     for (uint32_t key = 0; !lowers && key < core->keys; key++) {
-        lowers = core->counter[key].defined && table_changes(core, &core->counter[key]);
+        lowers = core->counter[key].defined && local_limit_changes(core, &core->counter[key]);
     }
     return lowers;
 }
 
-bool table_keeps(const struct core *core, const struct counter *counter) {
-    return table_lingers(counter) != 0 && counter->pending.slots != CONF_LIMIT_MAX &&
-           table_changes(core, counter);
+bool local_rate_keeps_shares(const struct core *core, const struct counter *counter) {
+    return local_window_ms(counter) != 0 && counter->pending.slots != CONF_LIMIT_MAX &&
+           local_limit_changes(core, counter);
 }
 
 static bool has_absent(const struct core *core) {
     return core->slots.present.count < core->slots.pending.count;
 }
 
-bool table_lowers(const struct core *core, const struct counter *counter) {
+bool local_lowers_without_absent(const struct core *core, const struct counter *counter) {
     return has_absent(core) && !core->slots.change &&
-           counter->pending.slots < counter->limit.slots && table_lingers(counter) == 0 &&
+           counter->pending.slots < counter->limit.slots && local_window_ms(counter) == 0 &&
            !counter->limit.observed && !counter->pending.observed;
 }
 
-uint32_t table_lingers(const struct counter *counter) {
-    uint32_t now = counter->limit.lingers, next = counter->pending.lingers;
+uint32_t local_window_ms(const struct counter *counter) {
+    uint32_t now = counter->limit.window_ms, next = counter->pending.window_ms;
     return now > next ? now : next;
 }
 
 /* Rule 46. */
 void local_compute_base_shares(struct core *core, struct counter *counter) {
-    const struct parts *parts = parts_of(core, counter);
+    const struct division *parts = parts_of(core, counter);
     const struct share_holders *next =
-        table_changes(core, counter) ? &parts->present : &parts->pending;
+        local_limit_changes(core, counter) ? &parts->present : &parts->pending;
 
-    counter->base_share = table_base_share(core, counter, core->self, false);
+    counter->base_share = member_base_share(core, counter, core->self, false);
     counter->share = counter->record != RECORD_NONE ? counter->share : counter->base_share;
-    counter->reserve = table_reserve(core, counter, core->self, false);
+    counter->reserve = member_reserve(core, counter, core->self, false);
     counter->pending_base_share =
         base_share_of(next, core->self, counter->hash, counter->pending.slots);
     counter->pending_reserve = base_reserve_of(next, core->self, counter->pending.slots);
@@ -115,7 +115,7 @@ static int32_t own_part(const struct core *core, uint64_t now, const struct coun
                         int32_t share) {
     uint64_t end = core->persistent.session_end;
     bool fresh = end == 0;
-    uint64_t regain = core_regain_ms(&core->timers) + table_lingers(counter);
+    uint64_t regain = core_regain_ms(&core->timers) + local_window_ms(counter);
 
     if (now >= (fresh ? core->created : end) + regain) {
         return counter->reserve;
@@ -130,7 +130,7 @@ static int32_t cap_with(const struct core *core, uint64_t now, const struct coun
     int32_t cap = valid ? share : own_part(core, now, counter, share);
 
     /* A pending limit that is only observed lowers nothing. */
-    if (table_changes(core, counter) && pending_refuses(core, counter)) {
+    if (local_limit_changes(core, counter) && pending_refuses(core, counter)) {
         int32_t grant_limit = grant_limit_of(grant);
         bool part = grant_limit != 0 && grant_limit == counter->pending.slots && has_absent(core);
         int32_t most = part ? grant_limit : counter->pending_base_share;
@@ -139,13 +139,13 @@ static int32_t cap_with(const struct core *core, uint64_t now, const struct coun
     return cap;
 }
 
-int32_t table_cap(const struct core *core, uint64_t now, const struct counter *counter) {
-    return cap_with(core, now, counter, counter->share, table_grant(core, counter));
+int32_t local_cap(const struct core *core, uint64_t now, const struct counter *counter) {
+    return cap_with(core, now, counter, counter->share, local_last_grant(core, counter));
 }
 
-int32_t table_usable(const struct core *core, uint64_t now, const struct counter *counter) {
-    int32_t cap = table_cap(core, now, counter);
-    uint32_t lingers = table_lingers(counter);
+int32_t local_usable(const struct core *core, uint64_t now, const struct counter *counter) {
+    int32_t cap = local_cap(core, now, counter);
+    uint32_t lingers = local_window_ms(counter);
     bool granted = counter->record == RECORD_STORED;
     bool known = counter->starts_stored && core->persistent.starts_known != 0;
 
@@ -160,25 +160,25 @@ int32_t table_usable(const struct core *core, uint64_t now, const struct counter
 }
 
 /* Rule 4. */
-int32_t table_held(const struct core *core, uint64_t now, const struct counter *counter) {
-    int32_t held = table_cap(core, now, counter);
+int32_t local_held(const struct core *core, uint64_t now, const struct counter *counter) {
+    int32_t held = local_cap(core, now, counter);
 
     if (counter->applying) {
         held =
             core_max(held, cap_with(core, now, counter, counter->next_share, counter->next_grant));
     }
-    return core_max(held, table_in_use(core, now, counter));
+    return core_max(held, local_in_use(core, now, counter));
 }
 
 /* Rule 5. */
-uint64_t table_grant(const struct core *core, const struct counter *counter) {
+uint64_t local_last_grant(const struct core *core, const struct counter *counter) {
     return counter->record != RECORD_NONE ? counter->grant : core->persistent.grant_floor;
 }
 
-void table_watch(struct core *core, uint64_t now, struct counter *counter) {
+void local_update_watched(struct core *core, uint64_t now, struct counter *counter) {
     bool need = counter->record != RECORD_NONE || counter->applying || counter->contended ||
                 counter->offline != 0 || counter->in_use > counter->base_share ||
-                counter->wants > table_usable(core, now, counter) ||
+                counter->wants > local_usable(core, now, counter) ||
                 (counter->in_use > counter->reserve && !core_in_session(core, now));
 
     if (need && counter->watch == 0) {
@@ -194,13 +194,13 @@ void table_watch(struct core *core, uint64_t now, struct counter *counter) {
 }
 
 /* Demand can change often, but only regular heartbeats contain it. So this is seldom true. */
-bool table_wants_less(const struct core *core, uint64_t now, const struct counter *counter) {
+bool local_wants_less(const struct core *core, uint64_t now, const struct counter *counter) {
     int32_t wants = core_max(counter->wants, counter->in_use);
     return counter->sent_in != 0 && counter->contended && counter->last.wants > 0 &&
-           wants < table_cap(core, now, counter) && 4 * wants <= 3 * counter->last.wants;
+           wants < local_cap(core, now, counter) && 4 * wants <= 3 * counter->last.wants;
 }
 
-void table_resend_records(struct core *core) {
+void local_resend_records(struct core *core) {
     core->rates_sent_in = 0;
     for (uint32_t i = 0; i < core->watched_count; i++) {
         core->counter[core->watched[i]].sent_in = 0;
@@ -210,11 +210,12 @@ void table_resend_records(struct core *core) {
 
 /* ---- shares and records in the segment ---- */
 
-void table_set_share(struct core *core, struct counter *counter, int32_t share, uint64_t grant,
+void local_set_share(struct core *core, struct counter *counter, int32_t share, uint64_t grant,
                      int32_t assumed) {
     if (!counter->applying &&
-        core_push(core, (struct core_action){.type = CORE_SET_SHARE,
-                                             .share = {counter->key, share, grant, assumed}})) {
+        core_push_action(core,
+                         (struct core_action){.type = CORE_SET_SHARE,
+                                              .share = {counter->key, share, grant, assumed}})) {
         counter->applying = true;
         counter->next_share = share;
         counter->next_grant = grant;
@@ -222,29 +223,30 @@ void table_set_share(struct core *core, struct counter *counter, int32_t share, 
     }
 }
 
-void table_drop_record(struct core *core, struct counter *counter) {
+void local_drop_record(struct core *core, struct counter *counter) {
     if (counter->record >= RECORD_REFUSED &&
-        !core_push(core, (struct core_action){.type = CORE_DROP_RECORD, .share = {counter->key}})) {
+        !core_push_action(
+            core, (struct core_action){.type = CORE_DROP_RECORD, .share = {counter->key}})) {
         return;
     }
     counter->record = RECORD_NONE;
     counter->share = counter->base_share;
 }
 
-void table_read(struct core *core, const struct counter *counter) {
-    core_push(core, (struct core_action){.type = CORE_READ, .share = {counter->key}});
+void local_request_reading(struct core *core, const struct counter *counter) {
+    core_push_action(core, (struct core_action){.type = CORE_READ, .share = {counter->key}});
 }
 
 /* Rule 4. */
-void table_abandon(struct core *core, uint64_t now) {
-    if (now < core->apply_due || !core_drained(core)) {
+void local_abandon_unconfirmed(struct core *core, uint64_t now) {
+    if (now < core->apply_due || !core_action_queue_is_empty(core)) {
         return;
     }
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         if (counter->applying) {
             counter->share = core_max(counter->share, counter->next_share);
-            counter->grant = table_grant(core, counter);
+            counter->grant = local_last_grant(core, counter);
             counter->record = counter->record == RECORD_STORED ? RECORD_STORED : RECORD_REFUSED;
             counter->applying = false;
         }
@@ -256,24 +258,24 @@ void table_abandon(struct core *core, uint64_t now) {
 
 /* Above its share, another node may wait for each slot. So read the counter soon. */
 static void expect_drain(struct core *core, uint64_t now, const struct counter *counter) {
-    uint64_t pause = DRAIN_READ_MS + table_lingers(counter) / DRAIN_READS;
+    uint64_t pause = DRAIN_READ_MS + local_window_ms(counter) / DRAIN_READS;
 
-    if (table_in_use(core, now, counter) > table_cap(core, now, counter) &&
+    if (local_in_use(core, now, counter) > local_cap(core, now, counter) &&
         now + pause < core->drain_due) {
         core->drain_due = now + pause;
     }
 }
 
-void table_read_draining(struct core *core, uint64_t now) {
-    if (now < core->drain_due || !core_drained(core)) {
+void local_read_draining(struct core *core, uint64_t now) {
+    if (now < core->drain_due || !core_action_queue_is_empty(core)) {
         return;
     }
     core->drain_due = CORE_NEVER; /* until a reading is above the share again */
     for (uint32_t i = 0; i < core->watched_count; i++) {
         const struct counter *counter = &core->counter[core->watched[i]];
-        if (table_in_use(core, now, counter) > table_cap(core, now, counter) &&
+        if (local_in_use(core, now, counter) > local_cap(core, now, counter) &&
             !counter->applying) {
-            table_read(core, counter);
+            local_request_reading(core, counter);
         }
     }
 }
@@ -306,7 +308,7 @@ bool core_counter_define(struct core *core, uint32_t key, uint64_t hash,
 }
 
 bool core_counter_forget(struct core *core, uint32_t key) {
-    const struct counter *counter = table_find(core, key);
+    const struct counter *counter = local_counter_find(core, key);
 
     if (counter == NULL || counter->watch != 0 || counter->account != NULL) {
         return counter == NULL && key < core->keys;
@@ -317,7 +319,7 @@ bool core_counter_forget(struct core *core, uint32_t key) {
 
 void core_counter_restore(struct core *core, uint32_t key, int32_t share, uint64_t grant,
                           int32_t in_use, int32_t wants) {
-    struct counter *counter = table_find(core, key);
+    struct counter *counter = local_counter_find(core, key);
 
     if (counter == NULL) {
         return;
@@ -327,11 +329,11 @@ void core_counter_restore(struct core *core, uint32_t key, int32_t share, uint64
     counter->grant = grant;
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
-    table_watch(core, 0, counter);
+    local_update_watched(core, 0, counter);
 }
 
 void core_counter_first(struct core *core, uint32_t key, int32_t first) {
-    struct counter *counter = table_find(core, key);
+    struct counter *counter = local_counter_find(core, key);
 
     if (counter != NULL) {
         /* If such a caller is new, the coordinator must know that at once. */
@@ -340,9 +342,9 @@ void core_counter_first(struct core *core, uint32_t key, int32_t first) {
     }
 }
 
-bool table_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t in_use,
+bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t in_use,
                           int32_t wants) {
-    struct counter *counter = table_find(core, key);
+    struct counter *counter = local_counter_find(core, key);
 
     if (counter == NULL) {
         return false;
@@ -350,24 +352,24 @@ bool table_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
     counter->scanned = core->scan == SCAN_RUNS;
-    table_watch(core, now, counter);
-    int32_t cap = table_cap(core, now, counter);
-    bool hungry = counter->wants > table_usable(core, now, counter) && !counter->sent_hungry;
+    local_update_watched(core, now, counter);
+    int32_t cap = local_cap(core, now, counter);
+    bool hungry = counter->wants > local_usable(core, now, counter) && !counter->sent_hungry;
     bool drained =
         counter->last.in_use > cap && counter->in_use < counter->last.in_use && counter->watch != 0;
     bool read = counter->unread && counter->contended;
     counter->unread = false;
     expect_drain(core, now, counter);
-    if (!hungry && !drained && !read && !table_wants_less(core, now, counter)) {
+    if (!hungry && !drained && !read && !local_wants_less(core, now, counter)) {
         return false;
     }
     heartbeat_soon(core, now);
     return true;
 }
 
-bool table_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t grant,
+bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t grant,
                          int32_t in_use) {
-    struct counter *counter = table_find(core, key);
+    struct counter *counter = local_counter_find(core, key);
 
     if (counter == NULL || !counter->applying || counter->next_grant != grant) {
         return false;
@@ -379,7 +381,7 @@ bool table_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
     counter->grant = grant;
     set_in_use(counter, in_use);
     expect_drain(core, now, counter);
-    table_watch(core, now, counter);
+    local_update_watched(core, now, counter);
     heartbeat_soon(core, now);
     return true;
 }
@@ -397,7 +399,7 @@ void core_scan_begin(struct core *core, uint64_t now) {
     }
 }
 
-void table_scan_done(struct core *core, uint64_t now, bool complete) {
+void local_scan_done(struct core *core, uint64_t now, bool complete) {
     /* Only a scan that began after the session shows what is in use above the reserve. */
     bool good =
         core->scan == SCAN_RUNS && complete && core->scan_from >= core->persistent.session_end;
@@ -407,10 +409,10 @@ void table_scan_done(struct core *core, uint64_t now, bool complete) {
         struct counter *counter = &core->counter[core->watched[i]];
         if (!counter->scanned && counter->in_use > counter->reserve) {
             set_in_use(counter, counter->reserve);
-        } else if (!counter->scanned && table_lowers(core, counter)) {
+        } else if (!counter->scanned && local_lowers_without_absent(core, counter)) {
             /* Of a lower limit, others can get what is below the reserve, too. So until the next
              * reading, all of the last cap counts as in use (50). */
-            int32_t cap = table_cap(core, core_last(core->persistent.session_end, 1) - 1, counter);
+            int32_t cap = local_cap(core, core_later(core->persistent.session_end, 1) - 1, counter);
             counter->in_use = core_max(counter->in_use, core_min(cap, counter->reserve));
         }
     }
@@ -422,6 +424,6 @@ void table_scan_done(struct core *core, uint64_t now, bool complete) {
 /* ---- status ---- */
 
 bool core_contended(const struct core *core, uint32_t key) {
-    const struct counter *counter = table_find(core, key);
+    const struct counter *counter = local_counter_find(core, key);
     return counter != NULL && counter->contended;
 }

@@ -31,7 +31,7 @@ void offline_forget(struct core *core) {
 }
 
 /* Rule 56. */
-void offline_heard(struct core *core, const struct peer *peer) {
+void offline_on_message_from(struct core *core, const struct peer *peer) {
     if (is_named(core->offline.members, peer)) {
         offline_forget(core);
     }
@@ -71,15 +71,15 @@ void offline_on_allocation(struct core *core, uint64_t now,
     forget_bounds(core);
     for (uint32_t i = 0; i < allocation->contended; i++) {
         struct counter *counter = &core->counter[allocation->contended_key[i]];
-        counter->offline = (int32_t)core_first(allocation->offline_held[i], CONF_LIMIT_MAX + 1);
-        table_watch(core, now, counter);
+        counter->offline = (int32_t)core_earlier(allocation->offline_held[i], CONF_LIMIT_MAX + 1);
+        local_update_watched(core, now, counter);
     }
     core->offline.complete = true;
     core->offline.at_base_share = note->at_base_share;
-    core->offline.since = (int64_t)now - (int64_t)core_first(note->age, UINT32_MAX);
+    core->offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
 }
 
-struct core_offline offline_to_pass_on(const struct core *core, uint64_t now) {
+struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t now) {
     const struct offline *note = &core->offline;
 
     if (!note->complete) {
@@ -100,7 +100,7 @@ bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_hea
     peer->lead.confirms = heartbeat->epoch == core->committed.epoch ? heartbeat->offline.id : 0;
     if (peer->lead.confirms != 0 && peer->lead.confirms == core->published.id &&
         heartbeat->offline.members == 0) { /* it lacks the numbers */
-        core->whole_due = core_first(core->whole_due, now + core->timers.heartbeat);
+        core->whole_due = core_earlier(core->whole_due, now + core->timers.heartbeat);
     }
     if (note->id == 0 || note->complete || core->minority) {
         return false;
@@ -128,7 +128,7 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
         (struct offline){.id = note->id,
                          .members = note->members,
                          .at_base_share = note->at_base_share,
-                         .since = (int64_t)now - (int64_t)core_first(note->age, UINT32_MAX)};
+                         .since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX)};
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct core_record *record = core->account[i].joins;
         core->account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
@@ -143,7 +143,8 @@ bool offline_covers(const struct core *core, const struct peer *peer) {
 /* Rule 56. */
 int32_t offline_bound(const struct core *core, uint64_t now, const struct account *account) {
     const struct counter *counter = account->counter;
-    const uint64_t counts = core_expiry(core) + core_margin(table_lingers(counter));
+    const uint64_t counts =
+        core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
     int32_t bound = 0;
     bool some = false;
 
@@ -175,12 +176,12 @@ static bool unknown_at_base_share(const struct core *core, uint64_t now) {
         }
     }
     /* An inherited note is more exact, so leave time to confirm one. */
-    return now > core->since + core->timers.session && !coordinator_pending(core);
+    return now > core->since + core->timers.session && !core_any_config_pending(core);
 }
 
 /* Return true if the accounts say what this member can hold, and it gets no more. */
 static bool is_offline(const struct core *core, uint64_t now, const struct peer *peer) {
-    const struct lead *lead = &peer->lead;
+    const struct coordinator_view *lead = &peer->lead;
 
     if (lead->state == PEER_NONE) { /* it holds nothing, but it could not confirm the note */
         return peer->committed && peer->hash != core->self && !core_in_contact(core, now, peer);
@@ -199,7 +200,7 @@ void offline_publish(struct core *core, uint64_t now) {
 
     for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
         const struct peer *peer = &core->peer[i];
-        const struct lead *lead = &peer->lead;
+        const struct coordinator_view *lead = &peer->lead;
         if (!is_offline(core, now, peer)) {
             continue;
         }
@@ -210,9 +211,9 @@ void offline_publish(struct core *core, uint64_t now) {
                 covered ? is_named(core->inherited.at_base_share, peer)
                         : coordinator_is_unknown(peer) || (!lead->left && lead->ended != 0);
             const int64_t since =
-                covered ? core->inherited.since : (int64_t)core_last(lead->ended, core->since);
+                covered ? core->inherited.since : (int64_t)core_later(lead->ended, core->since);
             note.at_base_share |= base_share ? peer->bit : 0;
-            note.age = core_first(note.age, (uint64_t)((int64_t)now - since));
+            note.age = core_earlier(note.age, (uint64_t)((int64_t)now - since));
             holders = true;
         }
     }
@@ -243,6 +244,6 @@ uint32_t offline_held(const struct core *core, const struct account *account) {
     }
     held += unknown ? account->unaccounted : 0;
     return account->counter->starts_stored
-               ? (uint32_t)core_first((uint64_t)held, CONF_LIMIT_MAX) + 1
+               ? (uint32_t)core_earlier((uint64_t)held, CONF_LIMIT_MAX) + 1
                : 0;
 }

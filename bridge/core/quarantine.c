@@ -16,7 +16,7 @@
 static const uint64_t for_ever = UINT64_C(1) << 40;
 
 static uint64_t age_of(uint64_t now, int64_t since) {
-    return core_first((uint64_t)((int64_t)now - since), for_ever);
+    return core_earlier((uint64_t)((int64_t)now - since), for_ever);
 }
 
 static int find_quarantined(const struct core_membership *membership, uint64_t hash) {
@@ -48,9 +48,9 @@ void quarantine_ages(const struct core *core, uint64_t now, struct core_quaranti
 static bool make_older(const struct core *core, uint64_t now, int64_t *since, uint64_t age) {
     const uint64_t known = age_of(now, *since);
 
-    age = core_first(age, for_ever);
+    age = core_earlier(age, for_ever);
     *since = age > known ? (int64_t)now - (int64_t)age : *since;
-    return age > core_margin(known) + core->timers.session;
+    return age > core_add_clock_drift(known) + core->timers.session;
 }
 
 /* Rule 53. */
@@ -102,7 +102,7 @@ static bool all_reported(const struct core *core) {
 
 /* Rules 53, 55. */
 bool quarantine_covers(const struct core *core, uint64_t now, const struct counter *counter) {
-    const uint64_t counts = core_margin(table_lingers(counter));
+    const uint64_t counts = core_add_clock_drift(local_window_ms(counter));
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quarantine[i];
@@ -148,7 +148,7 @@ void core_inherited(struct core *core, uint64_t member) {
 
 void core_rates_read(struct core *core) {
     core->rates_read = true;
-    table_resend_records(core);
+    local_resend_records(core);
 }
 
 /* A member of an earlier version ends all quarantines together, and cannot merge a list that ends

@@ -94,8 +94,8 @@ static void test_a_dead_member_goes_when_somebody_vouches(void **state) {
     node_load(sim, 1);
     sim_run(sim, 40);
     assert_int_equal(sim->committed, 0); /* what it holds is unknown, and whether it agrees */
-    core_vouch_dead(sim->node[0].core, sim_local(sim, 0), sim->node[2].hash);
-    core_vouch_dead(sim->node[1].core, sim_local(sim, 1), sim->node[2].hash);
+    core_declare_dead(sim->node[0].core, sim_local(sim, 0), sim->node[2].hash);
+    core_declare_dead(sim->node[1].core, sim_local(sim, 1), sim->node[2].hash);
     sim_run(sim, 42);
     assert_int_equal(sim->committed, 1);
     assert_int_equal(node_cap(sim, 0, 0), 15);
@@ -341,7 +341,7 @@ static void test_a_file_that_is_not_here(void **state) {
     sim_run(sim, 20);
     for (int i = 0; i < 2; i++) {
         node_load(sim, i);
-        assert_true(core_vouch_dead(sim->node[i].core, sim_local(sim, i), sim->node[2].hash));
+        assert_true(core_declare_dead(sim->node[i].core, sim_local(sim, i), sim->node[2].hash));
     }
     sim_run(sim, 34);
     assert_int_equal(sim->epoch, 2);
@@ -363,9 +363,9 @@ static void test_nobody_is_dead_who_was_just_heard(void **state) {
     (void)state;
 
     sim_run(sim, 5);
-    assert_false(core_vouch_dead(sim->node[0].core, sim_local(sim, 0), sim->node[2].hash));
-    assert_false(core_vouch_dead(sim->node[0].core, sim_local(sim, 0), sim->node[0].hash));
-    assert_false(core_vouch_dead(sim->node[0].core, sim_local(sim, 0), 12345));
+    assert_false(core_declare_dead(sim->node[0].core, sim_local(sim, 0), sim->node[2].hash));
+    assert_false(core_declare_dead(sim->node[0].core, sim_local(sim, 0), sim->node[0].hash));
+    assert_false(core_declare_dead(sim->node[0].core, sim_local(sim, 0), 12345));
     finish(sim);
 }
 

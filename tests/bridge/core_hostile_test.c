@@ -226,7 +226,7 @@ static void fuzz_one(uint64_t seed) {
         }
         drain(&fuzz);
         for (uint32_t key = 0; key < KEYS; key++) {
-            assert_in_range(table_cap(fuzz.core, fuzz.now, &fuzz.core->counter[key]), 0,
+            assert_in_range(local_cap(fuzz.core, fuzz.now, &fuzz.core->counter[key]), 0,
                             CONF_LIMIT_MAX);
         }
     }

@@ -75,7 +75,7 @@ static void drain(struct lonely *lonely) {
         }
     }
     for (uint32_t key = 0; key < KEYS; key++) {
-        int32_t cap = table_cap(core, now, &core->counter[key]);
+        int32_t cap = local_cap(core, now, &core->counter[key]);
         must(cap >= 0 && cap <= CONF_LIMIT_MAX, "a cap");
     }
 }
@@ -104,7 +104,7 @@ static void host_says(struct lonely *lonely, uint8_t kind) {
         core_config_fits(core, now);
         break;
     case 2:
-        (void)core_vouch_dead(core, now, lonely->cluster.host[input_below(input, MEMBERS)].hash);
+        (void)core_declare_dead(core, now, lonely->cluster.host[input_below(input, MEMBERS)].hash);
         break;
     case 3:
         if (input_below(input, 16) == 1) {

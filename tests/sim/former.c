@@ -7,7 +7,8 @@
 enum { AGAIN_MS = 5000 };
 
 bool former_binds(struct sim *sim, int node) {
-    return !sim->no_former && core_former_binds(sim->node[node].core, sim_local(sim, node));
+    return !sim->no_former &&
+           core_pending_promised_elsewhere(sim->node[node].core, sim_local(sim, node));
 }
 
 void former_store(struct sim *sim, int node) {
@@ -44,14 +45,14 @@ void former_heard(struct sim *sim, int node, const struct core_heartbeat *heartb
     if (sim->no_former || !n->bridge || n->busy || !(other || waits) || now < n->back_next) {
         return;
     }
-    uint64_t digest = core_former_wanted(n->core, now);
+    uint64_t digest = core_other_promised_digest(n->core, now);
     int file = digest != 0 ? proposed_here(sim, n, digest) : -1;
     if (file >= 0) {
         n->back_next = now + AGAIN_MS;
         sim->count[COUNT_BACK]++;
         sim_log(sim, "node %d: others have promised configuration %d", node, file);
         files_load(sim, node, file);
-    } else if (digest == 0 && waits && core_former_obsolete(n->core, now)) {
+    } else if (digest == 0 && waits && core_pending_is_replaceable(n->core, now)) {
         sim->count[COUNT_ALONE]++;
         files_load(sim, node, n->file);
     }

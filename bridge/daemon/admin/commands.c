@@ -127,7 +127,7 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
         daemon_member(daemon, name_hash(name, length)) == NULL) {
         return; /* the others have removed it already */
     }
-    if (name != NULL && core_vouch_dead(daemon->core, daemon->now, name_hash_text(name))) {
+    if (name != NULL && core_declare_dead(daemon->core, daemon->now, name_hash_text(name))) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "vouched_dead", "member", name, NULL);
         set(reply, "member", text_json(name));
         daemon_perform(daemon);

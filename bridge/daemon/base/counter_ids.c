@@ -70,7 +70,7 @@ static struct core_limit look_up(const struct ruleset *rules, const char *name,
     const uint32_t lingers = conf_rate_ms(match.seconds);
     return (struct core_limit){.slots = match.limit >= 0 ? match.limit : CONF_LIMIT_MAX,
                                .observed = match.observed,
-                               .lingers = lingers,
+                               .window_ms = lingers,
                                .stored = lingers > conf_rate_ms(CONF_SECONDS_STORED)};
 }
 

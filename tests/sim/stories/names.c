@@ -22,7 +22,7 @@ enum {
 
 static void vouch_for_c(struct sim *sim) {
     for (int i = A; i <= B; i++) {
-        core_vouch_dead(sim->node[i].core, sim_local(sim, i), sim->node[C].hash);
+        core_declare_dead(sim->node[i].core, sim_local(sim, i), sim->node[C].hash);
     }
 }
 
@@ -211,7 +211,7 @@ static void found_story(struct sim *sim, uint64_t what, uint64_t b) {
             node_bury(sim, i);
         }
         if (what == VOUCH && sim->node[i].exists) {
-            core_vouch_dead(sim->node[i].core, sim_local(sim, i), sim->node[founder(sim)].hash);
+            core_declare_dead(sim->node[i].core, sim_local(sim, i), sim->node[founder(sim)].hash);
         }
         if (what == HUNGRY) {
             demand(sim, i, 60);

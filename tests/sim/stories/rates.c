@@ -82,8 +82,8 @@ static void rate_story(struct sim *sim, uint64_t what, uint64_t b) {
         isolate(sim, B, false, false);
         break;
     case VOUCH:
-        core_vouch_dead(sim->node[A].core, sim_local(sim, A), sim->node[C].hash);
-        core_vouch_dead(sim->node[B].core, sim_local(sim, B), sim->node[C].hash);
+        core_declare_dead(sim->node[A].core, sim_local(sim, A), sim->node[C].hash);
+        core_declare_dead(sim->node[B].core, sim_local(sim, B), sim->node[C].hash);
         break;
     case LOWER_B:
     case OLD_FILE_B:
