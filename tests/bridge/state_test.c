@@ -154,7 +154,8 @@ static void of_a_later_version(void **arg) {
 }
 
 /* Store a text, and restore the configuration. @return 0; -1: place->error has the reason */
-static int restore(struct place *place, const char *text, uint64_t digest, struct edition *out) {
+static int restore(struct place *place, const char *text, uint64_t digest,
+                   struct config_version *out) {
     static const char file[] = "[node]\nname = mta1\n[cluster]\ntls = off\nmember mta1 = "
                                "tcp://127.0.0.1:1\n";
     struct conf_errors errors = {0};
@@ -169,8 +170,8 @@ static int restore(struct place *place, const char *text, uint64_t digest, struc
                                  place->error, sizeof place->error),
                      0);
     assert_int_equal(load(place, state, STATE_COMMITTED, &saved), 1);
-    const int result =
-        edition_restore(out, &saved, "seg.committed", conf, place->error, sizeof place->error);
+    const int result = config_version_restore(out, &saved, "seg.committed", conf, place->error,
+                                              sizeof place->error);
     conf_free(conf);
     state_close(state);
     return result;
@@ -180,15 +181,16 @@ static int restore(struct place *place, const char *text, uint64_t digest, struc
  * that version. */
 static void options_of_a_later_version(void **arg) {
     struct place *place = *arg;
-    struct edition edition;
-    assert_int_equal(restore(place, "later = 1\n[changes]\nversion = 3\nlater = 1\n", 0, &edition),
-                     0);
-    assert_int_equal(edition.conf->changes.version, 3);
-    edition_free(&edition);
-    assert_int_equal(restore(place, "[changes]\nversion = 3\n!later = 1\n", 0, &edition), -1);
+    struct config_version config_version;
+    assert_int_equal(
+        restore(place, "later = 1\n[changes]\nversion = 3\nlater = 1\n", 0, &config_version), 0);
+    assert_int_equal(config_version.conf->changes.version, 3);
+    config_version_free(&config_version);
+    assert_int_equal(restore(place, "[changes]\nversion = 3\n!later = 1\n", 0, &config_version),
+                     -1);
     assert_non_null(strstr(place->error, "written by slotshare " SLOTSHARE_VERSION));
     assert_non_null(strstr(place->error, "seg.committed:9: later needs a later version"));
-    assert_int_equal(restore(place, "later = 1\n", 7, &edition), -1);
+    assert_int_equal(restore(place, "later = 1\n", 7, &config_version), -1);
     assert_non_null(strstr(place->error, "written by slotshare " SLOTSHARE_VERSION));
     assert_non_null(strstr(place->error, "Install that version again"));
 }

@@ -121,7 +121,7 @@ static void find_live(struct listing *listing) {
     daemon_each_member(daemon, member) {
         uint64_t digest = 0;
         if (daemon_member_digest(daemon, member, &digest)) {
-            listing->agreed = listing->agreed && digest == daemon_latest_edition(daemon)->digest;
+            listing->agreed = listing->agreed && digest == daemon_latest_config(daemon)->digest;
         }
     }
 }

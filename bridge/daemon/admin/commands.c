@@ -73,14 +73,14 @@ static struct conf_note note_of(const json_t *request) {
 
 /* Answer with the settings of the file that this bridge cannot take over while it runs. */
 static void answer_restart_needed(struct daemon *daemon, const json_t *request, json_t *reply) {
-    struct edition file;
+    struct config_version file;
     char settings[128];
     (void)request;
-    if (edition_read(&file, daemon->config_path, NULL) == 0 &&
+    if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
         conf_needs_restart(daemon->conf, file.conf, settings, sizeof settings)) {
         set(reply, "settings", text_json(settings));
     }
-    edition_free(&file);
+    config_version_free(&file);
 }
 
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {

@@ -45,7 +45,7 @@ static json_t *split_files(const char *text, const char *end) {
 }
 
 void admin_answer_files(struct daemon *daemon, const json_t *request, json_t *reply) {
-    const struct edition *committed = &daemon->configs.committed;
+    const struct config_version *committed = &daemon->configs.committed;
     (void)request;
     if (!admin_is_privileged(daemon->admin)) {
         admin_refuse(reply, "only root and the user of the bridge may read its files");

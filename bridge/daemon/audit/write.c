@@ -343,31 +343,31 @@ static void record_difference(struct daemon *daemon, json_t *fields, struct conf
 }
 
 /* Compare a file with the one that was recorded last, and store it for the next time. */
-static void record_text(struct daemon *daemon, const struct edition *file, json_t *fields) {
-    const struct edition *committed = &daemon->configs.committed;
+static void record_text(struct daemon *daemon, const struct config_version *file, json_t *fields) {
+    const struct config_version *committed = &daemon->configs.committed;
     struct state_saved saved;
-    struct edition old = {0};
-    struct edition new = {0};
+    struct config_version old = {0};
+    struct config_version new = {0};
     const bool found = state_load(daemon->state, STATE_RECORDED, &saved, NULL, 0) > 0;
     const char *text = found ? saved.text : committed->text;
     const size_t size = found ? saved.size : committed->file_size;
     const bool same =
         text != NULL && size == file->file_size && memcmp(text, file->text, size) == 0;
-    if (text != NULL && !same && edition_parse(&old, daemon->config_path, text, size) == 0 &&
-        edition_parse(&new, daemon->config_path, file->text, file->file_size) == 0) {
+    if (text != NULL && !same && config_version_parse(&old, daemon->config_path, text, size) == 0 &&
+        config_version_parse(&new, daemon->config_path, file->text, file->file_size) == 0) {
         record_difference(daemon, fields, old.conf, new.conf);
     }
     if (!found || !same) {
         (void)store_text(daemon, STATE_RECORDED, file->text, file->file_size);
     }
-    edition_free(&old);
-    edition_free(&new);
+    config_version_free(&old);
+    config_version_free(&new);
     free(saved.whole);
 }
 
 void daemon_record_file(struct daemon *daemon, const struct conf_note *note, const char *how) {
     const struct configs *configs = &daemon->configs;
-    struct edition file = {0};
+    struct config_version file = {0};
     if (daemon->recorder == NULL) {
         return;
     }
@@ -379,17 +379,18 @@ void daemon_record_file(struct daemon *daemon, const struct conf_note *note, con
     } else if (daemon->conf->clustered) {
         set(fields, "epoch",
             configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1) : NULL);
-        record_text(daemon, daemon_latest_edition(daemon), fields);
-    } else if (daemon_own_in_force(daemon) && edition_read(&file, daemon->config_path, NULL) == 0) {
+        record_text(daemon, daemon_latest_config(daemon), fields);
+    } else if (daemon_own_in_force(daemon) &&
+               config_version_read(&file, daemon->config_path, NULL) == 0) {
         record_text(daemon, &file, fields);
     }
-    edition_free(&file);
+    config_version_free(&file);
     json_decref(fields);
 }
 
 void daemon_record_pushed(struct daemon *daemon) {
-    const struct edition *later = &daemon->configs.later;
-    const struct edition *file = later->conf != NULL ? later : daemon_latest_edition(daemon);
+    const struct config_version *later = &daemon->configs.later;
+    const struct config_version *file = later->conf != NULL ? later : daemon_latest_config(daemon);
     if (daemon->recorder != NULL) {
         (void)store_text(daemon, STATE_RECORDED, file->text, file->file_size);
     }

@@ -68,7 +68,7 @@ void daemon_files_differ(struct daemon *daemon, uint64_t member, uint64_t epoch,
 }
 
 bool daemon_files_parse(const struct daemon *daemon, const struct member *member,
-                        const struct wire_file *file, struct edition *out) {
+                        const struct wire_file *file, struct config_version *out) {
     struct state_saved saved = {.digest = file->digest, .size = strlen(file->text)};
     if (saved.size > TEXT_MAX) {
         return false;
@@ -77,12 +77,12 @@ bool daemon_files_parse(const struct daemon *daemon, const struct member *member
     saved.text = saved.whole;
     saved.whole_size = saved.size;
     return saved.whole != NULL &&
-           edition_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
+           config_version_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
 }
 
 const char *daemon_files_compare(const struct daemon *daemon, struct member *member,
                                  uint64_t digest) {
-    const uint64_t ours = daemon_latest_edition(daemon)->digest;
+    const uint64_t ours = daemon_latest_config(daemon)->digest;
     if (member->comparison.theirs != digest || member->comparison.ours != ours) {
         member->comparison =
             (struct comparison){.theirs = digest, .ours = ours, .until = daemon->now + WAIT_MS};
@@ -93,16 +93,16 @@ const char *daemon_files_compare(const struct daemon *daemon, struct member *mem
 /* Compare the file that daemon_files_compare() has requested. */
 static void compare_for_displays(const struct daemon *daemon, struct member *member,
                                  const struct wire_file *file) {
-    const struct conf *ours = daemon_latest_edition(daemon)->conf;
+    const struct conf *ours = daemon_latest_config(daemon)->conf;
     struct comparison *comparison = &member->comparison;
-    struct edition theirs;
+    struct config_version theirs;
     if (daemon->now >= comparison->until || file->digest != comparison->theirs || ours == NULL) {
         return;
     }
     comparison->until = 0;
     if (daemon_files_parse(daemon, member, file, &theirs)) {
         conf_difference(ours, theirs.conf, comparison->text, sizeof comparison->text);
-        edition_free(&theirs);
+        config_version_free(&theirs);
     }
 }
 
@@ -110,7 +110,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
                           const struct wire_file *file) {
     struct files *files = &daemon->files;
     const bool foreign = is_foreign(daemon, member);
-    struct edition theirs;
+    struct config_version theirs;
     char difference[1000];
     for (uint32_t i = 0; i < file->wanted; i++) {
         files->requested = files->requested || file->wanted_of[i] == daemon->self;
@@ -119,13 +119,13 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     if (files->promised != 0 && file->digest == files->promised && file->text[0] != '\0') {
         files->promised = 0; /* one attempt per request */
         if (daemon_files_parse(daemon, member, file, &theirs)) {
-            edition_move(&files->found, &theirs);
+            config_version_move(&files->found, &theirs);
             daemon->due.proposal = true;
             daemon->proposals.check_next = daemon->now;
         }
     }
     if (file->text[0] == '\0' || member->differs.until == 0 ||
-        daemon_latest_edition(daemon)->conf == NULL ||
+        daemon_latest_config(daemon)->conf == NULL ||
         (file->digest != member->differs.digest && !foreign) || member->differs.tries == TRIES) {
         return;
     }
@@ -133,17 +133,17 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     if (!daemon_files_parse(daemon, member, file, &theirs)) {
         return;
     }
-    const bool same = conf_difference(daemon_latest_edition(daemon)->conf, theirs.conf, difference,
+    const bool same = conf_difference(daemon_latest_config(daemon)->conf, theirs.conf, difference,
                                       sizeof difference) == 0;
     if (!same || daemon->configs.pending.conf == NULL) {
         log_difference(daemon, member, difference,
                        same); /* not of a file that was just loaded here */
     }
     if (foreign) { /* it may have lower limits */
-        edition_move(&daemon->configs.foreign, &theirs);
+        config_version_move(&daemon->configs.foreign, &theirs);
         daemon->due.ceiling = true;
     }
-    edition_free(&theirs);
+    config_version_free(&theirs);
 }
 
 static void request_files(struct daemon *daemon) {
@@ -165,23 +165,23 @@ static void request_files(struct daemon *daemon) {
     }
 }
 
-bool daemon_files_fit(const struct edition *edition) {
-    return edition->size <= TEXT_MAX;
+bool daemon_files_fit(const struct config_version *config_version) {
+    return config_version->size <= TEXT_MAX;
 }
 
 void daemon_files_send(struct daemon *daemon, uint64_t load) {
-    const struct edition *edition = daemon_latest_edition(daemon);
+    const struct config_version *config_version = daemon_latest_config(daemon);
     struct wire_message message = {.kind = WIRE_FILE};
     daemon->files.requested = false;
     daemon->files.send_next = daemon->now + ANSWER_MS;
-    if (edition->conf == NULL || !daemon_files_fit(edition)) {
+    if (config_version->conf == NULL || !daemon_files_fit(config_version)) {
         return;
     }
-    char *text = strndup(edition->text, edition->size); /* adds a NUL */
+    char *text = strndup(config_version->text, config_version->size); /* adds a NUL */
     if (text == NULL) {
         return;
     }
-    message.file = (struct wire_file){.digest = edition->digest, .text = text, .load = load};
+    message.file = (struct wire_file){.digest = config_version->digest, .text = text, .load = load};
     daemon_send(daemon, &message);
     free(text);
 }

@@ -6,7 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-void edition_error(struct conf_errors *errors, const char *path, const char *format, ...) {
+void config_error_add(struct conf_errors *errors, const char *path, const char *format, ...) {
     char what[1024];
     va_list args;
     if (errors == NULL) {
@@ -25,27 +25,27 @@ void edition_error(struct conf_errors *errors, const char *path, const char *for
 }
 
 /* Parse out->text as a file. @return 0; -1: *out is empty */
-static int parse_file(struct edition *out, const char *path, struct conf_errors *errors) {
+static int parse_file(struct config_version *out, const char *path, struct conf_errors *errors) {
     out->file_size = out->size;
     if (conf_load_text(path, out->text, out->size, NULL, &out->conf, errors) != 0) {
-        edition_free(out);
+        config_version_free(out);
         return -1;
     }
     out->digest = conf_digest(out->conf);
     return 0;
 }
 
-int edition_read(struct edition *out, const char *path, struct conf_errors *errors) {
-    *out = (struct edition){0};
+int config_version_read(struct config_version *out, const char *path, struct conf_errors *errors) {
+    *out = (struct config_version){0};
     /* Check the same bytes that are kept, because the file may change in between. */
     if (conf_read(path, &out->text, &out->size, errors) != 0) {
-        edition_free(out);
+        config_version_free(out);
         return -1;
     }
     return parse_file(out, path, errors);
 }
 
-uint64_t edition_hash_file(const char *path) {
+uint64_t config_version_hash_file(const char *path) {
     char *text = NULL;
     size_t size = 0;
     const uint64_t hash = conf_read(path, &text, &size, NULL) == 0 ? name_hash(text, size) : 0;
@@ -61,14 +61,15 @@ static size_t file_size(const char *text, size_t size) {
     return at != NULL ? (size_t)(at - text) : size;
 }
 
-int edition_parse(struct edition *out, const char *path, const char *text, size_t size) {
-    *out = (struct edition){.text = strndup(text, file_size(text, size))};
+int config_version_parse(struct config_version *out, const char *path, const char *text,
+                         size_t size) {
+    *out = (struct config_version){.text = strndup(text, file_size(text, size))};
     out->size = out->text != NULL ? strlen(out->text) : 0;
     return out->text != NULL ? parse_file(out, path, NULL) : -1;
 }
 
 /* Parse a text that was checked before. @return 0; -1 */
-static int load_again(struct edition *out, const struct conf *like, uint32_t defaults) {
+static int load_again(struct config_version *out, const struct conf *like, uint32_t defaults) {
     const int result =
         conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
     if (result == 0) {
@@ -79,10 +80,10 @@ static int load_again(struct edition *out, const struct conf *like, uint32_t def
 }
 
 /* Parse the file of `from` with these changes after it. */
-static int compose(struct edition *out, const struct edition *from, const char *changes,
-                   size_t size) {
+static int compose(struct config_version *out, const struct config_version *from,
+                   const char *changes, size_t size) {
     const size_t whole = from->file_size + (size > 0) + size;
-    *out = (struct edition){.size = whole, .file_size = from->file_size};
+    *out = (struct config_version){.size = whole, .file_size = from->file_size};
     out->text = whole <= STATE_TEXT_MAX ? malloc(whole + 1) : NULL;
     if (out->text != NULL) {
         memcpy(out->text, from->text, from->file_size);
@@ -92,39 +93,39 @@ static int compose(struct edition *out, const struct edition *from, const char *
             return 0;
         }
     }
-    edition_free(out);
+    config_version_free(out);
     return -1;
 }
 
-int edition_with(struct edition *out, const struct edition *from,
-                 const struct conf_changes *changes) {
+int config_version_with_changes(struct config_version *out, const struct config_version *from,
+                                const struct conf_changes *changes) {
     char *text = conf_changes_text(changes, true);
-    *out = (struct edition){0};
+    *out = (struct config_version){0};
     const int result = text != NULL ? compose(out, from, text, strlen(text)) : -1;
     free(text);
     return result;
 }
 
-int edition_copy(struct edition *out, const struct edition *from) {
+int config_version_copy(struct config_version *out, const struct config_version *from) {
     const size_t changes = from->size - from->file_size;
     return compose(out, from, from->text + from->file_size + 1, changes - (changes > 0));
 }
 
-int edition_use_defaults(struct edition *edition, uint32_t defaults) {
-    struct edition again = *edition; /* with the same text */
-    if (edition->conf->defaults == defaults) {
+int config_version_use_defaults(struct config_version *config_version, uint32_t defaults) {
+    struct config_version again = *config_version; /* with the same text */
+    if (config_version->conf->defaults == defaults) {
         return 0;
     }
-    if (load_again(&again, edition->conf, defaults) != 0) {
+    if (load_again(&again, config_version->conf, defaults) != 0) {
         return -1;
     }
-    conf_free(edition->conf);
-    *edition = again;
+    conf_free(config_version->conf);
+    *config_version = again;
     return 0;
 }
 
 /* Parse a stored text. Its digest tells which version's defaults it was written with. */
-static int load_saved(struct edition *out, const struct state_saved *saved, const char *path,
+static int load_saved(struct config_version *out, const struct state_saved *saved, const char *path,
                       const char *node, struct conf_errors *errors) {
     for (uint32_t defaults = conf_defaults();; defaults--) {
         int result = conf_load_stored(path, saved->whole, saved->whole_size, node, defaults,
@@ -138,10 +139,10 @@ static int load_saved(struct edition *out, const struct state_saved *saved, cons
     }
 }
 
-int edition_restore(struct edition *out, struct state_saved *saved, const char *path,
-                    const struct conf *file, char *error, size_t error_size) {
+int config_version_restore(struct config_version *out, struct state_saved *saved, const char *path,
+                           const struct conf *file, char *error, size_t error_size) {
     struct conf_errors errors = {0};
-    *out = (struct edition){.size = saved->size};
+    *out = (struct config_version){.size = saved->size};
     int result = load_saved(out, saved, path, file->node, &errors);
     if (result != 0 && *saved->version != '\0' && errors.count > 0) {
         state_fail_version(saved, path, errors.line[0], error, error_size);
@@ -157,35 +158,36 @@ int edition_restore(struct edition *out, struct state_saved *saved, const char *
         out->file_size = file_size(out->text, out->size);
     } else {
         free(saved->whole);
-        edition_free(out);
+        config_version_free(out);
     }
     *saved = (struct state_saved){0};
     conf_errors_free(&errors);
     return result;
 }
 
-void edition_free(struct edition *edition) {
-    conf_free(edition->conf);
-    free(edition->text);
-    *edition = (struct edition){0};
+void config_version_free(struct config_version *config_version) {
+    conf_free(config_version->conf);
+    free(config_version->text);
+    *config_version = (struct config_version){0};
 }
 
-void edition_move(struct edition *to, struct edition *from) {
-    edition_free(to);
+void config_version_move(struct config_version *to, struct config_version *from) {
+    config_version_free(to);
     *to = *from;
-    *from = (struct edition){0};
+    *from = (struct config_version){0};
 }
 
-bool edition_same_file(const struct edition *one, const struct edition *other) {
+bool config_version_same_file(const struct config_version *one,
+                              const struct config_version *other) {
     return one->conf != NULL && other->conf != NULL && one->file_size == other->file_size &&
            memcmp(one->text, other->text, one->file_size) == 0;
 }
 
-void edition_membership(const struct edition *edition, uint64_t epoch,
-                        struct core_membership *out) {
-    const struct conf *conf = edition->conf;
+void config_version_membership(const struct config_version *config_version, uint64_t epoch,
+                               struct core_membership *out) {
+    const struct conf *conf = config_version->conf;
     *out = (struct core_membership){.epoch = epoch,
-                                    .digest = edition->digest,
+                                    .digest = config_version->digest,
                                     .reserve_percent = conf->reserve_percent,
                                     .members = conf->members,
                                     .quarantined = conf->quarantined_count};

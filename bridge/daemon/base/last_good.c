@@ -44,21 +44,21 @@ void daemon_own_refuse(struct daemon *daemon, const struct conf_errors *errors) 
 
 /* Parse a stored text as the file. A committed one may be that of another member. */
 static bool restore(const struct state *state, enum state_file which, const char *path,
-                    struct edition *out) {
+                    struct config_version *out) {
     struct state_saved saved;
     const bool good = state_load(state, which, &saved, NULL, 0) == 1 &&
-                      edition_parse(out, path, saved.text, saved.size) == 0 &&
+                      config_version_parse(out, path, saved.text, saved.size) == 0 &&
                       out->conf->clustered && strcmp(out->conf->node, saved.node) == 0;
     free(saved.whole);
     if (!good) {
-        edition_free(out);
+        config_version_free(out);
     }
     return good;
 }
 
 /* Parse only the lines of [node] that say which node this is, and where its state is. Without
  * access to the file, the defaults apply. */
-static int read_place(const char *path, struct edition *out) {
+static int read_place(const char *path, struct config_version *out) {
     char place[4 * CONF_PATH_MAX] = "[node]\n";
     char *text = NULL;
     size_t size = 0;
@@ -78,11 +78,11 @@ static int read_place(const char *path, struct edition *out) {
     }
     free(copy);
     free(text);
-    return edition_parse(out, path, place, strlen(place));
+    return config_version_parse(out, path, place, strlen(place));
 }
 
-bool daemon_own_restore(const struct daemon_options *options, struct edition *out) {
-    struct edition place = {0};
+bool daemon_own_restore(const struct daemon_options *options, struct config_version *out) {
+    struct config_version place = {0};
     struct state *state = NULL;
     /* A path that does not exist is a mistake in the command. */
     const bool good =
@@ -95,10 +95,10 @@ bool daemon_own_restore(const struct daemon_options *options, struct edition *ou
          restore(state, STATE_COMMITTED, options->config, out)) &&
         (place.conf->line.name == 0 || strcmp(place.conf->node, out->conf->node) == 0);
     if (!good) {
-        edition_free(out);
+        config_version_free(out);
     }
     state_close(state);
-    edition_free(&place);
+    config_version_free(&place);
     return good;
 }
 
@@ -121,7 +121,7 @@ static bool is_shorter(const struct conf *now, const struct conf *next) {
 /* Return whether the text looks like a write that has not finished, and not like an edit. A writer
  * that stops leaves the beginning of what was there, half a line, or a whole number of disk blocks.
  */
-static bool looks_truncated(const struct edition *last, const struct edition *file) {
+static bool looks_truncated(const struct config_version *last, const struct config_version *file) {
     enum { BLOCK = 4096 };
     size_t same = 0;
     while (same < file->size && same < last->size && file->text[same] == last->text[same]) {
@@ -141,27 +141,29 @@ bool daemon_own_in_force(const struct daemon *daemon) {
                                  SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, NULL, 0) == 0;
 }
 
-void daemon_own_check_whole(const struct daemon *daemon, const struct edition *file,
+void daemon_own_check_whole(const struct daemon *daemon, const struct config_version *file,
                             struct conf_errors *errors) {
     const struct own_file *own = &daemon->own_file;
-    struct edition last;
+    struct config_version last;
     char changes[200];
     if (!own->follow || own->text == NULL || own->hash == name_hash(file->text, file->size) ||
         daemon_own_in_force(daemon) ||
-        edition_parse(&last, daemon->config_path, own->text, strlen(own->text)) != 0) {
+        config_version_parse(&last, daemon->config_path, own->text, strlen(own->text)) != 0) {
         return;
     }
     if (is_shorter(last.conf, file->conf) && looks_truncated(&last, file)) {
         conf_difference(last.conf, file->conf, changes, sizeof changes);
-        edition_error(errors, daemon->config_path,
-                      "takes limits away, so it may be cut off, and follow = yes does not load it: "
-                      "%s",
-                      changes);
+        config_error_add(
+            errors, daemon->config_path,
+            "takes limits away, so it may be cut off, and follow = yes does not load it: "
+            "%s",
+            changes);
     } else if (last.size > 0 && last.text[last.size - 1] == '\n' &&
                (file->size == 0 || file->text[file->size - 1] != '\n')) {
-        edition_error(errors, daemon->config_path,
-                      "its last line has no end, so it may be cut off, and follow = yes does not "
-                      "load it");
+        config_error_add(
+            errors, daemon->config_path,
+            "its last line has no end, so it may be cut off, and follow = yes does not "
+            "load it");
     }
-    edition_free(&last);
+    config_version_free(&last);
 }

@@ -45,7 +45,7 @@ bool daemon_member_digest(const struct daemon *daemon, const struct member *memb
         return false;
     }
     (void)core_member_state(daemon->core, member->hash, &state);
-    *out = member->self          ? daemon_latest_edition(daemon)->digest
+    *out = member->self          ? daemon_latest_config(daemon)->digest
            : state.proposed != 0 ? state.proposed
                                  : state.epoch_digest;
     return member->self || daemon_hears(daemon, &state);

@@ -13,8 +13,9 @@ enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE
 
 /* Return the hash of the file that was loaded last, which may wait for a promised one. */
 static uint64_t hash_loaded(const struct daemon *daemon) {
-    const struct edition *later = &daemon->configs.later;
-    const struct edition *loaded = later->conf != NULL ? later : daemon_latest_edition(daemon);
+    const struct config_version *later = &daemon->configs.later;
+    const struct config_version *loaded =
+        later->conf != NULL ? later : daemon_latest_config(daemon);
     return name_hash(loaded->text, loaded->file_size);
 }
 
@@ -61,7 +62,7 @@ static bool lacks(const struct daemon *daemon, const struct member *member, uint
 
 /* Send the file until it is committed, because a host that is down now returns with another one. */
 void daemon_adopt_tick(struct daemon *daemon) {
-    const struct edition *latest = daemon_latest_edition(daemon);
+    const struct config_version *latest = daemon_latest_config(daemon);
     struct adopt *adopt = &daemon->adopt;
     if (adopt->sent == 0 || daemon->now < adopt->next) {
         return;
@@ -81,11 +82,11 @@ void daemon_adopt_tick(struct daemon *daemon) {
 
 /* ---- receiving ---- */
 
-static int store_adopted(struct daemon *daemon, const struct edition *theirs, char *error,
+static int store_adopted(struct daemon *daemon, const struct config_version *theirs, char *error,
                          size_t size) {
     const struct conf_changes none = {0};
-    struct edition plain;
-    if (edition_with(&plain, theirs, &none) != 0) {
+    struct config_version plain;
+    if (config_version_with_changes(&plain, theirs, &none) != 0) {
         return text_error(error, size, "out of memory");
     }
     const char *own = daemon->own_file.text;
@@ -93,16 +94,16 @@ static int store_adopted(struct daemon *daemon, const struct edition *theirs, ch
         (void)state_store(daemon->state, STATE_REPLACED, 1, 1, own, strlen(own), NULL, 0);
     }
     const int result =
-        state_store(daemon->state, STATE_ADOPTED, edition_hash_file(daemon->config_path),
+        state_store(daemon->state, STATE_ADOPTED, config_version_hash_file(daemon->config_path),
                     plain.digest, plain.text, plain.size, error, size);
-    edition_free(&plain);
+    config_version_free(&plain);
     return result;
 }
 
 void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
                           const struct wire_file *file) {
     char error[1024] = "it cannot be read; maybe a later version has written it";
-    struct edition theirs = {0};
+    struct config_version theirs = {0};
     if (file->load <= daemon->adopt.number) {
         return; /* it was used, or operators have changed or sent another file since */
     }
@@ -120,22 +121,23 @@ void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
                          : error,
                   NULL);
     }
-    edition_free(&theirs);
+    config_version_free(&theirs);
     daemon->due.adopted = daemon->due.adopted || stored;
 }
 
-bool daemon_adopt_use(struct daemon *daemon, struct edition *file) {
+bool daemon_adopt_use(struct daemon *daemon, struct config_version *file) {
     struct state_saved saved;
-    struct edition adopted;
+    struct config_version adopted;
     char error[1024];
     const int found = state_load(daemon->state, STATE_ADOPTED, &saved, error, sizeof error);
     if (found == 1 && saved.epoch != name_hash(file->text, file->file_size)) {
         free(saved.whole);
         return false;
     }
-    if (found == 1 && edition_restore(&adopted, &saved, state_path(daemon->state, STATE_ADOPTED),
-                                      file->conf, error, sizeof error) == 0) {
-        edition_move(file, &adopted);
+    if (found == 1 &&
+        config_version_restore(&adopted, &saved, state_path(daemon->state, STATE_ADOPTED),
+                               file->conf, error, sizeof error) == 0) {
+        config_version_move(file, &adopted);
         return true;
     }
     if (found != 0) {
@@ -160,21 +162,22 @@ bool daemon_push_is_current(const struct daemon *daemon) {
 
 bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
     const char *path = daemon->config_path;
-    const struct edition *sent =
-        daemon->adopt.used ? daemon_latest_edition(daemon) : &daemon->configs.committed;
+    const struct config_version *sent =
+        daemon->adopt.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
     struct state_saved saved = {0};
-    struct edition base = {0};
-    struct edition current = {0};
-    struct edition edited = {0};
-    const bool reverts = sent->conf != NULL && !daemon_push_is_current(daemon) &&
-                         state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1 &&
-                         edition_parse(&base, path, saved.text, saved.size) == 0 &&
-                         edition_with(&current, sent, &(struct conf_changes){0}) == 0 &&
-                         edition_read(&edited, path, NULL) == 0 &&
-                         conf_reverts(base.conf, current.conf, edited.conf, out, size) > 0;
-    edition_free(&base);
-    edition_free(&current);
-    edition_free(&edited);
+    struct config_version base = {0};
+    struct config_version current = {0};
+    struct config_version edited = {0};
+    const bool reverts =
+        sent->conf != NULL && !daemon_push_is_current(daemon) &&
+        state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1 &&
+        config_version_parse(&base, path, saved.text, saved.size) == 0 &&
+        config_version_with_changes(&current, sent, &(struct conf_changes){0}) == 0 &&
+        config_version_read(&edited, path, NULL) == 0 &&
+        conf_reverts(base.conf, current.conf, edited.conf, out, size) > 0;
+    config_version_free(&base);
+    config_version_free(&current);
+    config_version_free(&edited);
     free(saved.whole);
     return reverts;
 }

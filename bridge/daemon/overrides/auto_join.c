@@ -174,7 +174,7 @@ bool daemon_joins_leave(struct daemon *daemon) {
     if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE ||
         !may_join(configs->committed.conf, daemon->conf->node, NULL) ||
         !is_member(configs->committed.conf, daemon->conf->node) || !daemon_may_change(daemon) ||
-        !conf_others_take_slots(daemon_latest_edition(daemon)->conf, daemon->conf->node) ||
+        !conf_others_take_slots(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
         !all_in_contact(daemon)) {
         return false;
     }

@@ -58,11 +58,11 @@ static struct conf_note find_only_note(const struct conf_changes *now,
 /* Propose the pending or committed file with the current changes. The difference of *outcome is
  * only what they add to it. Its result must be RELOAD_REFUSED before. */
 static void load_changes(struct daemon *daemon, struct reload_outcome *outcome) {
-    const struct edition *from = daemon_latest_edition(daemon);
-    struct edition whole;
+    const struct config_version *from = daemon_latest_config(daemon);
+    struct config_version whole;
     if (from->conf == NULL || daemon_changes_with(daemon, from, &whole) != 0) {
-        edition_error(&outcome->errors, daemon->config_path,
-                      from->conf == NULL ? "there is no configuration yet" : "out of memory");
+        config_error_add(&outcome->errors, daemon->config_path,
+                         from->conf == NULL ? "there is no configuration yet" : "out of memory");
         return;
     }
     outcome->digest = whole.digest;
@@ -70,7 +70,7 @@ static void load_changes(struct daemon *daemon, struct reload_outcome *outcome) 
         conf_difference(from->conf, whole.conf, outcome->difference, sizeof outcome->difference);
     outcome->note = find_only_note(&whole.conf->changes, &from->conf->changes);
     outcome->result = daemon_load(daemon, &whole, &outcome->errors);
-    edition_free(&whole);
+    config_version_free(&whole);
 }
 
 static void log_changes(const struct daemon *daemon, const struct reload_outcome *outcome,
@@ -189,8 +189,8 @@ static int32_t make_changes(struct daemon *daemon, const struct conf_changes *ne
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
     if (merge(changes, new, &before) < 0 ||
         (new->nodes > 0 && conf_node_find(&changes->now, new->node[0].name) == NULL)) {
-        edition_error(&outcome->errors, daemon->config_path,
-                      "out of memory, or too many overrides or changed nodes");
+        config_error_add(&outcome->errors, daemon->config_path,
+                         "out of memory, or too many overrides or changed nodes");
     } else {
         load_changes(daemon, outcome);
     }
@@ -386,7 +386,7 @@ static void change_day(struct daemon *daemon) {
  * @return true: the proposal must have other hours open */
 static bool change_minute(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
-    const struct conf *conf = daemon_latest_edition(daemon)->conf;
+    const struct conf *conf = daemon_latest_config(daemon)->conf;
     const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / 60);
     if (changes->clock_offset != 0 &&
         (minute > changes->now.minute || minute + 2 * WALL_SAME_S / 60 < changes->now.minute)) {
@@ -467,7 +467,7 @@ static const char *check_drain(const struct daemon *daemon, const struct conf_no
 }
 
 static const char *check_removal(const struct daemon *daemon, const char *name) {
-    const struct conf *conf = daemon_latest_edition(daemon)->conf;
+    const struct conf *conf = daemon_latest_config(daemon)->conf;
     return conf_member_find(conf, name) == NULL  ? "there is no such member"
            : !conf_others_take_slots(conf, name) ? "no other member takes slots"
                                                  : NULL;

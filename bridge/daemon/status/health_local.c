@@ -20,7 +20,7 @@ static uint64_t digest_of(const struct daemon *daemon, const struct member *memb
  * members is the right one, then the committed one. An earlier version does not report this node.
  */
 static bool is_odd(const struct daemon *daemon, const struct member *member, uint64_t theirs) {
-    const uint64_t ours = daemon_latest_edition(daemon)->digest;
+    const uint64_t ours = daemon_latest_config(daemon)->digest;
     const uint64_t committed = daemon->configs.committed.digest;
     int more = 0;
     daemon_each_member(daemon, other) {
@@ -55,7 +55,7 @@ static void add_other_file(const struct daemon *daemon, struct member *member, u
 static void add_other_files(struct daemon *daemon, struct troubles *out) {
     daemon_each_member(daemon, member) {
         const uint64_t theirs = digest_of(daemon, member);
-        const bool differs = theirs != 0 && theirs != daemon_latest_edition(daemon)->digest;
+        const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
         if (daemon_lasts(daemon, differs, &member->differs_since, 2 * daemon->timers.session) &&
             is_odd(daemon, member, theirs)) {
             add_other_file(daemon, member, theirs, out);
