@@ -10,83 +10,83 @@
 #include "bridge/daemon/audit/journal.h"
 #include "shm/monitor/bridge_reply.h"
 
-static bool add(struct journal *journal, const char *kind, int at_ms) {
+static bool add(struct audit_log *audit_log, const char *kind, int at_ms) {
     json_t *entry = json_pack("{s:o, s:s, s:i}", "id", json_sprintf("%s %d", kind, at_ms), "kind",
                               kind, "at_ms", at_ms);
-    const bool added = journal_add(journal, entry);
+    const bool added = audit_log_add(audit_log, entry);
     json_decref(entry);
     return added;
 }
 
-static void receive(struct journal *journal, const char *text) {
-    journal_receive(journal, text, strlen(text));
+static void receive(struct audit_log *audit_log, const char *text) {
+    audit_log_receive(audit_log, text, strlen(text));
 }
 
-static void pass(char *text, struct journal *to) {
+static void pass(char *text, struct audit_log *to) {
     receive(to, text);
     free(text);
 }
 
 static void replies_do_not_displace_operators(void **state) {
-    struct journal journal = {.count = 0};
+    struct audit_log audit_log = {.count = 0};
     (void)state;
-    assert_true(add(&journal, "override", 1));
-    assert_false(add(&journal, "override", 1));
-    for (int i = 10; i < 10 + 3 * JOURNAL_KEPT; i++) {
-        assert_true(add(&journal, "reply", i));
+    assert_true(add(&audit_log, "override", 1));
+    assert_false(add(&audit_log, "override", 1));
+    for (int i = 10; i < 10 + 3 * AUDIT_LOG_KEPT; i++) {
+        assert_true(add(&audit_log, "reply", i));
     }
-    assert_int_equal(journal.count, JOURNAL_KEPT + 1);
-    assert_string_equal(ask_text(journal.entry[JOURNAL_KEPT], "kind"), "override");
-    journal.unstored = false;
-    assert_false(add(&journal, "reply", 5));
-    assert_false(journal.unstored);
-    journal_free(&journal);
+    assert_int_equal(audit_log.count, AUDIT_LOG_KEPT + 1);
+    assert_string_equal(ask_text(audit_log.entry[AUDIT_LOG_KEPT], "kind"), "override");
+    audit_log.unstored = false;
+    assert_false(add(&audit_log, "reply", 5));
+    assert_false(audit_log.unstored);
+    audit_log_free(&audit_log);
 }
 
 /* Both are full, and have no entry in common. Some messages are lost. */
 static void members_agree(void **state) {
-    struct journal journal[3] = {{.count = 0}};
+    struct audit_log audit_log[3] = {{.count = 0}};
     (void)state;
-    for (int i = 1; i <= 4 * JOURNAL_KEPT; i++) {
-        assert_true(add(&journal[i % 2], i % 4 < 2 ? "reply" : "file", i));
+    for (int i = 1; i <= 4 * AUDIT_LOG_KEPT; i++) {
+        assert_true(add(&audit_log[i % 2], i % 4 < 2 ? "reply" : "file", i));
     }
     for (int i = 0; i < 600; i++) {
-        char *text = journal_message(&journal[i % 2]);
-        receive(&journal[1 - i % 2], i % 11 > 1 ? text : "");
+        char *text = audit_log_message(&audit_log[i % 2]);
+        receive(&audit_log[1 - i % 2], i % 11 > 1 ? text : "");
         free(text);
     }
-    pass(journal_text(&journal[0]), &journal[2]);
+    pass(audit_log_text(&audit_log[0]), &audit_log[2]);
     for (size_t i = 0; i < 3; i++) {
-        assert_int_equal(journal[i].count, 2 * JOURNAL_KEPT);
-        assert_int_equal(journal[i].sum, journal[2].sum);
-        assert_int_equal(ask_number(journal[i].entry[2 * JOURNAL_KEPT - 1], "at_ms"),
-                         2 * JOURNAL_KEPT + 1);
+        assert_int_equal(audit_log[i].count, 2 * AUDIT_LOG_KEPT);
+        assert_int_equal(audit_log[i].sum, audit_log[2].sum);
+        assert_int_equal(ask_number(audit_log[i].entry[2 * AUDIT_LOG_KEPT - 1], "at_ms"),
+                         2 * AUDIT_LOG_KEPT + 1);
     }
-    char *quiet = journal_message(&journal[0]);
+    char *quiet = audit_log_message(&audit_log[0]);
     assert_non_null(strstr(quiet, "\"entries\":[]"));
     free(quiet);
     for (size_t i = 0; i < 3; i++) {
-        journal_free(&journal[i]);
+        audit_log_free(&audit_log[i]);
     }
 }
 
 static void invalid_entries_are_ignored(void **state) {
-    struct journal journal = {.count = 0};
-    char large[2 * JOURNAL_ENTRY_MAX];
+    struct audit_log audit_log = {.count = 0};
+    char large[2 * AUDIT_LOG_ENTRY_MAX];
     (void)state;
-    receive(&journal, "[");
-    receive(&journal, "{\"entries\": 1, \"sum\": \"x\"}");
+    receive(&audit_log, "[");
+    receive(&audit_log, "{\"entries\": 1, \"sum\": \"x\"}");
     (void)snprintf(large, sizeof large,
                    "{\"entries\": [1, null, {}, {\"id\": 1, \"kind\": \"a\", \"at_ms\": 1},"
                    "{\"id\": \"a\", \"kind\": \"a\", \"at_ms\": -1},"
                    "{\"id\": \"b\", \"kind\": \"a\", \"at_ms\": 9223372036854775807},"
                    "{\"id\": \"c\", \"kind\": \"a\", \"at_ms\": 1, \"of\": \"%*s\"},"
                    "{\"id\": \"d\", \"kind\": \"later\", \"at_ms\": 1, \"new\": 7}]}",
-                   JOURNAL_ENTRY_MAX, "");
-    receive(&journal, large);
-    assert_int_equal(journal.count, 1);
-    assert_int_equal(ask_number(journal.entry[0], "new"), 7);
-    journal_free(&journal);
+                   AUDIT_LOG_ENTRY_MAX, "");
+    receive(&audit_log, large);
+    assert_int_equal(audit_log.count, 1);
+    assert_int_equal(ask_number(audit_log.entry[0], "new"), 7);
+    audit_log_free(&audit_log);
 }
 
 int main(void) {

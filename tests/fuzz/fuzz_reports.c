@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The JSON that a member sends for displays: reports of what is wrong (health_reports.c), and its
- * journal. A real bridge without its main loop receives each input as both, and makes all lists of
- * it. */
+ * audit log. A real bridge without its main loop receives each input as both, and makes all lists
+ * of it. */
 #include <netinet/in.h>
 #include <stdio.h>
 #include <stdlib.h>
@@ -50,7 +50,7 @@ static void start(void) {
              daemon_open(&bridge, &(struct daemon_options){.config = path, .found = true}, &log,
                          &errors) == 0,
          "the bridge does not start");
-    daemon_record_tick(bridge);
+    daemon_audit_tick(bridge);
     status_publish(bridge);
 }
 
@@ -83,13 +83,13 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     check_posted();
     free(reports_text(bridge));
 
-    daemon_record_receive(bridge, text);
-    json_t *changes = daemon_recorded(bridge, 0, "");
+    daemon_audit_receive(bridge, text);
+    json_t *changes = daemon_audit_query(bridge, 0, "");
     must(json_is_array(json_object_get(changes, "changes")), "no list of changes");
     json_decref(changes);
-    free(journal_message(&bridge->recorder->journal));
+    free(audit_log_message(&bridge->auditor->audit_log));
 
-    journal_free(&bridge->recorder->journal);
+    audit_log_free(&bridge->auditor->audit_log);
     for (struct member *member = bridge->member; member < bridge->member + 3; member++) {
         if (!member->self) {
             json_decref(member->report);

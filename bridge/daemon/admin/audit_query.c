@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* List the journal, and say of each change whether it is in force. No state is stored, because only
- * the node that made a change could update it, and that node may be down. */
+/* List the audit log, and say of each change whether it is in force. No state is stored, because
+ * only the node that made a change could update it, and that node may be down. */
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>
@@ -8,7 +8,7 @@
 #include "bridge/daemon/audit/write.h"
 #include "shm/monitor/bridge_reply.h"
 
-enum { LISTED_MAX = 1000, TOGETHER_MS = 3600000, KEY_MAX = 2 * JOURNAL_ENTRY_MAX };
+enum { LISTED_MAX = 1000, TOGETHER_MS = 3600000, KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX };
 
 struct standing {
     const char *state;
@@ -62,7 +62,7 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
         }
         const char *problem = conf_override_problem(committed, one);
         add_live(
-            listing, record_override(daemon, one),
+            listing, audit_override_entry(daemon, one),
             problem != NULL ? stands("without effect", problem, "")
             : is_in(&committed->changes, one)
                 ? stands(CHANGE_IN_FORCE, "", "")
@@ -74,14 +74,14 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
         const struct conf_override *next = conf_override_find(now, one);
         if (!one->over && !is_in(now, one) && daemon_limit_applied(daemon, one) == one->limit &&
             (next == NULL || next->over || next->limit != one->limit) && *listing->waits != '\0') {
-            add_live(listing, record_override(daemon, one),
+            add_live(listing, audit_override_entry(daemon, one),
                      stands(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
         }
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_member *member = conf_member_find(committed, now->node[i].name);
         if (now->node[i].drained) {
-            add_live(listing, record_node(daemon, &now->node[i], "drain"),
+            add_live(listing, audit_node_entry(daemon, &now->node[i], "drain"),
                      member != NULL && member->drained ? stands(CHANGE_IN_FORCE, "", "")
                                                        : stands_uncommitted(listing, true));
         }
@@ -95,7 +95,7 @@ static void add_throttles(struct listing *listing) {
         const struct conf_override *one = &found.override;
         const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
         if (throttle_is_effective(one, control_limit(daemon->control, one->counter))) {
-            add_live(listing, record_override(daemon, one),
+            add_live(listing, audit_override_entry(daemon, one),
                      stands(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
                             climbs ? log_int(one->limit).text : ""));
         }
@@ -104,10 +104,10 @@ static void add_throttles(struct listing *listing) {
 
 static void find_live(struct listing *listing) {
     struct daemon *daemon = listing->daemon;
-    const struct conf_changes *seen = &daemon->recorder->seen;
+    const struct conf_changes *seen = &daemon->auditor->seen;
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
-            add_live(listing, record_override(daemon, &seen->override[i]),
+            add_live(listing, audit_override_entry(daemon, &seen->override[i]),
                      stands(CHANGE_IN_FORCE, "", ""));
         }
     }
@@ -283,24 +283,24 @@ static bool join_rows(json_t *rows, const json_t *row) {
     return false;
 }
 
-/* Return the entries of the journal, and those of live changes that it lacks, the newest first.
+/* Return the entries of the audit log, and those of live changes that it lacks, the newest first.
  * These are too old, or from a member of an earlier version. free() the array. */
 static json_t **collect(const struct listing *listing, size_t *count) {
-    const struct journal *journal = &listing->daemon->recorder->journal;
-    json_t **all = calloc(journal->count + json_object_size(listing->live) + 1, sizeof(json_t *));
+    const struct audit_log *audit_log = &listing->daemon->auditor->audit_log;
+    json_t **all = calloc(audit_log->count + json_object_size(listing->live) + 1, sizeof(json_t *));
     json_t *lacking = json_copy(listing->live);
     const char *id;
     json_t *entry;
     *count = 0;
-    for (size_t i = 0; all != NULL && i < journal->count; i++) {
-        all[(*count)++] = journal->entry[i];
-        (void)json_object_del(lacking, ask_text(journal->entry[i], "id"));
+    for (size_t i = 0; all != NULL && i < audit_log->count; i++) {
+        all[(*count)++] = audit_log->entry[i];
+        (void)json_object_del(lacking, ask_text(audit_log->entry[i], "id"));
     }
     if (all != NULL) {
         json_object_foreach(lacking, id, entry) {
             all[(*count)++] = entry;
         }
-        qsort(all, *count, sizeof(json_t *), journal_order);
+        qsort(all, *count, sizeof(json_t *), audit_log_order);
     }
     json_decref(lacking);
     return all;
@@ -312,14 +312,14 @@ static bool is_found(const json_t *entry, const char *find) {
            strcasestr(ask_text(entry, "what"), find) != NULL;
 }
 
-json_t *daemon_recorded(void *daemon, int64_t since, const char *find) {
+json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     struct listing listing = {
         .daemon = daemon, .live = json_object(), .covered = json_object(), .later = json_object()};
     json_t *rows = json_array();
     json_t **all = NULL;
     size_t count = 0;
     json_int_t left_out = 0;
-    if (listing.daemon->recorder != NULL) {
+    if (listing.daemon->auditor != NULL) {
         find_live(&listing);
         all = collect(&listing, &count);
     }

@@ -95,7 +95,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
                   &outcome);
     if (outcome.result != RELOAD_REFUSED) {
         const struct conf_note note = note_of(request);
-        daemon_record_file(daemon, &note, all ? "reload --all" : "");
+        daemon_audit_file(daemon, &note, all ? "reload --all" : "");
     }
     if (all && outcome.result != RELOAD_REFUSED) {
         daemon_adopt_begin(daemon);
@@ -161,17 +161,18 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 
 /* Who changed what: {"since": SECONDS, "find": TEXT}, both optional. */
 static void answer_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
-    if (json_object_update_new(reply, daemon_recorded(daemon, ask_number(request, "since"),
-                                                      ask_text(request, "find"))) != 0) {
+    if (json_object_update_new(reply, daemon_audit_query(daemon, ask_number(request, "since"),
+                                                         ask_text(request, "find"))) != 0) {
         admin_refuse(reply, "the changes are not known: out of memory");
     }
 }
 
-/* A command has changed the segment: {"kind", "of", "user", "reason"}, as in struct signature. */
+/* A command has changed the segment: {"kind", "of", "user", "reason"}, as in struct attribution. */
 static void answer_sign(struct daemon *daemon, const json_t *request, json_t *reply) {
     (void)reply;
-    daemon_record_signed(daemon, &(struct signature){ask_text(request, "kind"),
-                                                     ask_text(request, "of"), note_of(request)});
+    daemon_audit_attribute(daemon,
+                           &(struct attribution){ask_text(request, "kind"), ask_text(request, "of"),
+                                                 note_of(request)});
 }
 
 static const struct {

@@ -14,14 +14,14 @@
 #include <jansson.h>
 
 enum {
-    JOURNAL_KEPT = 500,       /**< newest entries of replies; and as many of all other kinds */
-    JOURNAL_ENTRY_MAX = 4096, /**< bytes of an entry as text */
-    JOURNAL_BATCH = 32,       /**< entries in one message */
+    AUDIT_LOG_KEPT = 500,       /**< newest entries of replies; and as many of all other kinds */
+    AUDIT_LOG_ENTRY_MAX = 4096, /**< bytes of an entry as text */
+    AUDIT_LOG_BATCH = 32,       /**< entries in one message */
 };
 
 /** An object with all fields 0 is empty. */
-struct journal {
-    json_t *entry[2 * JOURNAL_KEPT + 1]; /**< the newest first */
+struct audit_log {
+    json_t *entry[2 * AUDIT_LOG_KEPT + 1]; /**< the newest first */
     size_t count;
     uint64_t sum;  /**< of their ids */
     bool unstored; /**< it has changed; the caller resets this */
@@ -30,20 +30,20 @@ struct journal {
     size_t next;   /**< the first entry to repeat */
 };
 
-void journal_free(struct journal *journal);
+void audit_log_free(struct audit_log *audit_log);
 
 /** Compare two `json_t *` for qsort(): the newest entry first. */
-int journal_order(const void *one, const void *other);
+int audit_log_order(const void *one, const void *other);
 
 /** Add an entry, and keep a reference to it. @return false: it is invalid, known, or too old */
-bool journal_add(struct journal *journal, json_t *entry);
+bool audit_log_add(struct audit_log *audit_log, json_t *entry);
 
-/** Write all entries, as journal_receive() reads them. @return free() it; NULL: out of memory */
-char *journal_text(const struct journal *journal);
+/** Write all entries, as audit_log_receive() reads them. @return free() it; NULL: out of memory */
+char *audit_log_text(const struct audit_log *audit_log);
 
 /** Write a message for the members. While one has another sum, each message has the next entries.
- * @return as journal_text() */
-char *journal_message(struct journal *journal);
+ * @return as audit_log_text() */
+char *audit_log_message(struct audit_log *audit_log);
 
 /** Add the valid entries of a text, which may be hostile. */
-void journal_receive(struct journal *journal, const char *text, size_t size);
+void audit_log_receive(struct audit_log *audit_log, const char *text, size_t size);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Write the changes that are made on this node into the journal, store it, and send it. */
+/* Write the changes that are made on this node into the audit log, store it, and send it. */
 #include "bridge/daemon/audit/write.h"
 
 #include <inttypes.h>
@@ -57,7 +57,7 @@ static void write_counter(const struct conf_override *override, char *out) {
 }
 
 /* A single host has no stamps, so its entries differ by their content. */
-json_t *record_override(const struct daemon *daemon, const struct conf_override *override) {
+json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override) {
     const bool throttle = override->counter[0] != '\0';
     const bool reply = conf_is_back_off(override);
     const uint64_t version = override->last.version;
@@ -84,7 +84,8 @@ json_t *record_override(const struct daemon *daemon, const struct conf_override 
     return entry;
 }
 
-json_t *record_node(const struct daemon *daemon, const struct conf_node *node, const char *kind) {
+json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
+                         const char *kind) {
     const uint64_t version = node->last.version;
     json_t *entry = make_entry(kind, node->name,
                                version != 0 ? node->last.author : daemon->conf->node, version);
@@ -93,10 +94,10 @@ json_t *record_node(const struct daemon *daemon, const struct conf_node *node, c
     return entry;
 }
 
-/* ---- the journal ---- */
+/* ---- the audit log ---- */
 
-static void send_journal(struct daemon *daemon) {
-    char *text = journal_message(&daemon->recorder->journal);
+static void send_audit_log(struct daemon *daemon) {
+    char *text = audit_log_message(&daemon->auditor->audit_log);
     if (text != NULL) {
         const struct wire_changes changes = {
             .text = "", .sum = conf_changes_sum(&daemon->changes.now), .journal = text};
@@ -110,7 +111,7 @@ static bool store_text(struct daemon *daemon, enum state_file file, const char *
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
                                                     sizeof error) == 0;
-    if (!stored && log_rate_ok(&daemon->recorder->store_rate, daemon->now, COMPLAIN_MS)) {
+    if (!stored && log_rate_ok(&daemon->auditor->store_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "state_not_written", "reason", error, "note",
                   "'slotshare changes' may lack entries after a restart", NULL);
     }
@@ -119,10 +120,10 @@ static bool store_text(struct daemon *daemon, enum state_file file, const char *
 
 /* Return the time for a new entry. It is after those of the last seconds, also if the clock of
  * another member is a little ahead. */
-static int64_t next_time_ms(const struct journal *journal) {
+static int64_t next_time_ms(const struct audit_log *audit_log) {
     const int64_t now = clock_of(CLOCK_REALTIME);
-    for (size_t i = 0; i < journal->count; i++) {
-        const int64_t at = ask_number(journal->entry[i], "at_ms");
+    for (size_t i = 0; i < audit_log->count; i++) {
+        const int64_t at = ask_number(audit_log->entry[i], "at_ms");
         if (at < now + INT64_C(1000) * WALL_SAME_S) {
             return at >= now ? at + 1 : now;
         }
@@ -132,15 +133,15 @@ static int64_t next_time_ms(const struct journal *journal) {
 
 /* Add an entry of this moment, and release it. */
 static void add_entry(struct daemon *daemon, json_t *entry) {
-    struct recorder *recorder = daemon->recorder;
-    if (recorder != NULL) {
-        set(entry, "at_ms", json_integer(next_time_ms(&recorder->journal)));
+    struct auditor *auditor = daemon->auditor;
+    if (auditor != NULL) {
+        set(entry, "at_ms", json_integer(next_time_ms(&auditor->audit_log)));
     }
-    if (recorder != NULL && journal_add(&recorder->journal, entry)) {
-        recorder->journal.differs = true;
-        recorder->journal.next = 0;
+    if (auditor != NULL && audit_log_add(&auditor->audit_log, entry)) {
+        auditor->audit_log.differs = true;
+        auditor->audit_log.next = 0;
         if (json_object_get(entry, "reply") == NULL) {
-            recorder->send_next = recorder->store_next = daemon->now;
+            auditor->send_next = auditor->store_next = daemon->now;
         }
     }
     json_decref(entry);
@@ -148,7 +149,7 @@ static void add_entry(struct daemon *daemon, json_t *entry) {
 
 /* Add an entry that has no stamp to make its id unique. */
 static void add_new(struct daemon *daemon, const char *kind, const char *of, json_t *fields) {
-    const uint64_t now = (uint64_t)next_time_ms(&daemon->recorder->journal);
+    const uint64_t now = (uint64_t)next_time_ms(&daemon->auditor->audit_log);
     json_t *entry = make_entry(kind, of, daemon->conf->node, now);
     (void)json_object_update_missing(entry, fields);
     json_decref(fields);
@@ -195,56 +196,56 @@ static const char *kind_of_node(const struct conf_node *node, const struct conf_
                                     : "add";
 }
 
-void daemon_record_changes(struct daemon *daemon, const struct conf_changes *new,
-                           const struct conf_changes *before, int32_t from) {
-    for (uint32_t i = 0; i < new->overrides &&i < JOURNAL_KEPT / 2; i++) {
+void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
+                          const struct conf_changes *before, int32_t from) {
+    for (uint32_t i = 0; i < new->overrides &&i < AUDIT_LOG_KEPT / 2; i++) {
         const struct conf_override *old = conf_override_find(before, &new->override[i]);
-        json_t *entry = record_override(daemon, &new->override[i]);
+        json_t *entry = audit_override_entry(daemon, &new->override[i]);
         set(entry, "from", limit_json(new->override[i].over &&old != NULL ? old->limit : from));
         add_entry(daemon, entry);
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
         const struct conf_node *node = &new->node[i];
-        add_entry(daemon, record_node(daemon, node,
-                                      kind_of_node(node, conf_node_find(before, node->name))));
+        add_entry(daemon, audit_node_entry(daemon, node,
+                                           kind_of_node(node, conf_node_find(before, node->name))));
     }
 }
 
 /* ---- throttles ---- */
 
-void daemon_record_throttle(struct daemon *daemon, const struct conf_override *throttle) {
-    /* An older one was found at the start, or is too old for the journal. */
+void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
+    /* An older one was found at the start, or is too old for the audit log. */
     if (!throttle->over && throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
-        json_t *entry = record_override(daemon, throttle);
+        json_t *entry = audit_override_entry(daemon, throttle);
         set(entry, "from", json_integer(throttle->lowered.before));
         add_entry(daemon, entry);
     }
 }
 
 /* Return the note of a signature if it is for this change; otherwise NULL. */
-static const struct conf_note *note_for(const struct signature *signature, const char *kind,
+static const struct conf_note *note_for(const struct attribution *attribution, const char *kind,
                                         const char *of) {
-    return signature != NULL && strcmp(signature->kind, kind) == 0 &&
-                   (*signature->of == '\0' || strcmp(signature->of, of) == 0)
-               ? &signature->note
+    return attribution != NULL && strcmp(attribution->kind, kind) == 0 &&
+                   (*attribution->of == '\0' || strcmp(attribution->of, of) == 0)
+               ? &attribution->note
                : NULL;
 }
 
 /* Record the throttles that an operator has just made or ended. An end does not store its user. */
-static void record_throttles(struct daemon *daemon, const struct signature *signature) {
+static void record_throttles(struct daemon *daemon, const struct attribution *attribution) {
     struct throttle_entry found;
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         struct conf_override whole = found.override;
         char of[CONF_SECTION_TEXT];
         whole.counter[0] = '\0';
         if (!found.received) {
-            daemon_record_throttle(daemon, &found.override);
+            daemon_audit_throttle(daemon, &found.override);
         }
         if (whole.over && !conf_is_back_off(&whole) && !found.received &&
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
-            note_for(signature, "clear", conf_override_section(&whole, of)) != NULL) {
-            found.override.note = signature->note;
-            add_entry(daemon, record_override(daemon, &found.override));
+            note_for(attribution, "clear", conf_override_section(&whole, of)) != NULL) {
+            found.override.note = attribution->note;
+            add_entry(daemon, audit_override_entry(daemon, &found.override));
         }
     }
 }
@@ -348,7 +349,7 @@ static void record_text(struct daemon *daemon, const struct config_version *file
     struct state_saved saved;
     struct config_version old = {0};
     struct config_version new = {0};
-    const bool found = state_load(daemon->state, STATE_RECORDED, &saved, NULL, 0) > 0;
+    const bool found = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0) > 0;
     const char *text = found ? saved.text : committed->text;
     const size_t size = found ? saved.size : committed->file_size;
     const bool same =
@@ -358,17 +359,17 @@ static void record_text(struct daemon *daemon, const struct config_version *file
         record_difference(daemon, fields, old.conf, new.conf);
     }
     if (!found || !same) {
-        (void)store_text(daemon, STATE_RECORDED, file->text, file->file_size);
+        (void)store_text(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
     config_version_free(&old);
     config_version_free(&new);
     free(saved.whole);
 }
 
-void daemon_record_file(struct daemon *daemon, const struct conf_note *note, const char *how) {
+void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, const char *how) {
     const struct configs *configs = &daemon->configs;
     struct config_version file = {0};
-    if (daemon->recorder == NULL) {
+    if (daemon->auditor == NULL) {
         return;
     }
     json_t *fields = json_pack("{s:o*}", "how", text_json_given(how));
@@ -388,11 +389,11 @@ void daemon_record_file(struct daemon *daemon, const struct conf_note *note, con
     json_decref(fields);
 }
 
-void daemon_record_pushed(struct daemon *daemon) {
+void daemon_audit_pushed(struct daemon *daemon) {
     const struct config_version *later = &daemon->configs.later;
     const struct config_version *file = later->conf != NULL ? later : daemon_latest_config(daemon);
-    if (daemon->recorder != NULL) {
-        (void)store_text(daemon, STATE_RECORDED, file->text, file->file_size);
+    if (daemon->auditor != NULL) {
+        (void)store_text(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
 }
 
@@ -405,7 +406,7 @@ static uid_t login_of(uint32_t pid) {
                : (uid_t)-1;
 }
 
-struct conf_note record_sender(const struct signalfd_siginfo *signal) {
+struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
     const uid_t login = login_of(signal->ssi_pid);
     const uid_t user = login != (uid_t)-1 ? login : signal->ssi_uid;
     struct conf_note note = {.user = ""};
@@ -439,9 +440,9 @@ static bool read_changes(const struct daemon *daemon, struct conf_changes *out) 
 }
 
 static void record_set(struct daemon *daemon, const struct conf_override *override) {
-    const struct conf_override *old = conf_override_find(&daemon->recorder->seen, override);
+    const struct conf_override *old = conf_override_find(&daemon->auditor->seen, override);
     const struct ruleset rules = control_rules(daemon->control);
-    json_t *entry = record_override(daemon, override);
+    json_t *entry = audit_override_entry(daemon, override);
     struct ruleset_match match;
     if (old != NULL && old->ms > daemon->now) {
         set(entry, "from", json_integer(old->limit));
@@ -453,20 +454,20 @@ static void record_set(struct daemon *daemon, const struct conf_override *overri
 }
 
 static void record_cleared(struct daemon *daemon, const struct conf_override *old,
-                           const struct signature *signature) {
+                           const struct attribution *attribution) {
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     write_counter(old, counter);
     json_t *fields =
         json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter", text_json_given(counter));
-    set_note(fields, note_for(signature, "clear", conf_override_section(old, of)));
+    set_note(fields, note_for(attribution, "clear", conf_override_section(old, of)));
     add_new(daemon, "clear", of, fields);
 }
 
 /* Return whether the newest entry about this host's drain says that it is drained. */
-static bool was_drained(const struct journal *journal) {
-    for (size_t i = 0; i < journal->count; i++) {
-        const char *kind = ask_text(journal->entry[i], "kind");
+static bool was_drained(const struct audit_log *audit_log) {
+    for (size_t i = 0; i < audit_log->count; i++) {
+        const char *kind = ask_text(audit_log->entry[i], "kind");
         if (strcmp(kind, "drain") == 0 || strcmp(kind, "resume") == 0) {
             return strcmp(kind, "drain") == 0;
         }
@@ -475,110 +476,109 @@ static bool was_drained(const struct journal *journal) {
 }
 
 /* Record what has changed in the segment since the last look. */
-static void record_segment(struct daemon *daemon, const struct signature *signature,
+static void record_segment(struct daemon *daemon, const struct attribution *attribution,
                            const char *how) {
-    struct recorder *recorder = daemon->recorder;
+    struct auditor *auditor = daemon->auditor;
     struct conf_changes now;
-    daemon_record_file(daemon, note_for(signature, "file", ""), how);
+    daemon_audit_file(daemon, note_for(attribution, "file", ""), how);
     if (!read_changes(daemon, &now)) {
         return;
     }
     for (uint32_t i = 0; i < now.overrides; i++) {
-        const struct conf_override *old = conf_override_find(&recorder->seen, &now.override[i]);
+        const struct conf_override *old = conf_override_find(&auditor->seen, &now.override[i]);
         if (old == NULL || old->ms != now.override[i].ms) {
             record_set(daemon, &now.override[i]);
         }
     }
-    for (uint32_t i = 0; i < recorder->seen.overrides; i++) {
-        const struct conf_override *old = &recorder->seen.override[i];
+    for (uint32_t i = 0; i < auditor->seen.overrides; i++) {
+        const struct conf_override *old = &auditor->seen.override[i];
         if (old->ms > daemon->now && conf_override_find(&now, old) == NULL) {
-            record_cleared(daemon, old, signature);
+            record_cleared(daemon, old, attribution);
         }
     }
     const bool drained = now.nodes > 0 && now.node[0].drained;
-    if (drained != was_drained(&recorder->journal)) {
+    if (drained != was_drained(&auditor->audit_log)) {
         json_t *fields = json_object();
-        set_note(fields, drained ? &now.node[0].note : note_for(signature, "resume", ""));
+        set_note(fields, drained ? &now.node[0].note : note_for(attribution, "resume", ""));
         add_new(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
     }
-    conf_changes_free(&recorder->seen);
-    recorder->seen = now;
+    conf_changes_free(&auditor->seen);
+    auditor->seen = now;
 }
 
 /* Look at rules that have not changed for one tick. Their signature has arrived by then. */
 static void look_if_settled(struct daemon *daemon) {
-    struct recorder *recorder = daemon->recorder;
+    struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
     if (source_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
         return;
     }
-    if (recorder->looked == 0 ||
-        (stat.rules == recorder->rules && stat.rules != recorder->looked)) {
-        record_segment(daemon, NULL, recorder->looked == 0 ? "start" : "");
-        recorder->looked = stat.rules;
+    if (auditor->looked == 0 || (stat.rules == auditor->rules && stat.rules != auditor->looked)) {
+        record_segment(daemon, NULL, auditor->looked == 0 ? "start" : "");
+        auditor->looked = stat.rules;
     }
-    recorder->rules = stat.rules;
+    auditor->rules = stat.rules;
 }
 
-void daemon_record_signed(struct daemon *daemon, const struct signature *signature) {
-    if (daemon->recorder != NULL) {
-        record_throttles(daemon, signature);
+void daemon_audit_attribute(struct daemon *daemon, const struct attribution *attribution) {
+    if (daemon->auditor != NULL) {
+        record_throttles(daemon, attribution);
         if (!daemon->conf->clustered) {
-            record_segment(daemon, signature, "");
+            record_segment(daemon, attribution, "");
         }
     }
 }
 
 /* ---- timed work ---- */
 
-void daemon_record_receive(struct daemon *daemon, const char *text) {
-    if (daemon->recorder != NULL && *text != '\0') {
-        journal_receive(&daemon->recorder->journal, text, strlen(text));
+void daemon_audit_receive(struct daemon *daemon, const char *text) {
+    if (daemon->auditor != NULL && *text != '\0') {
+        audit_log_receive(&daemon->auditor->audit_log, text, strlen(text));
     }
 }
 
-/* Begin with the stored journal. A damaged one is no reason to fail: the members have copies. */
-static void load_journal(struct daemon *daemon) {
+/* Begin with the stored audit log. A damaged one is no reason to fail: the members have copies. */
+static void load_audit_log(struct daemon *daemon) {
     struct state_saved saved;
-    daemon->recorder = calloc(1, sizeof *daemon->recorder);
-    if (daemon->recorder == NULL) {
+    daemon->auditor = calloc(1, sizeof *daemon->auditor);
+    if (daemon->auditor == NULL) {
         return;
     }
-    if (state_load(daemon->state, STATE_JOURNAL, &saved, NULL, 0) == 1) {
-        journal_receive(&daemon->recorder->journal, saved.text, saved.size);
-        daemon->recorder->journal.unstored = false;
+    if (state_load(daemon->state, STATE_AUDIT_LOG, &saved, NULL, 0) == 1) {
+        audit_log_receive(&daemon->auditor->audit_log, saved.text, saved.size);
+        daemon->auditor->audit_log.unstored = false;
     }
     free(saved.whole);
     if (daemon->adopt.used) {
-        daemon_record_pushed(daemon);
+        daemon_audit_pushed(daemon);
     } else if (daemon->conf->clustered) {
-        daemon_record_file(daemon, NULL, "start");
+        daemon_audit_file(daemon, NULL, "start");
     }
 }
 
-void daemon_record_tick(struct daemon *daemon) {
-    if (daemon->recorder == NULL && daemon->serving) {
-        load_journal(daemon);
+void daemon_audit_tick(struct daemon *daemon) {
+    if (daemon->auditor == NULL && daemon->serving) {
+        load_audit_log(daemon);
     }
-    struct recorder *recorder = daemon->recorder;
-    if (recorder == NULL) {
+    struct auditor *auditor = daemon->auditor;
+    if (auditor == NULL) {
         return;
     }
-    if (daemon->now >= recorder->send_next) {
-        recorder->send_next = daemon->now + SEND_MS;
+    if (daemon->now >= auditor->send_next) {
+        auditor->send_next = daemon->now + SEND_MS;
         if (daemon->conf->clustered) {
-            send_journal(daemon);
+            send_audit_log(daemon);
         } else {
             look_if_settled(daemon);
         }
     }
-    if (recorder->journal.unstored &&
-        (daemon->now >= recorder->store_next || daemon->leave_until != 0)) {
-        char *text = journal_text(&recorder->journal);
-        recorder->journal.unstored =
-            !store_text(daemon, STATE_JOURNAL, text, text != NULL ? strlen(text) : 0) &&
+    if (auditor->audit_log.unstored &&
+        (daemon->now >= auditor->store_next || daemon->leave_until != 0)) {
+        char *text = audit_log_text(&auditor->audit_log);
+        auditor->audit_log.unstored =
+            !store_text(daemon, STATE_AUDIT_LOG, text, text != NULL ? strlen(text) : 0) &&
             daemon->leave_until == 0;
-        recorder->store_next = daemon->now + STORE_MS;
+        auditor->store_next = daemon->now + STORE_MS;
         free(text);
     }
 }

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Who changed what, and whether it is in force. write.c writes the journal, and audit_query.c
+ * Who changed what, and whether it is in force. write.c writes the audit log, and audit_query.c
  * compares it with what applies now.
  *
  * Besides the fields that 'slotshare help changes' describes, an entry of a file has "epoch": the
@@ -14,8 +14,8 @@
 
 enum { LIMIT_UNKNOWN = -2 };
 
-struct recorder {
-    struct journal journal;
+struct auditor {
+    struct audit_log audit_log;
     uint64_t send_next, store_next;
     struct log_rate store_rate;
 
@@ -25,7 +25,7 @@ struct recorder {
 };
 
 /** An operator that has just made a change. */
-struct signature {
+struct attribution {
     const char *kind; /**< of the entry */
     const char *of;   /**< as in the entry; "": all */
     struct conf_note note;
@@ -34,8 +34,9 @@ struct signature {
 /* ---- write.c ---- */
 
 /** Make an entry that is the same on all nodes. @return NULL: out of memory */
-json_t *record_override(const struct daemon *daemon, const struct conf_override *override);
-json_t *record_node(const struct daemon *daemon, const struct conf_node *node, const char *kind);
+json_t *audit_override_entry(const struct daemon *daemon, const struct conf_override *override);
+json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
+                         const char *kind);
 
 /** Return the limit that the section of an override has now; -1: none; or LIMIT_UNKNOWN. */
 int32_t daemon_limit_applied(const struct daemon *daemon, const struct conf_override *of);
@@ -43,33 +44,33 @@ int32_t daemon_limit_applied(const struct daemon *daemon, const struct conf_over
 /** Record an operator's changes in a cluster.
  * @param before  the list without them
  * @param from    daemon_limit_applied() of the first override, before the change */
-void daemon_record_changes(struct daemon *daemon, const struct conf_changes *new,
-                           const struct conf_changes *before, int32_t from);
+void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
+                          const struct conf_changes *before, int32_t from);
 
 /** Record a throttle that was made on this node. */
-void daemon_record_throttle(struct daemon *daemon, const struct conf_override *throttle);
+void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle);
 
 /** Record how the file that was just loaded differs from the last one.
  * @param note  NULL: no user is known
  * @param how   why it was loaded, if not by a command; or "" */
-void daemon_record_file(struct daemon *daemon, const struct conf_note *note, const char *how);
+void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, const char *how);
 
 /** Note that a member's file is loaded. That member has recorded the changes, with their user. */
-void daemon_record_pushed(struct daemon *daemon);
+void daemon_audit_pushed(struct daemon *daemon);
 
 /** Return the user that has sent a signal, as far as that is known. */
-struct conf_note record_sender(const struct signalfd_siginfo *signal);
+struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal);
 
 /** Record what an operator has just changed in the segment. */
-void daemon_record_signed(struct daemon *daemon, const struct signature *signature);
+void daemon_audit_attribute(struct daemon *daemon, const struct attribution *attribution);
 
 /** Add the entries that a member has sent. */
-void daemon_record_receive(struct daemon *daemon, const char *text);
+void daemon_audit_receive(struct daemon *daemon, const char *text);
 
-/** Load, store and send the journal, and look at the segment of a single host, as far as due. */
-void daemon_record_tick(struct daemon *daemon);
+/** Load, store and send the audit log, and look at the segment of a single host, as far as due. */
+void daemon_audit_tick(struct daemon *daemon);
 
 /* ---- audit_query.c ---- */
 
 /** As web_options.changes. */
-json_t *daemon_recorded(void *daemon, int64_t since, const char *find);
+json_t *daemon_audit_query(void *daemon, int64_t since, const char *find);

@@ -197,7 +197,7 @@ static int32_t make_changes(struct daemon *daemon, const struct conf_changes *ne
     if (outcome->result == RELOAD_REFUSED) {
         undo(changes, &before);
     } else {
-        daemon_record_changes(daemon, new, &before, from);
+        daemon_audit_changes(daemon, new, &before, from);
         settle(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
         daemon_apply_ceiling(daemon);
@@ -289,7 +289,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
         problem = merge_changes(daemon, &said);
     }
     conf_changes_free(&said);
-    daemon_record_receive(daemon, message->journal);
+    daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
         daemon->due.list = daemon->due.list || message->sum != conf_changes_sum(&changes->now);
     } else if (log_rate_ok(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
@@ -554,9 +554,10 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
                        control_end_throttles(daemon->control, all ? NULL : new.override);
     if (ended) {
         char of[CONF_SECTION_TEXT];
-        daemon_record_signed(
-            daemon, &(struct signature){"clear", all ? "" : conf_override_section(new.override, of),
-                                        new.override->note});
+        daemon_audit_attribute(
+            daemon,
+            &(struct attribution){"clear", all ? "" : conf_override_section(new.override, of),
+                                  new.override->note});
     }
     if (all) {
         clear_all(daemon, &new);
