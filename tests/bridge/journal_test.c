@@ -7,7 +7,7 @@
 
 #include <cmocka.h>
 
-#include "bridge/daemon/audit/journal.h"
+#include "bridge/daemon/audit/audit_log.h"
 #include "shm/monitor/bridge_reply.h"
 
 static bool add(struct audit_log *audit_log, const char *kind, int at_ms) {

@@ -9,7 +9,7 @@
  */
 #include <sys/signalfd.h>
 
-#include "bridge/daemon/audit/journal.h"
+#include "bridge/daemon/audit/audit_log.h"
 #include "bridge/daemon/internal.h"
 
 enum { LIMIT_UNKNOWN = -2 };

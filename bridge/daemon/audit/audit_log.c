@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "bridge/daemon/audit/journal.h"
+#include "bridge/daemon/audit/audit_log.h"
 
 #include <string.h>
 
