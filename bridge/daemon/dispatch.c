@@ -46,7 +46,7 @@ static void handle_message(struct daemon *daemon, struct member *member,
         if (message->file.load == 0) {
             daemon_files_receive(daemon, member, &message->file);
         } else {
-            daemon_adopt_receive(daemon, member, &message->file);
+            daemon_push_receive(daemon, member, &message->file);
         }
         break;
     case WIRE_HAND_OVER:
@@ -56,7 +56,7 @@ static void handle_message(struct daemon *daemon, struct member *member,
         daemon_report_receive(daemon, member, &message->report);
         break;
     }
-    daemon_perform(daemon);
+    daemon_perform_actions(daemon);
 }
 
 void daemon_receive(struct daemon *daemon, struct member *member) {

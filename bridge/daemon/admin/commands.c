@@ -11,10 +11,10 @@
 #include "shm/monitor/bridge_reply.h"
 
 /* Add the absolute path of the configuration, and of the file of a member that replaces it. */
-static void add_file(const struct daemon *daemon, bool adopted, json_t *reply) {
+static void add_file(const struct daemon *daemon, bool pushed, json_t *reply) {
     char *path = realpath(daemon->config_path, NULL);
     set(reply, "file", text_json(path != NULL ? path : daemon->config_path));
-    set(reply, "adopted", adopted ? text_json(state_path(daemon->state, STATE_ADOPTED)) : NULL);
+    set(reply, "adopted", pushed ? text_json(state_path(daemon->state, STATE_PUSHED)) : NULL);
     free(path);
 }
 
@@ -35,7 +35,7 @@ static bool check_reverts(struct daemon *daemon, const json_t *request, json_t *
 }
 
 static void answer_status(struct daemon *daemon, const json_t *request, json_t *reply) {
-    add_file(daemon, daemon->adopt.used, reply);
+    add_file(daemon, daemon->push.used, reply);
     if (ask_is(request, "reverts")) { /* only on request, because it parses three files */
         (void)check_reverts(daemon, NULL, reply);
     }
@@ -52,7 +52,7 @@ static void add_outcome(const struct daemon *daemon, struct reload_outcome *outc
                                                [NET_RENEWAL_NEW] = "new",
                                                [NET_RENEWAL_BAD] = "refused"};
     set(reply, "result", json_string(daemon_reload_word(outcome->result)));
-    add_file(daemon, outcome->adopted, reply);
+    add_file(daemon, outcome->pushed, reply);
     set(reply, "digest", hex(outcome->digest));
     set(reply, "changes", text_json(outcome->difference));
     set(reply, "differences", json_integer(outcome->differences));
@@ -98,7 +98,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
         daemon_audit_file(daemon, &note, all ? "reload --all" : "");
     }
     if (all && outcome.result != RELOAD_REFUSED) {
-        daemon_adopt_begin(daemon);
+        daemon_push_begin(daemon);
     }
     add_outcome(daemon, &outcome, reply);
 }
@@ -130,7 +130,7 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
     if (name != NULL && core_declare_dead(daemon->core, daemon->now, name_hash_text(name))) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "vouched_dead", "member", name, NULL);
         set(reply, "member", text_json(name));
-        daemon_perform(daemon);
+        daemon_perform_actions(daemon);
         return;
     }
     admin_refuse(

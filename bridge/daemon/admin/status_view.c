@@ -124,7 +124,7 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
                       hex(state.foreign_digest), "same_file", same));
     }
     set(reply, "changes", changes_of(daemon));
-    set(reply, "file_later", json_boolean(daemon->configs.later.conf != NULL));
+    set(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
     set(reply, "coordinator",
         coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
     set(reply, "minority", json_boolean(core_minority(daemon->core, daemon->now)));

@@ -106,7 +106,7 @@ static void send_audit_log(struct daemon *daemon) {
     free(text);
 }
 
-/* Do not use daemon_store(), because a failure here does not stop commits. */
+/* Do not use daemon_store_state(), because a failure here does not stop commits. */
 static bool store_text(struct daemon *daemon, enum state_file file, const char *text, size_t size) {
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
@@ -374,14 +374,14 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
     }
     json_t *fields = json_pack("{s:o*}", "how", text_json_given(how));
     set_note(fields, note);
-    if (configs->later.conf != NULL) { /* after the commit of another one */
+    if (configs->queued.conf != NULL) { /* after the commit of another one */
         set(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
-        record_text(daemon, &configs->later, fields);
+        record_text(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
         set(fields, "epoch",
             configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1) : NULL);
         record_text(daemon, daemon_latest_config(daemon), fields);
-    } else if (daemon_own_in_force(daemon) &&
+    } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
         record_text(daemon, &file, fields);
     }
@@ -390,7 +390,7 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
 }
 
 void daemon_audit_pushed(struct daemon *daemon) {
-    const struct config_version *later = &daemon->configs.later;
+    const struct config_version *later = &daemon->configs.queued;
     const struct config_version *file = later->conf != NULL ? later : daemon_latest_config(daemon);
     if (daemon->auditor != NULL) {
         (void)store_text(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
@@ -549,7 +549,7 @@ static void load_audit_log(struct daemon *daemon) {
         daemon->auditor->audit_log.unstored = false;
     }
     free(saved.whole);
-    if (daemon->adopt.used) {
+    if (daemon->push.used) {
         daemon_audit_pushed(daemon);
     } else if (daemon->conf->clustered) {
         daemon_audit_file(daemon, NULL, "start");

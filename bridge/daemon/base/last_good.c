@@ -10,15 +10,15 @@
 
 /* ---- what was loaded ---- */
 
-void daemon_own_keep(struct daemon *daemon, char *text) {
-    struct own_file *own = &daemon->own_file;
+void daemon_last_good_keep(struct daemon *daemon, char *text) {
+    struct last_good *own = &daemon->last_good;
     free(own->text);
     own->text = text;
     own->hash = text != NULL ? name_hash_text(text) : 0;
 }
 
-void daemon_own_store(struct daemon *daemon) {
-    const struct own_file *own = &daemon->own_file;
+void daemon_last_good_store(struct daemon *daemon) {
+    const struct last_good *own = &daemon->last_good;
     struct state_saved saved;
     if (own->text == NULL || daemon->configs.committed.conf == NULL) {
         return;
@@ -32,11 +32,11 @@ void daemon_own_store(struct daemon *daemon) {
     free(saved.whole);
 }
 
-void daemon_own_refuse(struct daemon *daemon, const struct conf_errors *errors) {
+void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *errors) {
     for (size_t i = 0; i < errors->count; i++) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "reload_refused", "reason", errors->line[i], NULL);
     }
-    (void)snprintf(daemon->own_file.refused, sizeof daemon->own_file.refused, "%s",
+    (void)snprintf(daemon->last_good.refused, sizeof daemon->last_good.refused, "%s",
                    errors->count > 0 ? errors->line[0] : "");
 }
 
@@ -81,7 +81,7 @@ static int read_place(const char *path, struct config_version *out) {
     return config_version_parse(out, path, place, strlen(place));
 }
 
-bool daemon_own_restore(const struct daemon_options *options, struct config_version *out) {
+bool daemon_last_good_restore(const struct daemon_options *options, struct config_version *out) {
     struct config_version place = {0};
     struct state *state = NULL;
     /* A path that does not exist is a mistake in the command. */
@@ -135,19 +135,19 @@ static bool looks_truncated(const struct config_version *last, const struct conf
            file->text[file->size - 1] != '\n' || file->size % BLOCK == 0;
 }
 
-bool daemon_own_in_force(const struct daemon *daemon) {
+bool daemon_file_is_in_force(const struct daemon *daemon) {
     return !daemon->conf->clustered && daemon->own.handle != NULL &&
            slotshare_reload_with(daemon->own.handle, daemon->config_path,
                                  SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, NULL, 0) == 0;
 }
 
-void daemon_own_check_whole(const struct daemon *daemon, const struct config_version *file,
-                            struct conf_errors *errors) {
-    const struct own_file *own = &daemon->own_file;
+void daemon_check_not_truncated(const struct daemon *daemon, const struct config_version *file,
+                                struct conf_errors *errors) {
+    const struct last_good *own = &daemon->last_good;
     struct config_version last;
     char changes[200];
     if (!own->follow || own->text == NULL || own->hash == name_hash(file->text, file->size) ||
-        daemon_own_in_force(daemon) ||
+        daemon_file_is_in_force(daemon) ||
         config_version_parse(&last, daemon->config_path, own->text, strlen(own->text)) != 0) {
         return;
     }

@@ -7,7 +7,7 @@ enum { LOOK_MS = 5000 };
 
 /* Writing a file takes time, so wait until two looks find the same text. */
 void daemon_follow_tick(struct daemon *daemon) {
-    struct own_file *own = &daemon->own_file;
+    struct last_good *own = &daemon->last_good;
     struct follow *follow = &daemon->follow;
     const bool refused = own->refused[0] != '\0';
     if ((!own->follow && !refused) || daemon->now < follow->next) {
@@ -21,7 +21,7 @@ void daemon_follow_tick(struct daemon *daemon) {
     if (now == own->hash && now != 0) {
         own->refused[0] = '\0';
     } else if ((own->follow && settled && !follow->tried) ||
-               (refused && daemon_own_in_force(daemon))) {
+               (refused && daemon_file_is_in_force(daemon))) {
         follow->tried = true;
         daemon_reload_file(daemon, NULL);
     }

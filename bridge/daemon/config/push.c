@@ -13,7 +13,7 @@ enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE
 
 /* Return the hash of the file that was loaded last, which may wait for a promised one. */
 static uint64_t hash_loaded(const struct daemon *daemon) {
-    const struct config_version *later = &daemon->configs.later;
+    const struct config_version *later = &daemon->configs.queued;
     const struct config_version *loaded =
         later->conf != NULL ? later : daemon_latest_config(daemon);
     return name_hash(loaded->text, loaded->file_size);
@@ -23,31 +23,31 @@ static uint64_t hash_loaded(const struct daemon *daemon) {
  * all members use the one with the higher number. */
 static uint64_t next_number(const struct daemon *daemon) {
     const uint64_t clock = (uint64_t)time(NULL);
-    const uint64_t next = (daemon->adopt.number >> NODE_BITS) + 1;
+    const uint64_t next = (daemon->push.number >> NODE_BITS) + 1;
     return (clock > next ? clock : next) << NODE_BITS | daemon->self >> (64 - NODE_BITS);
 }
 
 /* Note the last command, also for after a restart.
  * @param sent  hash of the file that this node sends for it; 0: none */
 static void set_command(struct daemon *daemon, uint64_t number, uint64_t sent) {
-    daemon->adopt.number = number;
-    daemon->adopt.sent = sent;
-    (void)daemon_store(daemon, STATE_COMMAND, number, sent != 0 ? sent : SENT_NONE, "", 0);
+    daemon->push.number = number;
+    daemon->push.sent = sent;
+    (void)daemon_store_state(daemon, STATE_COMMAND, number, sent != 0 ? sent : SENT_NONE, "", 0);
 }
 
-void daemon_adopt_begin(struct daemon *daemon) {
-    daemon->adopt.next = daemon->now;
-    daemon->adopt.copies = COPIES;
-    daemon_drop(daemon, STATE_REPLACED);
+void daemon_push_begin(struct daemon *daemon) {
+    daemon->push.next = daemon->now;
+    daemon->push.copies = COPIES;
+    daemon_remove_state(daemon, STATE_REPLACED);
     set_command(daemon, next_number(daemon), hash_loaded(daemon));
 }
 
-void daemon_adopt_start(struct daemon *daemon) {
+void daemon_push_resume(struct daemon *daemon) {
     struct state_saved saved;
     /* A damaged file is no reason not to start. */
     (void)state_load(daemon->state, STATE_COMMAND, &saved, NULL, 0);
-    daemon->adopt.number = saved.epoch;
-    daemon->adopt.sent = saved.digest != SENT_NONE ? saved.digest : 0;
+    daemon->push.number = saved.epoch;
+    daemon->push.sent = saved.digest != SENT_NONE ? saved.digest : 0;
     free(saved.whole);
 }
 
@@ -61,59 +61,59 @@ static bool lacks(const struct daemon *daemon, const struct member *member, uint
 }
 
 /* Send the file until it is committed, because a host that is down now returns with another one. */
-void daemon_adopt_tick(struct daemon *daemon) {
+void daemon_push_tick(struct daemon *daemon) {
     const struct config_version *latest = daemon_latest_config(daemon);
-    struct adopt *adopt = &daemon->adopt;
-    if (adopt->sent == 0 || daemon->now < adopt->next) {
+    struct push *push = &daemon->push;
+    if (push->sent == 0 || daemon->now < push->next) {
         return;
     }
-    adopt->next = daemon->now + AGAIN_MS;
-    bool wanted = adopt->copies > 0;
+    push->next = daemon->now + AGAIN_MS;
+    bool wanted = push->copies > 0;
     daemon_each_member(daemon, member) {
         wanted = wanted || lacks(daemon, member, latest->digest);
     }
-    if (adopt->sent != hash_loaded(daemon) || (!wanted && daemon->configs.pending.conf == NULL)) {
-        set_command(daemon, adopt->number, 0);
-    } else if (wanted && daemon->configs.later.conf == NULL) {
-        adopt->copies -= adopt->copies > 0;
-        daemon_files_send(daemon, adopt->number);
+    if (push->sent != hash_loaded(daemon) || (!wanted && daemon->configs.pending.conf == NULL)) {
+        set_command(daemon, push->number, 0);
+    } else if (wanted && daemon->configs.queued.conf == NULL) {
+        push->copies -= push->copies > 0;
+        daemon_files_send(daemon, push->number);
     }
 }
 
 /* ---- receiving ---- */
 
-static int store_adopted(struct daemon *daemon, const struct config_version *theirs, char *error,
-                         size_t size) {
+static int store_pushed_file(struct daemon *daemon, const struct config_version *theirs,
+                             char *error, size_t size) {
     const struct conf_changes none = {0};
     struct config_version plain;
     if (config_version_with_changes(&plain, theirs, &none) != 0) {
         return text_error(error, size, "out of memory");
     }
-    const char *own = daemon->own_file.text;
+    const char *own = daemon->last_good.text;
     if (own != NULL) { /* without it, only the check of daemon_push_reverts() is lost */
         (void)state_store(daemon->state, STATE_REPLACED, 1, 1, own, strlen(own), NULL, 0);
     }
     const int result =
-        state_store(daemon->state, STATE_ADOPTED, config_version_hash_file(daemon->config_path),
+        state_store(daemon->state, STATE_PUSHED, config_version_hash_file(daemon->config_path),
                     plain.digest, plain.text, plain.size, error, size);
     config_version_free(&plain);
     return result;
 }
 
-void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
-                          const struct wire_file *file) {
+void daemon_push_receive(struct daemon *daemon, const struct member *member,
+                         const struct wire_file *file) {
     char error[1024] = "it cannot be read; maybe a later version has written it";
     struct config_version theirs = {0};
-    if (file->load <= daemon->adopt.number) {
+    if (file->load <= daemon->push.number) {
         return; /* it was used, or operators have changed or sent another file since */
     }
     const bool good = daemon_files_parse(daemon, member, file, &theirs);
-    const bool stored = good && store_adopted(daemon, &theirs, error, sizeof error) == 0;
+    const bool stored = good && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
     const bool again = good && !stored; /* the disk can have room when the member repeats this */
     if (!again) {
         set_command(daemon, file->load, 0);
     }
-    if (!again || log_rate_ok(&daemon->adopt.rate, daemon->now, COMPLAIN_MS)) {
+    if (!again || log_rate_ok(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, stored ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR,
                   stored ? "file_adopted" : "file_not_adopted", "member", member->name,
                   stored ? "note" : "reason",
@@ -122,22 +122,22 @@ void daemon_adopt_receive(struct daemon *daemon, const struct member *member,
                   NULL);
     }
     config_version_free(&theirs);
-    daemon->due.adopted = daemon->due.adopted || stored;
+    daemon->due.pushed = daemon->due.pushed || stored;
 }
 
-bool daemon_adopt_use(struct daemon *daemon, struct config_version *file) {
+bool daemon_push_substitute(struct daemon *daemon, struct config_version *file) {
     struct state_saved saved;
-    struct config_version adopted;
+    struct config_version pushed;
     char error[1024];
-    const int found = state_load(daemon->state, STATE_ADOPTED, &saved, error, sizeof error);
+    const int found = state_load(daemon->state, STATE_PUSHED, &saved, error, sizeof error);
     if (found == 1 && saved.epoch != name_hash(file->text, file->file_size)) {
         free(saved.whole);
         return false;
     }
     if (found == 1 &&
-        config_version_restore(&adopted, &saved, state_path(daemon->state, STATE_ADOPTED),
-                               file->conf, error, sizeof error) == 0) {
-        config_version_move(file, &adopted);
+        config_version_restore(&pushed, &saved, state_path(daemon->state, STATE_PUSHED), file->conf,
+                               error, sizeof error) == 0) {
+        config_version_move(file, &pushed);
         return true;
     }
     if (found != 0) {
@@ -146,9 +146,9 @@ bool daemon_adopt_use(struct daemon *daemon, struct config_version *file) {
     return false;
 }
 
-void daemon_adopt_settle(struct daemon *daemon) {
-    if (!daemon->adopt.used) {
-        daemon_drop(daemon, STATE_ADOPTED);
+void daemon_push_forget_if_edited(struct daemon *daemon) {
+    if (!daemon->push.used) {
+        daemon_remove_state(daemon, STATE_PUSHED);
     }
 }
 
@@ -156,14 +156,14 @@ void daemon_adopt_settle(struct daemon *daemon) {
 
 bool daemon_push_is_current(const struct daemon *daemon) {
     const struct configs *configs = &daemon->configs;
-    return !daemon->adopt.used && configs->committed.conf != NULL &&
-           configs->pending.conf == NULL && configs->later.conf == NULL;
+    return !daemon->push.used && configs->committed.conf != NULL && configs->pending.conf == NULL &&
+           configs->queued.conf == NULL;
 }
 
 bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
     const char *path = daemon->config_path;
     const struct config_version *sent =
-        daemon->adopt.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
+        daemon->push.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
     struct state_saved saved = {0};
     struct config_version base = {0};
     struct config_version current = {0};

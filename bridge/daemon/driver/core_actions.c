@@ -143,7 +143,8 @@ static void perform(struct daemon *daemon, const struct core_action *action) {
         daemon_commit(daemon, action->commit.epoch, action->commit.digest, action->commit.member);
         break;
     case CORE_FOREIGN_CONFIG:
-        daemon_foreign(daemon, action->config.member, action->config.epoch, action->config.digest);
+        daemon_on_foreign_config(daemon, action->config.member, action->config.epoch,
+                                 action->config.digest);
         break;
     case CORE_WARN_FILE:
         daemon_files_differ(daemon, action->config.member, action->config.epoch,
@@ -218,7 +219,7 @@ static void scan(struct daemon *daemon) {
     perform_actions(daemon);
 }
 
-void daemon_perform(struct daemon *daemon) {
+void daemon_perform_actions(struct daemon *daemon) {
     log_refusal(daemon);
     perform_actions(daemon);
     /* Scan once per event. The core requests an incomplete scan again at its own pace. */

@@ -165,7 +165,7 @@ static bool others_know(const struct daemon *daemon) {
     return know;
 }
 
-bool daemon_joins_leave(struct daemon *daemon) {
+bool daemon_leave_begin(struct daemon *daemon) {
     const struct configs *configs = &daemon->configs;
     if (daemon->joins.until != 0) {
         return true; /* some service managers send the signal twice */
@@ -182,7 +182,7 @@ bool daemon_joins_leave(struct daemon *daemon) {
     return true;
 }
 
-bool daemon_joins_leaves(struct daemon *daemon) {
+bool daemon_leave_continue(struct daemon *daemon) {
     struct joins *joins = &daemon->joins;
     const char *self = daemon->conf->node;
     char url[CONF_URL_MAX + 1];

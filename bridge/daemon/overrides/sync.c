@@ -69,7 +69,7 @@ static void load_changes(struct daemon *daemon, struct reload_outcome *outcome) 
     outcome->differences =
         conf_difference(from->conf, whole.conf, outcome->difference, sizeof outcome->difference);
     outcome->note = find_only_note(&whole.conf->changes, &from->conf->changes);
-    outcome->result = daemon_load(daemon, &whole, &outcome->errors);
+    outcome->result = daemon_propose(daemon, &whole, &outcome->errors);
     config_version_free(&whole);
 }
 
@@ -337,7 +337,7 @@ static void send_changes(struct daemon *daemon) {
     struct conf_changes now = {0};
     char *text = NULL;
     changes->send_next = daemon->now + ANNOUNCE_MS;
-    if (daemon->due.list && daemon_changes_now(daemon, &now) == 0) {
+    if (daemon->due.list && daemon_changes_snapshot(daemon, &now) == 0) {
         text = conf_changes_text(&now, true);
     }
     daemon->due.list = daemon->due.list && text == NULL;

@@ -56,7 +56,7 @@ static void add_other_files(struct daemon *daemon, struct troubles *out) {
     daemon_each_member(daemon, member) {
         const uint64_t theirs = digest_of(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
-        if (daemon_lasts(daemon, differs, &member->differs_since, 2 * daemon->timers.session) &&
+        if (daemon_true_for(daemon, differs, &member->differs_since, 2 * daemon->timers.session) &&
             is_odd(daemon, member, theirs)) {
             add_other_file(daemon, member, theirs, out);
         }
@@ -70,8 +70,8 @@ static void add_pending(struct daemon *daemon, struct troubles *out) {
     char changes[200];
     char cost[TROUBLE_PART_MAX];
     struct trouble_facts facts = {.kind = "pending", .node = "", .cost = cost};
-    const bool lasts = daemon_lasts(daemon, configs->pending.conf != NULL,
-                                    &daemon->shown.pending_since, 2 * daemon->timers.session);
+    const bool lasts = daemon_true_for(daemon, configs->pending.conf != NULL,
+                                       &daemon->shown.pending_since, 2 * daemon->timers.session);
     if (!daemon->serving) {
         (void)snprintf(cost, sizeof cost, "it waits for %.200s",
                        *who != '\0' ? who : "the coordinator");
@@ -172,7 +172,7 @@ static void add_member(struct daemon *daemon, struct troubles *out) {
     const struct trouble_facts state = {.kind = "state", .level = TROUBLE_CRITICAL, .cost = error};
     const bool none = daemon->serving && !daemon_in_session(daemon) &&
                       !conf_is_drained(&daemon->changes.now, daemon->conf->node);
-    if (daemon_lasts(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
+    if (daemon_true_for(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
         trouble_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
     }
     daemon_state_error(daemon, error, sizeof error);
@@ -190,13 +190,13 @@ static void add_member(struct daemon *daemon, struct troubles *out) {
 void health_check_local(struct daemon *daemon, struct troubles *out) {
     const struct trouble_facts refused = {.kind = "file-refused",
                                           .level = TROUBLE_WARNING,
-                                          .cost = daemon->own_file.refused,
+                                          .cost = daemon->last_good.refused,
                                           .advice = "the last good one applies; when it is right",
                                           .command = "slotshare reload"};
     trouble_begin(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);
     daemon_trouble_add_quotas(daemon, out);
-    if (daemon->own_file.refused[0] != '\0') {
+    if (daemon->last_good.refused[0] != '\0') {
         trouble_add(out, &refused, "the file is not loaded");
     }
     if (daemon->conf->clustered) {
