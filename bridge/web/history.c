@@ -51,7 +51,7 @@ struct week {
     struct cluster_wait {
         char counter[SLOTSHARE_COUNTER_MAX + 1];
         int64_t longest_ms;
-    } wait[TROUBLES_MAX]; /* on any node, for counters that the present sample has not reached */
+    } wait[PROBLEMS_MAX]; /* on any node, for counters that the present sample has not reached */
     size_t waits;
     size_t count;
     struct series *series[WEEK_COUNTERS]; /* sorted by name */
@@ -339,12 +339,12 @@ struct week *week_open(struct week_storage storage) {
 
 /* ---- samples ---- */
 
-void week_sample_begin(struct week *week, const struct troubles *cluster) {
+void week_sample_begin(struct week *week, const struct problem_list *cluster) {
     (void)pthread_mutex_lock(&week->lock);
     week_begin(week, (uint64_t)time(NULL));
     week->waits = 0;
-    for (const struct trouble *row = cluster->row; row < cluster->row + cluster->count; row++) {
-        if (strcmp(row->kind, TROUBLE_WAITS) == 0) {
+    for (const struct problem *row = cluster->row; row < cluster->row + cluster->count; row++) {
+        if (strcmp(row->kind, PROBLEM_WAITS) == 0) {
             struct cluster_wait *wait = &week->wait[week->waits++];
             memcpy(wait->counter, row->about, sizeof wait->counter);
             wait->longest_ms = row->wait_ms;

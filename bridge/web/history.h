@@ -3,7 +3,7 @@
 /**
  * What each limit did in every hour of a week: this host's connections that got a slot, and refused
  * ones; the longest wait, and how long the limit was full or held mail back, on any node that the
- * list of what is wrong names. Also the last minutes of each counter,
+ * list of problems names. Also the last minutes of each counter,
  * for small charts. The bridge's sampler adds a sample every few seconds.
  * Memory is bounded: of more than WEEK_COUNTERS limits, those are kept that held back the most mail
  * in the week, and then those with the most connections. Counters without a limit get the places
@@ -34,7 +34,7 @@ struct week *week_open(struct week_storage storage);
 /** Add a sample: begin it, pass each counter of the segment, and end it. Readers wait meanwhile.
  * @param cluster  the problems of all nodes, which say for which limits mail waits elsewhere
  * @param segment  for the limits of these; NULL: it is not open */
-void week_sample_begin(struct week *week, const struct troubles *cluster);
+void week_sample_begin(struct week *week, const struct problem_list *cluster);
 void week_sample_counter(struct week *week, const struct slotshare_counter_stat *stat);
 void week_sample_end(struct week *week, slotshare *segment);
 

@@ -43,7 +43,7 @@ static bool is_entry_free(const struct segment *segment, uint32_t index) {
 /* Is there a slot record for a connection, and an entry for this counter? Reads a table only if it
  * cannot grow. @return NULL: yes; the option of [node] whose table is full */
 static const char *find_full(const struct segment *segment, bool counted) {
-    const bool grows = look_trouble(segment) == 0;
+    const bool grows = readonly_grow_errno(segment) == 0;
     bool slot = grows && chunk_count(segment) < segment->chunk_max;
     bool entry = counted || (grows && counter_count(segment) < segment->counter_max) ||
                  look_counters_used(segment) < counter_count(segment);
@@ -324,7 +324,7 @@ static void explain_end(const struct look *look, const struct decisive *decisive
     if (decisive->full == NULL || !decisive->room) {
         return;
     }
-    if (look_trouble(&look->segment) == 0) {
+    if (readonly_grow_errno(&look->segment) == 0) {
         (void)snprintf(out->reason, sizeof out->reason,
                        "no room for it in the tables of the segment: raise %s in [node]",
                        decisive->full);

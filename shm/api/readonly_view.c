@@ -94,8 +94,8 @@ uint32_t look_counters_used(const struct segment *segment) {
     return used > INT32_MAX ? 0 : used < count ? used : count;
 }
 
-int look_trouble(const struct segment *segment) {
+int readonly_grow_errno(const struct segment *segment) {
     struct statvfs disk;
-    const int why = (int)READ(segment->header->trouble);
+    const int why = (int)READ(segment->header->grow_errno);
     return why == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : why;
 }

@@ -47,4 +47,4 @@ uint32_t look_counters_used(const struct segment *segment);
 
 /** Return why a table could not grow when that was last necessary: an errno. If there is room on
  * the disk meanwhile, the next attempt will succeed, so it is 0. */
-int look_trouble(const struct segment *segment);
+int readonly_grow_errno(const struct segment *segment);

@@ -344,7 +344,7 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
     }
     const struct segment *segment = &handle->segment;
     const struct error_text out = {.text = text, .size = size};
-    const int why = segment_is_unwanted(segment) ? SLOTSHARE_EBUSY : look_trouble(segment);
+    const int why = segment_is_unwanted(segment) ? SLOTSHARE_EBUSY : readonly_grow_errno(segment);
     error_set(&out, "%s", "");
     if (why == SLOTSHARE_EBUSY) {
         error_set(

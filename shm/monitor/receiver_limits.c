@@ -62,7 +62,7 @@ static const struct slotshare_limit *choose(const struct slotshare_explanation *
     return &all->counter[all->decisive];
 }
 
-json_t *needs_of_receiver(slotshare *handle, const char *name) {
+json_t *receiver_limits_json(slotshare *handle, const char *name) {
     struct slotshare_explanation own;
     struct slotshare_explanation all;
     struct name_parts parts;
@@ -91,12 +91,12 @@ json_t *needs_of_receiver(slotshare *handle, const char *name) {
     return list;
 }
 
-json_t *needs_of_trouble(slotshare *handle, const json_t *trouble) {
+json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
     struct slotshare_explanation found;
     json_t *list = json_array();
     size_t i;
     json_t *entry;
-    json_array_foreach(trouble, i, entry) {
+    json_array_foreach(problem, i, entry) {
         if (slotshare_explain_counter(handle, ask_text(entry, "about"), &found) == SLOTSHARE_OK) {
             add(list, handle, &found.counter[0]);
         }

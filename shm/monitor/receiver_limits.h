@@ -15,7 +15,7 @@
  * @param name  of a counter. Another name is taken for a host and for a domain, and its
  *              narrowest counter is the first
  */
-json_t *needs_of_receiver(slotshare *handle, const char *name);
+json_t *receiver_limits_json(slotshare *handle, const char *name);
 
-/** List the counters that a list from trouble_json() is about. */
-json_t *needs_of_trouble(slotshare *handle, const json_t *trouble);
+/** List the counters that a list from problems_json() is about. */
+json_t *problem_limits_json(slotshare *handle, const json_t *problem);

@@ -133,7 +133,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     }
     out->lowered += stat->lowered != 0;
     compared.overridden = stat->lowered || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
-    if (choice->trouble) {
+    if (choice->problem) {
         busy = compared.held_since != 0 || compared.overridden;
     }
     if (choice->counter != NULL ? strcmp(choice->counter, stat->name) != 0

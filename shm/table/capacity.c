@@ -143,8 +143,8 @@ bool capacity_allocate(const struct segment *segment, void *from, void *to) {
     /* EFAULT: the file system has no room for a page. */
     const int why = result == 0 ? 0 : errno == EFAULT ? ENOSPC : errno;
     /* relaxed: only displayed. Seldom written, because takes read this cache line. */
-    if (atomic_load_explicit(&segment->header->trouble, memory_order_relaxed) != (uint32_t)why) {
-        atomic_store_explicit(&segment->header->trouble, (uint32_t)why, memory_order_relaxed);
+    if (atomic_load_explicit(&segment->header->grow_errno, memory_order_relaxed) != (uint32_t)why) {
+        atomic_store_explicit(&segment->header->grow_errno, (uint32_t)why, memory_order_relaxed);
     }
     capacity_why = why;
     return why == 0;

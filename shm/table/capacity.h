@@ -40,7 +40,7 @@ bool capacity_add_owners(const struct segment *segment, uint32_t before);
 bool capacity_add_chunks(const struct segment *segment, uint32_t before);
 
 /** Allocate disk space for a part of the mapping. @return false: there is no space or no memory;
- * header.trouble and capacity_why say which */
+ * header.problem and capacity_why say which */
 bool capacity_allocate(const struct segment *segment, void *from, void *to);
 
 /** Why a table could not grow for this thread: an errno. 0: it has its largest size. Set it to 0

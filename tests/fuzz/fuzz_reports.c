@@ -56,17 +56,17 @@ static void start(void) {
 
 /* Check that the list is as displays expect it, and safe for a terminal. */
 static void check_posted(void) {
-    static struct troubles troubles;
-    char line[TROUBLE_TEXT_MAX];
+    static struct problem_list problems;
+    char line[PROBLEM_TEXT_MAX];
     const json_t *list = json_object_get(bridge->posted, "trouble");
-    must(json_is_array(list) && json_array_size(list) <= TROUBLES_MAX, "no list, or a long one");
+    must(json_is_array(list) && json_array_size(list) <= PROBLEMS_MAX, "no list, or a long one");
     must(json_array_size(json_object_get(bridge->posted, "cluster")) == 3, "a node is missing");
-    trouble_begin(&troubles, "a");
+    problem_list_init(&problems, "a");
     for (size_t i = 0; i < json_array_size(list); i++) {
-        trouble_add_json(&troubles, json_array_get(list, i), TROUBLE_WAIT_MS);
+        problem_add_json(&problems, json_array_get(list, i), PROBLEM_WAIT_MS);
     }
-    for (size_t i = 0; i < troubles.count; i++) {
-        trouble_write(&troubles.row[i], line);
+    for (size_t i = 0; i < problems.count; i++) {
+        problem_write(&problems.row[i], line);
         must(strpbrk(line, "\033\n\r") == NULL, "a control character");
     }
 }

@@ -77,13 +77,13 @@ static unsigned views_of(const struct settings *settings) {
 }
 
 static int show(struct snapshot *snapshot, const struct settings *settings) {
-    char trouble[1024] = "";
+    char problem[1024] = "";
     const enum bridge_result result = cluster_ask(settings, views_of(settings), settings->counter,
-                                                  snapshot, trouble, sizeof trouble);
+                                                  snapshot, problem, sizeof problem);
 
     /* The segment is shown anyway, unless only data of the bridge was requested. */
     if (result != BRIDGE_ANSWERED && (settings->from != NULL || settings->events)) {
-        fprintf(stderr, "shmstat: %s\n", trouble);
+        fprintf(stderr, "shmstat: %s\n", problem);
         return result == BRIDGE_REFUSED ? NOTHING : EX_UNAVAILABLE;
     }
     if (settings->counter != NULL && snapshot->counters == 0) {
@@ -94,7 +94,7 @@ static int show(struct snapshot *snapshot, const struct settings *settings) {
         return NOTHING;
     }
     if (settings->json ? !json_show(stdout, snapshot)
-                       : !tables_show(stdout, snapshot, views_of(settings), trouble)) {
+                       : !tables_show(stdout, snapshot, views_of(settings), problem)) {
         fprintf(stderr, "shmstat: out of memory, or standard output cannot be written\n");
         return EX_OSERR;
     }

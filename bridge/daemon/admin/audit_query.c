@@ -162,8 +162,8 @@ static struct standing judge_file(struct listing *listing, json_t *entry) {
     }
     if (!committed && (!contact || digest != daemon->configs.committed.digest)) {
         if (!contact || !listing->agreed) {
-            const bool known = contact || trouble_get(&daemon->status.problems, "files-differ",
-                                                      node, NULL) != NULL;
+            const bool known = contact || problem_list_find(&daemon->status.problems,
+                                                            "files-differ", node, NULL) != NULL;
             return stands("waiting", known ? "not all nodes have this file" : "no contact with ",
                           known ? "" : node);
         }

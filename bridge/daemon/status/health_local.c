@@ -32,13 +32,13 @@ static bool is_odd(const struct daemon *daemon, const struct member *member, uin
 }
 
 static void add_other_file(const struct daemon *daemon, struct member *member, uint64_t theirs,
-                           struct troubles *out) {
+                           struct problem_list *out) {
     const char *difference = daemon_files_compare(daemon, member, theirs);
     const char *version = daemon_member_version(daemon, member);
     const bool compared = *difference != '\0';
-    char cost[TROUBLE_PART_MAX];
-    const struct trouble_facts facts = {.kind = "files-differ",
-                                        .level = TROUBLE_WARNING,
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {.kind = "files-differ",
+                                        .level = PROBLEM_WARNING,
                                         .node = member->name,
                                         .since = daemon_wall_time(member->differs_since),
                                         .cost = cost,
@@ -47,12 +47,12 @@ static void add_other_file(const struct daemon *daemon, struct member *member, u
     (void)snprintf(cost, sizeof cost,
                    "%s%s%sno limit can rise, and no override can end, on any node",
                    compared ? "there: " : "", difference, compared ? "; " : "");
-    trouble_add(out, &facts, "%s %s", member->name,
+    problem_add(out, &facts, "%s %s", member->name,
                 *version != '\0' ? version : "has another file");
 }
 
 /* Members differ for a moment in each change, so wait for two sessions. */
-static void add_other_files(struct daemon *daemon, struct troubles *out) {
+static void add_other_files(struct daemon *daemon, struct problem_list *out) {
     daemon_each_member(daemon, member) {
         const uint64_t theirs = digest_of(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
@@ -64,42 +64,42 @@ static void add_other_files(struct daemon *daemon, struct troubles *out) {
 }
 
 /* Add a configuration that is not committed. */
-static void add_pending(struct daemon *daemon, struct troubles *out) {
+static void add_pending(struct daemon *daemon, struct problem_list *out) {
     const struct configs *configs = &daemon->configs;
     const char *who = daemon->status.waits_for;
     char changes[200];
-    char cost[TROUBLE_PART_MAX];
-    struct trouble_facts facts = {.kind = "pending", .node = "", .cost = cost};
+    char cost[PROBLEM_PART_MAX];
+    struct problem_facts facts = {.kind = "pending", .node = "", .cost = cost};
     const bool lasts = daemon_true_for(daemon, configs->pending.conf != NULL,
                                        &daemon->shown.pending_since, 2 * daemon->timers.session);
     if (!daemon->serving) {
         (void)snprintf(cost, sizeof cost, "it waits for %.200s",
                        *who != '\0' ? who : "the coordinator");
         facts =
-            (struct trouble_facts){.kind = "no-limits", .level = TROUBLE_CRITICAL, .cost = cost};
-        trouble_add(out, &facts, "mail is held back, because this new node has no limits yet");
+            (struct problem_facts){.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
+        problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
     } else if (lasts) {
         conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
         (void)snprintf(cost, sizeof cost, "%s; the %s of both limits applies; it waits for %.200s",
                        changes, daemon->status.raises ? "higher" : "lower",
                        *who != '\0' ? who : "the coordinator");
         facts.since = daemon_wall_time(daemon->shown.pending_since);
-        trouble_add(out, &facts, "a change is not committed");
+        problem_add(out, &facts, "a change is not committed");
     }
 }
 
-static void add_overrides(const struct status *status, struct troubles *out) {
+static void add_overrides(const struct status *status, struct problem_list *out) {
     for (size_t i = 0; i < status->overrides; i++) {
         const char *problem = status->override[i].without_effect;
         json_t *named = problem != NULL ? override_json(status->override[i].override) : NULL;
-        const struct trouble_facts facts = {.kind = "override-without-effect",
-                                            .level = TROUBLE_WARNING,
+        const struct problem_facts facts = {.kind = "override-without-effect",
+                                            .level = PROBLEM_WARNING,
                                             .node = "",
                                             .about = ask_text(named, "of"),
                                             .cost = problem,
                                             .advice = "put the limit into the file"};
         if (named != NULL) {
-            trouble_add(out, &facts, "the override of %s has no effect", facts.about);
+            problem_add(out, &facts, "the override of %s has no effect", facts.about);
         }
         json_decref(named);
     }
@@ -118,20 +118,20 @@ void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
     }
 }
 
-static void add_twin(struct daemon *daemon, struct troubles *out) {
+static void add_twin(struct daemon *daemon, struct problem_list *out) {
     struct net_twin twin;
     if (!net_find_twin(daemon->net, daemon->now, &twin)) {
         return;
     }
-    char cost[TROUBLE_PART_MAX];
-    const struct trouble_facts facts = {.kind = "twin",
-                                        .level = TROUBLE_WARNING,
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {.kind = "twin",
+                                        .level = PROBLEM_WARNING,
                                         .node = twin.name,
                                         .cost = "limits can be exceeded",
                                         .advice = "stop the mail server and the bridge of one"};
     (void)snprintf(cost, sizeof cost, "two machines are member %s, at %s and %s", twin.name,
                    twin.address[0], twin.address[1]);
-    trouble_add(out, &facts, "%s", cost);
+    problem_add(out, &facts, "%s", cost);
     if (log_rate_ok(&daemon->twin_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "member_twice", "member", twin.name, "reason", cost,
                   "note", "limits can be exceeded: stop the mail server and the bridge of one",
@@ -139,65 +139,65 @@ static void add_twin(struct daemon *daemon, struct troubles *out) {
     }
 }
 
-static void add_tables(const struct daemon *daemon, struct troubles *out) {
-    static const struct trouble_table overrides = {"overrides", "further ones are refused",
+static void add_tables(const struct daemon *daemon, struct problem_list *out) {
+    static const struct problem_table overrides = {"overrides", "further ones are refused",
                                                    "put them into the file, and clear them"};
-    static const struct trouble_table contended = {
+    static const struct problem_table contended = {
         "contended counters", "further ones get only this node's base share",
         "raise counters in [node], or count fewer names separately"};
-    trouble_add_table(out, &overrides, conf_overrides_count(&daemon->changes.now),
+    problem_add_table(out, &overrides, conf_overrides_count(&daemon->changes.now),
                       CONF_OVERRIDES_MAX);
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
-        trouble_add_table(out, &contended, daemon->keys_max, daemon->keys_max);
+        problem_add_table(out, &contended, daemon->keys_max, daemon->keys_max);
     }
 }
 
 /* Log all tables that are nearly full, once a minute. */
-static void log_tables(struct daemon *daemon, const struct troubles *troubles) {
-    if (trouble_get(troubles, TROUBLE_TABLE, NULL, NULL) == NULL ||
+static void log_tables(struct daemon *daemon, const struct problem_list *problems) {
+    if (problem_list_find(problems, PROBLEM_TABLE, NULL, NULL) == NULL ||
         !log_rate_ok(&daemon->table_rate, daemon->now, COMPLAIN_MS)) {
         return;
     }
-    for (size_t i = 0; i < troubles->count; i++) {
-        const struct trouble *row = &troubles->row[i];
-        if (strcmp(row->kind, TROUBLE_TABLE) == 0) {
+    for (size_t i = 0; i < problems->count; i++) {
+        const struct problem *row = &problems->row[i];
+        if (strcmp(row->kind, PROBLEM_TABLE) == 0) {
             log_event(daemon->log, LOG_LEVEL_WARNING, "table_full", "table", row->about, "reason",
                       row->cost, "note", row->advice, NULL);
         }
     }
 }
 
-static void add_member(struct daemon *daemon, struct troubles *out) {
+static void add_member(struct daemon *daemon, struct problem_list *out) {
     char error[1024];
-    const struct trouble_facts state = {.kind = "state", .level = TROUBLE_CRITICAL, .cost = error};
+    const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
     const bool none = daemon->serving && !daemon_in_session(daemon) &&
                       !conf_is_drained(&daemon->changes.now, daemon->conf->node);
     if (daemon_true_for(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
-        trouble_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
+        problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
     }
     daemon_state_error(daemon, error, sizeof error);
     if (*error != '\0') {
-        trouble_add(out, &state, "its state cannot be stored");
+        problem_add(out, &state, "its state cannot be stored");
     }
     add_other_files(daemon, out);
     add_pending(daemon, out);
     add_overrides(&daemon->status, out);
     add_tables(daemon, out);
     add_twin(daemon, out);
-    trouble_add_certificates(out, net_certificates_end(daemon->net));
+    problem_add_certificates(out, net_certificates_end(daemon->net));
 }
 
-void health_check_local(struct daemon *daemon, struct troubles *out) {
-    const struct trouble_facts refused = {.kind = "file-refused",
-                                          .level = TROUBLE_WARNING,
+void health_check_local(struct daemon *daemon, struct problem_list *out) {
+    const struct problem_facts refused = {.kind = "file-refused",
+                                          .level = PROBLEM_WARNING,
                                           .cost = daemon->last_good.refused,
                                           .advice = "the last good one applies; when it is right",
                                           .command = "slotshare reload"};
-    trouble_begin(out, daemon->conf->clustered ? daemon->conf->node : "");
+    problem_list_init(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);
-    daemon_trouble_add_quotas(daemon, out);
+    daemon_health_add_quotas(daemon, out);
     if (daemon->last_good.refused[0] != '\0') {
-        trouble_add(out, &refused, "the file is not loaded");
+        problem_add(out, &refused, "the file is not loaded");
     }
     if (daemon->conf->clustered) {
         add_member(daemon, out);

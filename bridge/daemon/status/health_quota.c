@@ -15,16 +15,16 @@ static struct short_text time_in(uint64_t ms) {
 }
 
 /* All members know these parts, so the entries are of the cluster. */
-static void add_set_aside(const struct daemon *daemon, struct troubles *out) {
+static void add_set_aside(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const uint64_t window = conf_rate_ms(conf_windows(committed).longest);
     struct core_notes notes;
-    char cost[TROUBLE_PART_MAX];
+    char cost[PROBLEM_PART_MAX];
     core_notes(daemon->core, daemon->now, &notes);
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
-        const struct trouble_facts facts = {.kind = "quota-set-aside",
-                                            .level = TROUBLE_WARNING,
+        const struct problem_facts facts = {.kind = "quota-set-aside",
+                                            .level = PROBLEM_WARNING,
                                             .node = "",
                                             .about = committed->quarantined[i],
                                             .cost = cost};
@@ -45,19 +45,19 @@ static void add_set_aside(const struct daemon *daemon, struct troubles *out) {
         } else {
             continue;
         }
-        trouble_add(out, &facts, "the part of %s in each quota is set aside",
+        problem_add(out, &facts, "the part of %s in each quota is set aside",
                     committed->quarantined[i]);
     }
 }
 
-static void add_assumed(const struct daemon *daemon, uint64_t window, struct troubles *out) {
+static void add_assumed(const struct daemon *daemon, uint64_t window, struct problem_list *out) {
     const struct control_assumed *assumed = &daemon->checkpoint.assumed;
     const int64_t ended = (int64_t)daemon->now - (int64_t)window;
-    char cost[TROUBLE_PART_MAX];
-    struct trouble_facts facts = {
+    char cost[PROBLEM_PART_MAX];
+    struct problem_facts facts = {
         .kind = "quota-assumed",
         .about = "state",
-        .level = TROUBLE_WARNING,
+        .level = PROBLEM_WARNING,
         .cost = cost,
         .advice = "keep the directory `state` on a disk that outlives the host"};
     if (checkpoint_assumes_base_shares(daemon)) {
@@ -65,20 +65,20 @@ static void add_assumed(const struct daemon *daemon, uint64_t window, struct tro
             cost, sizeof cost,
             "all that it could have sent under each quota counts as sent, until %s at most",
             time_in((uint64_t)(assumed->base_shares_since - ended)).text);
-        trouble_add(out, &facts, "its state was lost");
+        problem_add(out, &facts, "its state was lost");
     }
     if (assumed->unlisted && assumed->unlisted_since > ended) {
-        facts = (struct trouble_facts){.kind = "quota-assumed", .about = "crash", .cost = cost};
+        facts = (struct problem_facts){.kind = "quota-assumed", .about = "crash", .cost = cost};
         (void)snprintf(cost, sizeof cost,
                        "what it had stored in advance, about 2%% of each quota, counts as sent "
                        "until %s at most",
                        time_in((uint64_t)(assumed->unlisted_since - ended)).text);
-        trouble_add(out, &facts, "its bridge did not stop in order before the last boot");
+        problem_add(out, &facts, "its bridge did not stop in order before the last boot");
     }
 }
 
-static void add_volatile(struct daemon *daemon, struct troubles *out) {
-    const struct trouble_facts facts = {
+static void add_volatile(struct daemon *daemon, struct problem_list *out) {
+    const struct problem_facts facts = {
         .kind = "state-in-memory",
         .cost = "after a boot, this host does not know what it has sent under its quotas",
         .advice = "set state in [node] to a directory on a disk"};
@@ -87,7 +87,7 @@ static void add_volatile(struct daemon *daemon, struct troubles *out) {
         (system.f_type != TMPFS_MAGIC && (uint32_t)system.f_type != RAMFS_MAGIC)) {
         return;
     }
-    trouble_add(out, &facts, "its state is on a file system that a boot empties");
+    problem_add(out, &facts, "its state is on a file system that a boot empties");
     if (!daemon->checkpoint.warned) {
         daemon->checkpoint.warned = true;
         log_event(daemon->log, LOG_LEVEL_WARNING, "state_in_memory", "state", daemon->conf->state,
@@ -95,19 +95,19 @@ static void add_volatile(struct daemon *daemon, struct troubles *out) {
     }
 }
 
-void daemon_trouble_add_quotas(struct daemon *daemon, struct troubles *out) {
+void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
     if (!daemon->serving || checkpoint->window == 0) {
         return;
     }
     const struct ruleset rules = control_rules(daemon->control);
     if (checkpoint->failed_since != 0) {
-        const struct trouble_facts facts = {.kind = "state",
+        const struct problem_facts facts = {.kind = "state",
                                             .about = "quotas",
-                                            .level = TROUBLE_CRITICAL,
+                                            .level = PROBLEM_CRITICAL,
                                             .since = daemon_wall_time(checkpoint->failed_since),
                                             .cost = checkpoint->error};
-        trouble_add(out, &facts,
+        problem_add(out, &facts,
                     "mail under quotas is held back, because their usage cannot be stored");
     }
     add_volatile(daemon, out);

@@ -33,7 +33,7 @@ void reports_usage(const struct member *member, struct reported_usage *out) {
 
 /* If several nodes report a problem, its text is that of the one that receives from most members,
  * because its sums are complete. */
-void reports_add_problems(const struct status *status, struct troubles *out) {
+void reports_add_problems(const struct status *status, struct problem_list *out) {
     for (size_t unheard = 0; unheard < CORE_MEMBERS_MAX; unheard++) {
         for (size_t i = 0; i < status->listed_count; i++) {
             const json_t *report = status->listed[i]->member->report;
@@ -41,7 +41,7 @@ void reports_add_problems(const struct status *status, struct troubles *out) {
             size_t j;
             json_t *entry;
             json_array_foreach(next ? json_object_get(report, "trouble") : NULL, j, entry) {
-                trouble_add_json(out, entry, TROUBLE_WAIT_MS);
+                problem_add_json(out, entry, PROBLEM_WAIT_MS);
             }
         }
     }
@@ -76,7 +76,7 @@ static json_t *own_report(const struct daemon *daemon) {
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
             return json_pack("{s:o, s:o, s:b, s:i, s:i}", "trouble",
-                             trouble_list_json(&status->local, false), "unheard",
+                             problems_json_with(&status->local, false), "unheard",
                              silent_members_json(daemon), "session", each->session, "connections",
                              each->usage.in_use, "wants", each->usage.wants);
         }
@@ -135,7 +135,7 @@ void reports_receive(struct daemon *daemon, const struct member *from, const cha
     daemon_each_member(daemon, member) {
         json_t *report = json_object_get(all, member->name);
         if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
-            json_array_size(json_object_get(report, "trouble")) <= TROUBLES_MAX &&
+            json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX &&
             (member == from || reports_silence(self, member).lasts)) {
             set_report(member, json_incref(report), daemon->now);
         }

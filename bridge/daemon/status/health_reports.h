@@ -32,7 +32,7 @@ struct reported_usage {
 void reports_usage(const struct member *member, struct reported_usage *out);
 
 /** Add the problems that the listed members report. */
-void reports_add_problems(const struct status *status, struct troubles *out);
+void reports_add_problems(const struct status *status, struct problem_list *out);
 
 /** After a node has stopped, all others report its silence within this time. */
 enum { REPORTS_DELAY_MS = 5000 };

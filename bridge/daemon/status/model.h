@@ -86,8 +86,8 @@ struct status {
     bool raises;          /**< higher limits of the pending configuration apply already */
     char waits_for[1024]; /**< the members that delay its commit, with reasons; "": none */
 
-    struct troubles local;    /**< the problems of this node */
-    struct troubles problems; /**< those of the whole cluster */
+    struct problem_list local;    /**< the problems of this node */
+    struct problem_list problems; /**< those of the whole cluster */
 };
 
 /** Bring daemon->status up to date, except for its problems. This changes nothing else. */

@@ -34,7 +34,7 @@ static void write_status_file(struct daemon *daemon) {
     for (size_t i = 0; i < status->listed_count; i++) {
         (void)json_array_append_new(nodes, node_json(status, status->listed[i]));
     }
-    json_t *file = json_pack("{s:o, s:o*}", "trouble", trouble_list_json(&status->problems, false),
+    json_t *file = json_pack("{s:o, s:o*}", "trouble", problems_json_with(&status->problems, false),
                              "cluster", nodes);
     if (!json_equal(file, daemon->posted)) {
         const bool written =
@@ -48,10 +48,10 @@ static void write_status_file(struct daemon *daemon) {
 /* ---- problems ---- */
 
 /* Give each new problem the present time, and each old one the time that it had. */
-static void date_problems(struct troubles *found, const struct troubles *before) {
-    for (struct trouble *row = found->row; row < found->row + found->count; row++) {
-        if (row->since == 0 && row->level > TROUBLE_NOTE && strcmp(row->kind, "certificate") != 0) {
-            const struct trouble *old = trouble_get(before, row->kind, row->node, row->about);
+static void date_problems(struct problem_list *found, const struct problem_list *before) {
+    for (struct problem *row = found->row; row < found->row + found->count; row++) {
+        if (row->since == 0 && row->level > PROBLEM_NOTE && strcmp(row->kind, "certificate") != 0) {
+            const struct problem *old = problem_list_find(before, row->kind, row->node, row->about);
             row->since = old != NULL && old->since != 0 ? old->since : time(NULL);
         }
     }
@@ -60,11 +60,11 @@ static void date_problems(struct troubles *found, const struct troubles *before)
 void status_publish(struct daemon *daemon) {
     struct status *status = &daemon->status;
     struct member *self = daemon_member(daemon, daemon->self);
-    struct troubles found;
+    struct problem_list found;
     status_refresh(daemon);
     health_check_local(daemon, &found);
     date_problems(&found, &status->local);
-    trouble_copy(&status->local, &found);
+    problem_copy(&status->local, &found);
     if (self != NULL && daemon->conf->clustered && daemon->serving) {
         reports_update(daemon, self);
         status_judge_members(daemon);
@@ -72,7 +72,7 @@ void status_publish(struct daemon *daemon) {
     if (status->listed_count > 0) {
         health_check_cluster(daemon, &status->problems);
     } else {
-        trouble_copy(&status->problems, &status->local);
+        problem_copy(&status->problems, &status->local);
     }
     sampler_set_cluster_problems(daemon->sampler, &status->problems);
     write_status_file(daemon);

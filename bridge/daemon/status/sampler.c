@@ -20,10 +20,10 @@ struct sampler {
     struct repeat repeat;
     struct source source;
     struct snapshot snapshot;
-    struct troubles found;
+    struct problem_list found;
     int64_t history_due;
     pthread_mutex_t lock; /* guards what follows. What is above belongs to the thread */
-    struct troubles latest, cluster;
+    struct problem_list latest, cluster;
 };
 
 static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
@@ -32,7 +32,7 @@ static void add_to_history(const struct slotshare_counter_stat *stat, void *hist
 
 /* Read the segment. history: NULL: it gets no sample this time. @return as snapshot_read() */
 static int scan(struct sampler *sampler, struct week *history) {
-    struct snapshot_choice choice = {.trouble = true, .most = COUNTERS_MAX};
+    struct snapshot_choice choice = {.problem = true, .most = COUNTERS_MAX};
     struct slotshare_segment_stat stat;
     if (history == NULL || source_stat(&sampler->source, &stat) != SLOTSHARE_OK) {
         return snapshot_read(&sampler->source, &choice, &sampler->snapshot);
@@ -40,7 +40,7 @@ static int scan(struct sampler *sampler, struct week *history) {
     choice.visit = add_to_history;
     choice.arg = history;
     (void)pthread_mutex_lock(&sampler->lock);
-    trouble_copy(&sampler->found, &sampler->cluster);
+    problem_copy(&sampler->found, &sampler->cluster);
     (void)pthread_mutex_unlock(&sampler->lock);
     week_sample_begin(history, &sampler->found);
     const int result = snapshot_read(&sampler->source, &choice, &sampler->snapshot);
@@ -58,13 +58,13 @@ static void sample(void *arg) {
     if (scan(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
         snapshot->without_slot = lookout_read(sampler->of.lookout);
-        trouble_begin(&sampler->found, stat->clustered ? stat->node : "");
-        trouble_add_segment(snapshot, TROUBLE_WAIT_MS, &sampler->found);
+        problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
+        problem_add_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
     } else {
-        trouble_begin(&sampler->found, "");
+        problem_list_init(&sampler->found, "");
     }
     (void)pthread_mutex_lock(&sampler->lock);
-    trouble_copy(&sampler->latest, &sampler->found);
+    problem_copy(&sampler->latest, &sampler->found);
     (void)pthread_mutex_unlock(&sampler->lock);
     if (due) {
         web_sample(sampler->of.web);
@@ -86,18 +86,18 @@ struct sampler *sampler_start(const struct sampler_options *options) {
     return sampler;
 }
 
-void sampler_get_problems(struct sampler *sampler, struct troubles *out) {
+void sampler_get_problems(struct sampler *sampler, struct problem_list *out) {
     if (sampler != NULL) {
         (void)pthread_mutex_lock(&sampler->lock);
-        trouble_copy(out, &sampler->latest);
+        problem_copy(out, &sampler->latest);
         (void)pthread_mutex_unlock(&sampler->lock);
     }
 }
 
-void sampler_set_cluster_problems(struct sampler *sampler, const struct troubles *problems) {
+void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems) {
     if (sampler != NULL) {
         (void)pthread_mutex_lock(&sampler->lock);
-        trouble_copy(&sampler->cluster, problems);
+        problem_copy(&sampler->cluster, problems);
         (void)pthread_mutex_unlock(&sampler->lock);
     }
 }

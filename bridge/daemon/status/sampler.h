@@ -26,7 +26,7 @@ struct sampler *sampler_start(const struct sampler_options *options);
 
 /** Replace the entries of a list by the problems that the last pass has found. sampler: NULL: do
  * nothing */
-void sampler_get_problems(struct sampler *sampler, struct troubles *out);
+void sampler_get_problems(struct sampler *sampler, struct problem_list *out);
 
 /** Tell the history for which limits mail waits on any node. sampler: NULL: do nothing */
-void sampler_set_cluster_problems(struct sampler *sampler, const struct troubles *problems);
+void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems);

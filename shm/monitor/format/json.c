@@ -49,14 +49,14 @@ json_t *json_rows(const struct snapshot *snapshot, enum view_name name) {
 }
 
 json_t *json_of(const struct snapshot *snapshot) {
-    struct troubles troubles;
+    struct problem_list problems;
 
-    trouble_find(snapshot, TROUBLE_WAIT_MS, &troubles);
+    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     json_t *root =
         json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}", "format", JSON_FORMAT, "time_ms",
                   (json_int_t)clock_of(CLOCK_REALTIME), "damaged", (int)snapshot->damaged,
                   "answered", (int)snapshot->answered, "idle", (json_int_t)snapshot->idle,
-                  "trouble", trouble_json(&troubles), "blocked", json_rows(snapshot, VIEW_BLOCKED),
+                  "trouble", problems_json(&problems), "blocked", json_rows(snapshot, VIEW_BLOCKED),
                   "segment", object(view_get(VIEW_SEGMENT), &snapshot->segment));
     json_t *cluster = json_object_get(snapshot->bulletin, "cluster");
     (void)json_object_set_new(root, "cluster",

@@ -54,7 +54,7 @@ static const struct metric {
 };
 enum { METRICS = sizeof metrics / sizeof *metrics };
 
-#define TROUBLE_HELP "Age of each entry in the list of what is wrong in the whole cluster"
+#define PROBLEM_HELP "Age of each entry in the list of what is wrong in the whole cluster"
 
 /* Write the help of a column as a sentence, without what is said about its special values. */
 static const char *describe(const struct metric *metric, char out[128]) {
@@ -137,19 +137,20 @@ static void write_info(FILE *out, enum metrics_format format,
     fputs("} 1\n", out);
 }
 
-static void write_trouble(FILE *out, enum metrics_format format, const struct snapshot *snapshot) {
-    struct troubles troubles;
-    trouble_find(snapshot, TROUBLE_WAIT_MS, &troubles);
-    metrics_write_head(out, format, "trouble_seconds", TROUBLE_HELP);
-    for (const struct trouble *row = troubles.row; row < troubles.row + troubles.count; row++) {
+static void write_problem(FILE *out, enum metrics_format format, const struct snapshot *snapshot) {
+    struct problem_list problems;
+    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
+    metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
+    for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
         /* An alert begins again when a label changes, so leave out the address of the moment. */
         const char *command = strcmp(row->kind, "without-slot") == 0 && row->command[0] != '\0'
                                   ? "ignore_connections_to = ADDRESS"
                                   : row->command;
-        const char *const label[][2] = {{"kind", row->kind},   {"level", trouble_word(row->level)},
-                                        {"member", row->node}, {"about", row->about},
-                                        {"what", row->what},   {"advice", row->advice},
-                                        {"command", command}};
+        const char *const label[][2] = {
+            {"kind", row->kind},   {"level", problem_level_name(row->level)},
+            {"member", row->node}, {"about", row->about},
+            {"what", row->what},   {"advice", row->advice},
+            {"command", command}};
         const int64_t age = row->since != 0 ? time(NULL) - row->since : 0;
         for (size_t i = 0; i < sizeof label / sizeof *label; i++) {
             fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",", label[i][0]);
@@ -171,7 +172,7 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
             write_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
         }
     }
-    write_trouble(out, format, snapshot);
+    write_problem(out, format, snapshot);
     metrics_write_head(out, format, "counters_left_out", "Counters that are not shown here");
     fprintf(out, "slotshare_counters_left_out %zu\n", snapshot->left_out);
 }
@@ -192,5 +193,5 @@ void metrics_describe(FILE *out) {
     for (size_t i = 0; i < METRICS; i++) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name, describe(&metrics[i], help));
     }
-    fputs("  slotshare_trouble_seconds\n      " TROUBLE_HELP "\n", out);
+    fputs("  slotshare_trouble_seconds\n      " PROBLEM_HELP "\n", out);
 }

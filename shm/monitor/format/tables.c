@@ -50,39 +50,39 @@ static void show_waits(FILE *out, const struct snapshot *snapshot) {
 }
 
 /* On a terminal, break lines between words, and keep the command whole on a line of its own. */
-static void show_wrapped(FILE *out, const char *label, const struct trouble *trouble, int columns) {
+static void show_wrapped(FILE *out, const char *label, const struct problem *problem, int columns) {
     enum { INDENT = 2 };
-    struct trouble words = *trouble;
-    char line[TROUBLE_TEXT_MAX];
-    char text[TROUBLE_TEXT_MAX + 16];
+    struct problem words = *problem;
+    char line[PROBLEM_TEXT_MAX];
+    char text[PROBLEM_TEXT_MAX + 16];
     words.command[0] = '\0';
-    trouble_write(&words, line);
+    problem_write(&words, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
-                   trouble->command[0] != '\0' ? ":" : "");
+                   problem->command[0] != '\0' ? ":" : "");
     text_wrap(out, text, columns, 0, INDENT);
-    if (trouble->command[0] != '\0') {
-        memcpy(words.command, trouble->command, sizeof words.command);
+    if (problem->command[0] != '\0') {
+        memcpy(words.command, problem->command, sizeof words.command);
         fprintf(out, "%*s%s\n", 2 * INDENT, "", text_make_printable(words.command));
     }
 }
 
-void tables_show_trouble(FILE *out, const struct troubles *troubles) {
+void tables_show_problem(FILE *out, const struct problem_list *problems) {
     static const char *const labels[] = {"note", "WARNING", "CRITICAL"};
     const int columns = text_columns(out);
-    char text[TROUBLE_TEXT_MAX];
+    char text[PROBLEM_TEXT_MAX];
 
-    for (size_t i = 0; i < troubles->count; i++) {
-        trouble_write(&troubles->row[i], text);
+    for (size_t i = 0; i < problems->count; i++) {
+        problem_write(&problems->row[i], text);
         if (columns > 0) {
-            show_wrapped(out, labels[troubles->row[i].level], &troubles->row[i], columns);
+            show_wrapped(out, labels[problems->row[i].level], &problems->row[i], columns);
         } else {
-            fprintf(out, "%-12s %s\n", labels[troubles->row[i].level], text);
+            fprintf(out, "%-12s %s\n", labels[problems->row[i].level], text);
         }
     }
 }
 
 bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
-                       const char *trouble) {
+                       const char *problem) {
     bool good = true;
 
     for (int name = 0; name < VIEWS && good; name++) {
@@ -91,8 +91,8 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
             continue;
         }
         good = is_unknown || show_view(out, snapshot, (enum view_name)name);
-        if (is_unknown && trouble[0] != '\0' && snapshot->segment.stat.clustered) {
-            fprintf(out, "\nnodes are not known: %s\n", trouble);
+        if (is_unknown && problem[0] != '\0' && snapshot->segment.stat.clustered) {
+            fprintf(out, "\nnodes are not known: %s\n", problem);
         }
         if (name == VIEW_COUNTERS && snapshot->idle > 0) {
             fprintf(out, "(%zu idle; --idle shows %s)\n", snapshot->idle,
@@ -105,15 +105,15 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
     return good;
 }
 
-bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *trouble) {
+bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *problem) {
     struct view_facts facts;
-    struct troubles troubles;
+    struct problem_list problems;
 
-    trouble_find(snapshot, TROUBLE_WAIT_MS, &troubles);
-    tables_show_trouble(out, &troubles);
+    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
+    tables_show_problem(out, &problems);
     view_facts(snapshot, &facts);
     for (size_t i = 0; i < facts.count; i++) {
         fprintf(out, "%-12s %s\n", facts.fact[i].label, facts.fact[i].text);
     }
-    return tables_show_views(out, snapshot, views, trouble);
+    return tables_show_views(out, snapshot, views, problem);
 }

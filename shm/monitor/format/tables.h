@@ -13,14 +13,14 @@
  * Print trouble, the facts about the segment, then tables.
  * @param views    the tables, as bits 1U << VIEW_COUNTERS and so on; members and nodes only if
  *               there are any
- * @param trouble  why the bridge has not answered; "": it has, or was not asked
+ * @param problem  why the bridge has not answered; "": it has, or was not asked
  * @return false: out of memory
  */
-bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *trouble);
+bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, const char *problem);
 
 /** Print only the tables, as tables_show() does. */
 bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
-                       const char *trouble);
+                       const char *problem);
 
 /** Print one line for each trouble. */
-void tables_show_trouble(FILE *out, const struct troubles *troubles);
+void tables_show_problem(FILE *out, const struct problem_list *problems);

@@ -20,7 +20,7 @@ static int64_t time_before(int64_t ms) {
 
 /* ---- limits ---- */
 
-int trouble_by_need(const void *one, const void *other) {
+int compare_counters_by_urgency(const void *one, const void *other) {
     const struct counter_row *a = one, *b = other;
     if (a->stat.longest_wait_ms != b->stat.longest_wait_ms) {
         return a->stat.longest_wait_ms > b->stat.longest_wait_ms ? -1 : 1;
@@ -34,8 +34,8 @@ int trouble_by_need(const void *one, const void *other) {
     return snapshot_by_use(one, other);
 }
 
-void trouble_write_kept(const json_t *bulletin, int unused, int reserve, unsigned seconds,
-                        char *out, size_t size) {
+void problem_write_reserved_for_down(const json_t *bulletin, int unused, int reserve,
+                                     unsigned seconds, char *out, size_t size) {
     const char *name = "";
     int64_t down = 0;
     size_t i;
@@ -57,7 +57,7 @@ void trouble_write_kept(const json_t *bulletin, int unused, int reserve, unsigne
     }
 }
 
-void trouble_write_next(FILE *out, int64_t retry_ms, int unused) {
+void problem_write_next_admission(FILE *out, int64_t retry_ms, int unused) {
     fprintf(out, "; the next can begin %s%s", text_ahead(retry_ms).text,
             unused > 0 ? ", unless another node has some left" : "");
 }
@@ -65,7 +65,7 @@ void trouble_write_next(FILE *out, int64_t retry_ms, int unused) {
 /* Write "5 of 5 in use, override until 07:38". */
 static void write_limit(FILE *out, const struct snapshot *snapshot, const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
-    char kept[TROUBLE_PART_MAX];
+    char kept[PROBLEM_PART_MAX];
     if (row->closed) {
         fputs(row->cause_text, out);
     } else if (stat->limit == 0) {
@@ -84,8 +84,8 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
     if (row->held_since == 0 || stat->limit <= 0) {
         return;
     }
-    trouble_write_kept(snapshot->bulletin, stat->limit - stat->cluster_in_use, stat->reserve,
-                       stat->seconds, kept, sizeof kept);
+    problem_write_reserved_for_down(snapshot->bulletin, stat->limit - stat->cluster_in_use,
+                                    stat->reserve, stat->seconds, kept, sizeof kept);
     fputs(kept, out);
     if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
         fprintf(out, ", and %s ", snapshot->segment.stat.node);
@@ -96,33 +96,33 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
         }
     }
     if (row->retry_ms > 0) {
-        trouble_write_next(out, row->retry_ms, stat->limit - stat->cluster_in_use);
+        problem_write_next_admission(out, row->retry_ms, stat->limit - stat->cluster_in_use);
     }
 }
 
-void trouble_add_override(struct troubles *out, const char *counter, const char *cost) {
-    const struct trouble_facts facts = {.kind = TROUBLE_OVERRIDE,
+void problem_add_override(struct problem_list *out, const char *counter, const char *cost) {
+    const struct problem_facts facts = {.kind = PROBLEM_OVERRIDE,
                                         .node = "",
                                         .about = counter,
                                         .cost = cost,
                                         .advice = "who",
                                         .command = "slotshare override list"};
-    trouble_add(out, &facts, "%s has another limit than in the file", counter);
+    problem_add(out, &facts, "%s has another limit than in the file", counter);
 }
 
 static void add_limit(const struct snapshot *snapshot, const struct counter_row *row,
-                      int64_t wait_ms, struct troubles *out) {
+                      int64_t wait_ms, struct problem_list *out) {
     const char *name = row->stat.name;
-    char cost[TROUBLE_PART_MAX] = "";
-    char command[TROUBLE_PART_MAX] = "";
-    struct trouble_facts facts = {.node = "", .about = name, .cost = cost, .command = command};
+    char cost[PROBLEM_PART_MAX] = "";
+    char command[PROBLEM_PART_MAX] = "";
+    struct problem_facts facts = {.node = "", .about = name, .cost = cost, .command = command};
     FILE *text = fmemopen(cost, sizeof cost - 1, "w");
     if (text != NULL) {
         write_limit(text, snapshot, row);
         (void)fclose(text);
     }
     if (row->held_since == 0) {
-        trouble_add_override(out, name, cost);
+        problem_add_override(out, name, cost);
         return;
     }
     text = fmemopen(command, sizeof command - 1, "w");
@@ -132,153 +132,153 @@ static void add_limit(const struct snapshot *snapshot, const struct counter_row 
         (void)fclose(text);
     }
     facts.advice = "why";
-    facts.kind = TROUBLE_WAITS;
+    facts.kind = PROBLEM_WAITS;
     facts.since = row->held_since;
     facts.closed = row->closed;
     /* A wait for the hours of a limit is no reason for a warning. */
     facts.wait_ms = row->stat.longest_wait_ms > 0 && !row->closed ? row->stat.longest_wait_ms : 0;
-    facts.level = facts.wait_ms > wait_ms ? TROUBLE_WARNING : TROUBLE_NOTE;
-    trouble_add(out, &facts, "%s: mail waits", name);
+    facts.level = facts.wait_ms > wait_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
+    problem_add(out, &facts, "%s: mail waits", name);
 }
 
 /* ---- this node ---- */
 
-void trouble_add_certificates(struct troubles *out, int64_t end) {
+void problem_add_certificates(struct problem_list *out, int64_t end) {
     const int64_t left = end - time(NULL);
-    struct trouble_facts facts = {.kind = "certificate",
-                                  .level = left <= 0 ? TROUBLE_CRITICAL : TROUBLE_WARNING,
-                                  .since = left <= 0 ? end : end - TROUBLE_RENEW_S,
+    struct problem_facts facts = {.kind = "certificate",
+                                  .level = left <= 0 ? PROBLEM_CRITICAL : PROBLEM_WARNING,
+                                  .since = left <= 0 ? end : end - PROBLEM_RENEW_S,
                                   .cost = "without it, members cannot connect again",
                                   .advice = "make a new one, with slotshare pki or your own CA; "
                                             "after slotshare init or join",
                                   .command = "slotshare enroll --renew"};
     if (end != 0 && left <= 0) {
-        trouble_add(out, &facts, "its certificate or that of its CA is expired");
-    } else if (end != 0 && left < TROUBLE_RENEW_S) {
+        problem_add(out, &facts, "its certificate or that of its CA is expired");
+    } else if (end != 0 && left < PROBLEM_RENEW_S) {
         facts.since = 0;
-        trouble_add(out, &facts, "its certificate or that of its CA expires in %" PRId64 " days",
+        problem_add(out, &facts, "its certificate or that of its CA expires in %" PRId64 " days",
                     left / DAY_S);
     }
 }
 
-void trouble_add_no_session(struct troubles *out, int64_t since) {
-    const struct trouble_facts facts = {
+void problem_add_no_session(struct problem_list *out, int64_t since) {
+    const struct problem_facts facts = {
         .kind = "no-session",
-        .level = TROUBLE_WARNING,
+        .level = PROBLEM_WARNING,
         .since = since,
         .cost = "it keeps to its reserves",
         .advice = "it needs a coordinator, and that needs a majority of the members"};
-    trouble_add(out, &facts, "no session");
+    problem_add(out, &facts, "no session");
 }
 
-void trouble_add_table(struct troubles *out, const struct trouble_table *table, uint32_t used,
+void problem_add_table(struct problem_list *out, const struct problem_table *table, uint32_t used,
                        uint32_t max) {
-    char cost[TROUBLE_PART_MAX];
-    const struct trouble_facts facts = {.kind = TROUBLE_TABLE,
-                                        .level = TROUBLE_WARNING,
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {.kind = PROBLEM_TABLE,
+                                        .level = PROBLEM_WARNING,
                                         .about = table->name,
                                         .cost = cost,
                                         .advice = table->advice};
     if (max > 0 && (uint64_t)used * 100 >= (uint64_t)max * FULL_PERCENT) {
         (void)snprintf(cost, sizeof cost, "%u of %u in use; when it is full, %s", used, max,
                        table->when_full);
-        trouble_add(out, &facts, "the table of %s is nearly full", table->name);
+        problem_add(out, &facts, "the table of %s is nearly full", table->name);
     }
 }
 
 /* Sizes belong to the segment. */
 #define NEXT_BOOT ", which takes effect at the next boot"
 
-static const struct trouble_table slots = {"slots", "further connections wait",
+static const struct problem_table slots = {"slots", "further connections wait",
                                            "raise slots in [node]" NEXT_BOOT};
-static const struct trouble_table owners = {"owners", "the mail of further processes waits",
+static const struct problem_table owners = {"owners", "the mail of further processes waits",
                                             "raise owners in [node]" NEXT_BOOT};
-static const struct trouble_table counters = {"counters", "mail to further receivers waits",
+static const struct problem_table counters = {"counters", "mail to further receivers waits",
                                               "raise counters_max in [node]" NEXT_BOOT};
-static const struct trouble_table throttles = {
+static const struct problem_table throttles = {
     "lowerings", "replies lower no further counter",
     "put the limits of 'slotshare override list' into the file, and clear them"};
 
-static void add_tables(const struct snapshot *snapshot, struct troubles *out) {
+static void add_tables(const struct snapshot *snapshot, struct problem_list *out) {
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-    struct trouble_facts facts = {.kind = "segment",
-                                  .level = snapshot->apart ? TROUBLE_WARNING : TROUBLE_CRITICAL};
+    struct problem_facts facts = {.kind = "segment",
+                                  .level = snapshot->apart ? PROBLEM_WARNING : PROBLEM_CRITICAL};
     if (snapshot->problem[0] != '\0') {
         facts.cost = snapshot->problem;
-        trouble_add(out, &facts, "the segment needs an operator");
+        problem_add(out, &facts, "the segment needs an operator");
     }
     if (snapshot->damaged) {
-        facts = (struct trouble_facts){.kind = "segment",
-                                       .level = TROUBLE_CRITICAL,
+        facts = (struct problem_facts){.kind = "segment",
+                                       .level = PROBLEM_CRITICAL,
                                        .about = "damaged",
                                        .cost = "some entries are left out",
                                        .command = "shmstat verify"};
-        trouble_add(out, &facts, "the segment is damaged");
+        problem_add(out, &facts, "the segment is damaged");
     }
-    trouble_add_table(out, &slots, stat->slots_used, stat->slots_max);
-    trouble_add_table(out, &owners, stat->owners_used, stat->owners_max);
-    trouble_add_table(out, &counters, stat->counters_used, stat->counters_max);
-    trouble_add_table(out, &throttles, snapshot->lowered, THROTTLES_MAX);
+    problem_add_table(out, &slots, stat->slots_used, stat->slots_max);
+    problem_add_table(out, &owners, stat->owners_used, stat->owners_max);
+    problem_add_table(out, &counters, stat->counters_used, stat->counters_max);
+    problem_add_table(out, &throttles, snapshot->lowered, THROTTLES_MAX);
     if (snapshot->blocked_count >= BLOCKED) {
-        facts = (struct trouble_facts){.kind = TROUBLE_TABLE,
-                                       .level = TROUBLE_WARNING,
+        facts = (struct problem_facts){.kind = PROBLEM_TABLE,
+                                       .level = PROBLEM_WARNING,
                                        .about = "blocked",
                                        .cost = "only those that replied last are listed",
                                        .advice = "the log of the mail server has all"};
-        trouble_add(out, &facts, "the table of receivers that block this host is full");
+        problem_add(out, &facts, "the table of receivers that block this host is full");
     }
 }
 
-static void add_blocked(const struct snapshot *snapshot, struct troubles *out) {
+static void add_blocked(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->blocked_count; i++) {
         const struct slotshare_blocked_stat *blocked = &snapshot->blocked[i];
-        const struct trouble_facts facts = {
+        const struct problem_facts facts = {
             .kind = "blocked",
-            .level = TROUBLE_WARNING,
+            .level = PROBLEM_WARNING,
             .about = blocked->receiver,
             .since = time_before((int64_t)blocked->age_ms),
             .cost = blocked->reply,
             .advice = "no limit helps: ask the receiver, or send from another address"};
-        trouble_add(out, &facts, "%s blocks this host", blocked->receiver);
+        problem_add(out, &facts, "%s blocks this host", blocked->receiver);
     }
 }
 
-static void add_without_slot(const json_t *found, struct troubles *out) {
+static void add_without_slot(const json_t *found, struct problem_list *out) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     const char *address = json_string_value(json_array_get(json_object_get(first, "to"), 0));
     const int count = without_slot_count(found);
     char holders[400];
-    char cost[TROUBLE_PART_MAX];
+    char cost[PROBLEM_PART_MAX];
     char command[128];
-    struct trouble_facts facts = {.kind = "without-slot", .cost = ask_text(found, "unknown")};
+    struct problem_facts facts = {.kind = "without-slot", .cost = ask_text(found, "unknown")};
     if (*facts.cost != '\0') {
-        trouble_add(out, &facts, "connections without a slot are unknown");
+        problem_add(out, &facts, "connections without a slot are unknown");
     } else if (count > 0) {
         without_slot_print_holders(found, holders, sizeof holders);
         (void)snprintf(cost, sizeof cost, "%d connection%s no slot, so limits can be exceeded: %s",
                        count, count == 1 ? " has" : "s have", holders);
         (void)snprintf(command, sizeof command, "ignore_connections_to = %s",
                        address != NULL ? address : "ADDRESS");
-        facts.level = TROUBLE_WARNING;
+        facts.level = PROBLEM_WARNING;
         facts.cost = cost;
         facts.advice = "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
                        "enable slotshare-gate; if that is no receiver, add to [node]";
         facts.command = command;
-        trouble_add(out, &facts, "a program does not ask for slots");
+        problem_add(out, &facts, "a program does not ask for slots");
     }
 }
 
 /* Add slots without a connection. A mail server that sends through a proxy has these for a while,
  * so warn only of those that are stuck while mail waits. */
-static void add_idle(const json_t *found, struct troubles *out) {
+static void add_idle(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
     const int64_t count = ask_number(idle, "count");
-    const bool waits = trouble_get(out, TROUBLE_WAITS, NULL, NULL) != NULL;
+    const bool waits = problem_list_find(out, PROBLEM_WAITS, NULL, NULL) != NULL;
     char holders[400];
-    char cost[TROUBLE_PART_MAX];
-    const struct trouble_facts facts = {
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {
         .kind = "idle-slots",
-        .level = waits && ask_is(idle, "stuck") ? TROUBLE_WARNING : TROUBLE_NOTE,
+        .level = waits && ask_is(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
         .since = ask_number(idle, "since"),
         .cost = cost,
         .advice = "restart the program if it hangs; its slots, on that node",
@@ -287,11 +287,12 @@ static void add_idle(const json_t *found, struct troubles *out) {
         without_slot_print_holders(idle, holders, sizeof holders);
         (void)snprintf(cost, sizeof cost, "no other mail can use %" PRId64 " of them: %s", count,
                        holders);
-        trouble_add(out, &facts, "slots have no SMTP connection");
+        problem_add(out, &facts, "slots have no SMTP connection");
     }
 }
 
-void trouble_add_segment(const struct snapshot *snapshot, int64_t wait_ms, struct troubles *out) {
+void problem_add_segment(const struct snapshot *snapshot, int64_t wait_ms,
+                         struct problem_list *out) {
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
             add_limit(snapshot, &snapshot->counter[i], wait_ms, out);
@@ -300,72 +301,72 @@ void trouble_add_segment(const struct snapshot *snapshot, int64_t wait_ms, struc
     add_blocked(snapshot, out);
     add_without_slot(snapshot->without_slot, out);
     add_idle(snapshot->without_slot, out);
-    trouble_add_gate(&snapshot->gate, out);
+    problem_add_gate(&snapshot->gate, out);
     add_tables(snapshot, out);
 }
 
 /* ---- the cluster ---- */
 
-static void add_drained(const char *name, struct troubles *out) {
-    const struct trouble_facts facts = {.kind = "drained",
+static void add_drained(const char *name, struct problem_list *out) {
+    const struct problem_facts facts = {.kind = "drained",
                                         .node = name,
                                         .cost = "it gets no new slots",
                                         .advice = "to end that, run there",
                                         .command = "slotshare resume"};
-    trouble_add(out, &facts, "%s is drained", *name != '\0' ? name : "this host");
+    problem_add(out, &facts, "%s is drained", *name != '\0' ? name : "this host");
 }
 
 /* Add the members that a bridge without a bulletin does not hear. */
-static void add_silent(const struct snapshot *snapshot, struct troubles *out) {
+static void add_silent(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->members; i++) {
         const struct slotshare_member_stat *member = &snapshot->member[i].stat;
         const int64_t silent_ms =
             member->silent_ms >= 0 ? member->silent_ms : (int64_t)snapshot->segment.stat.age_ms;
-        const struct trouble_facts facts = {
+        const struct problem_facts facts = {
             .kind = "down",
-            .level = silent_ms < TROUBLE_SILENT_MS ? TROUBLE_NOTE : TROUBLE_WARNING,
+            .level = silent_ms < PROBLEM_SILENT_MS ? PROBLEM_NOTE : PROBLEM_WARNING,
             .node = member->name,
             .since = time_before(silent_ms)};
         if (!member->connected && !member->self) {
-            trouble_add(out, &facts, "member %s is silent", member->name);
+            problem_add(out, &facts, "member %s is silent", member->name);
         }
     }
 }
 
 /* Add the list of the bridge. The segment knows better whether this node has a session. */
-static void add_posted(const struct snapshot *snapshot, int64_t wait_ms, struct troubles *out) {
+static void add_posted(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(snapshot->bulletin, "trouble"), i, entry) {
         const char *kind = ask_text(entry, "kind");
         const bool of_counter =
-            strcmp(kind, TROUBLE_WAITS) == 0 || strcmp(kind, TROUBLE_OVERRIDE) == 0;
+            strcmp(kind, PROBLEM_WAITS) == 0 || strcmp(kind, PROBLEM_OVERRIDE) == 0;
         if ((of_counter && snapshot->only != NULL && !ask_says(entry, "about", snapshot->only)) ||
             (snapshot->segment.stat.session && strcmp(kind, "no-session") == 0 &&
              ask_says(entry, "node", out->node))) {
             continue;
         }
-        trouble_add_json(out, entry, wait_ms);
+        problem_add_json(out, entry, wait_ms);
     }
 }
 
-void trouble_find(const struct snapshot *snapshot, int64_t wait_ms, struct troubles *out) {
-    static const struct trouble_facts dead = {.kind = "bridge-dead",
-                                              .level = TROUBLE_CRITICAL,
+void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
+    static const struct problem_facts dead = {.kind = "bridge-dead",
+                                              .level = PROBLEM_CRITICAL,
                                               .cost = "this node keeps to its reserves",
                                               .advice = "start it",
                                               .command = "systemctl start slotshare-bridge"};
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-    trouble_begin(out, stat->clustered ? stat->node : "");
+    problem_list_init(out, stat->clustered ? stat->node : "");
     /* This is first, because a display of root knows more about programs than the bridge. */
     add_without_slot(snapshot->without_slot, out);
     add_idle(snapshot->without_slot, out);
     add_posted(snapshot, wait_ms, out);
-    trouble_add_gate(&snapshot->gate, out);
+    problem_add_gate(&snapshot->gate, out);
     add_tables(snapshot, out);
-    const bool starts = trouble_get(out, "start-waits", NULL, NULL) != NULL;
+    const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
     if (snapshot->bulletin == NULL || snapshot->only != NULL || starts) {
-        trouble_add_segment(snapshot, wait_ms, out);
+        problem_add_segment(snapshot, wait_ms, out);
     }
     for (size_t i = 0; i < snapshot->members; i++) {
         if (snapshot->member[i].stat.drained) {
@@ -379,11 +380,11 @@ void trouble_find(const struct snapshot *snapshot, int64_t wait_ms, struct troub
         return;
     }
     if (!stat->bridge_alive) {
-        trouble_add(out, &dead, "the bridge is dead");
+        problem_add(out, &dead, "the bridge is dead");
         return; /* so nothing is known about the others */
     }
     if (!stat->session && !stat->drained) { /* a drained node gets none */
-        trouble_add_no_session(out, 0);
+        problem_add_no_session(out, 0);
     }
     if (snapshot->bulletin == NULL) {
         add_silent(snapshot, out);

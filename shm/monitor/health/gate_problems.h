@@ -4,4 +4,4 @@
 #include "shm/monitor/health/list.h"
 
 /** Add the problems of slotshare-gate. Call this after connections without a slot were added. */
-void trouble_add_gate(const struct gate_report *gate, struct troubles *out);
+void problem_add_gate(const struct gate_report *gate, struct problem_list *out);

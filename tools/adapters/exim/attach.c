@@ -44,7 +44,7 @@ static bool mark_line(const char *path, const char *line) {
 }
 
 /* Log each problem once: by the first process that meets it. */
-static void log_trouble(const struct settings *settings, int result, const char *reason) {
+static void log_problem(const struct settings *settings, int result, const char *reason) {
     static int logged; /* the last one of this process */
     char line[3 * TEXT_BYTES];
     (void)snprintf(line, sizeof line, "%.1000s; until that is mended, mail is %s", reason,
@@ -70,7 +70,7 @@ int segment_call(const struct settings *settings, struct call *call,
     if (result == SLOTSHARE_ERECIPIENTS) { /* of one message, so no mark */
         exim_log(call->reason);
     } else if (result < 0) {
-        log_trouble(settings, result, call->reason);
+        log_problem(settings, result, call->reason);
     } else if (mark_is_old(settings) && unlink(settings->mark) == 0) {
         exim_log("the segment is there again");
     }

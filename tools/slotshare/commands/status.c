@@ -138,7 +138,7 @@ static const char *role(const json_t *member) {
 }
 
 static void print_member(const json_t *status, const json_t *member,
-                         const struct troubles *troubles) {
+                         const struct problem_list *problems) {
     const json_t *silent_ms = json_object_get(member, "silent_ms");
     char name[200];
     (void)text_fit(name, sizeof name, ask_text(member, "name"), 20, NULL);
@@ -154,7 +154,7 @@ static void print_member(const json_t *status, const json_t *member,
                ask_text(member, "proposed"));
     }
     const bool down = !ask_is(member, "vouched_dead") &&
-                      trouble_get(troubles, "down", ask_text(member, "name"), NULL) != NULL;
+                      problem_list_find(problems, "down", ask_text(member, "name"), NULL) != NULL;
     printf("%s%s\n", role(member), down ? ", down" : "");
 }
 
@@ -183,63 +183,63 @@ static void find_without_slot(const struct settings *settings, json_t *status) {
 /* Without a bridge, nobody else notices that the file has changed, or was cut off when it was
  * loaded. */
 static void compare_file(const struct settings *settings, const struct source *source,
-                         struct troubles *out) {
+                         struct problem_list *out) {
     char path[PATH_MAX];
-    char changes[TROUBLE_PART_MAX] = "";
+    char changes[PROBLEM_PART_MAX] = "";
     find_file_in_force(&settings->ask, path, sizeof path);
     struct conf *file = path[0] != '\0' ? load_file(path) : NULL;
     const bool clustered = file != NULL && file->clustered;
     conf_free(file);
     if (clustered) {
-        const struct trouble_facts facts = {
+        const struct problem_facts facts = {
             .kind = "file-refused",
-            .level = TROUBLE_WARNING,
+            .level = PROBLEM_WARNING,
             .cost = "it keeps its limits alone, until the bridges of all members run",
             .advice = "start the bridge with that file, here and on the other members",
             .command = "systemctl restart slotshare-bridge"};
-        trouble_add(out, &facts, "%s has a [cluster], but this host is no member yet", path);
+        problem_add(out, &facts, "%s has a [cluster], but this host is no member yet", path);
     } else if (path[0] != '\0' &&
                slotshare_reload_with(source->handle, path,
                                      SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, changes,
                                      sizeof changes) != 0) {
         char command[PATH_MAX + 32];
-        const struct trouble_facts facts = {.kind = "file-refused",
-                                            .level = TROUBLE_WARNING,
+        const struct problem_facts facts = {.kind = "file-refused",
+                                            .level = PROBLEM_WARNING,
                                             .cost = changes,
                                             .advice = "load it",
                                             .command = command};
         (void)snprintf(command, sizeof command, "slotshare reload --config %s", path);
-        trouble_add(out, &facts, "%s is not loaded", path);
+        problem_add(out, &facts, "%s is not loaded", path);
     }
 }
 
-static void print_cluster(const json_t *status, const struct troubles *troubles) {
+static void print_cluster(const json_t *status, const struct problem_list *problems) {
     size_t i;
     json_t *member;
     print_head(status);
     printf("%-20s %-10s %-8s %-8s %-8s %s\n", "MEMBER", "SILENT", "EPOCH", "DIGEST", "PROPOSES",
            "IS");
     json_array_foreach(json_object_get(status, "members"), i, member) {
-        print_member(status, member, troubles);
+        print_member(status, member, problems);
     }
 }
 
 /* Return the exit status for a monitoring system. */
-static int grade(const struct troubles *troubles, bool known) {
-    return known ? (int)trouble_worst(troubles) : EXIT_UNKNOWN;
+static int grade(const struct problem_list *problems, bool known) {
+    return known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
 
-static void print_status(const json_t *status, const struct troubles *troubles, bool known,
+static void print_status(const json_t *status, const struct problem_list *problems, bool known,
                          bool single) {
-    if (known && trouble_worst(troubles) == TROUBLE_NOTE) {
+    if (known && problem_worst_level(problems) == PROBLEM_NOTE) {
         puts("OK");
     }
-    tables_show_trouble(stdout, troubles);
+    tables_show_problem(stdout, problems);
     if (single) {
         print_line(stdout, "segment      %s, of a single host", ask_text(status, "path"));
         print_without_slot(status);
     } else {
-        print_cluster(status, troubles);
+        print_cluster(status, problems);
     }
 }
 
@@ -248,7 +248,7 @@ static int show(const struct settings *settings, const struct source *source,
                 struct snapshot *snapshot, bool known) {
     const struct ask *ask = &settings->ask;
     const bool single = known && ask->single;
-    struct troubles troubles;
+    struct problem_list problems;
     json_t *status = NULL;
     int result = EX_OK;
     if (single) {
@@ -265,28 +265,28 @@ static int show(const struct settings *settings, const struct source *source,
     /* The bridge has updated it for the request. One that has no segment yet says why. */
     json_decref(snapshot->bulletin);
     snapshot->bulletin = bulletin_read(ask->path);
-    trouble_find(snapshot, TROUBLE_WAIT_MS, &troubles);
+    problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     if (result != EX_OK) {
         if (settings->check) {
-            tables_show_trouble(stdout, &troubles);
+            tables_show_problem(stdout, &problems);
         }
-        return settings->check ? grade(&troubles, troubles.count > 0) : result;
+        return settings->check ? grade(&problems, problems.count > 0) : result;
     }
     if (single) {
-        compare_file(settings, source, &troubles);
+        compare_file(settings, source, &problems);
     } else {
-        known = known || troubles.count > 0;
+        known = known || problems.count > 0;
     }
     if (settings->json) {
-        (void)json_object_set_new(status, "trouble", trouble_json(&troubles));
+        (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "nodes", json_object_get(snapshot->bulletin, "cluster"));
         result = command_print_json(ask->program, status);
     } else {
-        print_status(status, &troubles, known, single);
+        print_status(status, &problems, known, single);
         json_decref(status);
         result = command_flush(ask->program, EX_OK);
     }
-    return settings->check && result == EX_OK ? grade(&troubles, known) : result;
+    return settings->check && result == EX_OK ? grade(&problems, known) : result;
 }
 
 static int run(const struct command *self, int argc, char **argv) {

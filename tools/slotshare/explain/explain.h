@@ -26,7 +26,7 @@ struct found {
     struct snapshot snapshot; /* of the decisive counter alone */
     json_t *changes;          /* changes_list() */
     json_t *status;           /* of the bridge; NULL: it does not answer */
-    char trouble[1024];       /* error of the request to the bridge; "": none */
+    char problem[1024];       /* error of the request to the bridge; "": none */
 };
 
 /** Return the limit that the reason is about. */

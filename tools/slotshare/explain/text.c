@@ -119,7 +119,7 @@ static void show_use(const struct found *found) {
     found_reason(found, reason, sizeof reason);
     show_text("because", reason);
     show_holders(&found->snapshot);
-    if (!tables_show_views(stdout, &found->snapshot, 1U << VIEW_NODES, found->trouble)) {
+    if (!tables_show_views(stdout, &found->snapshot, 1U << VIEW_NODES, found->problem)) {
         puts("out of memory for the nodes");
     }
 }
