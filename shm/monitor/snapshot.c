@@ -387,8 +387,8 @@ static void forget(struct snapshot *out) {
     out->answered = false;
     json_decref(out->answer);
     json_decref(out->without_slot);
-    json_decref(out->bulletin);
-    out->answer = out->without_slot = out->bulletin = NULL;
+    json_decref(out->status_file);
+    out->answer = out->without_slot = out->status_file = NULL;
 }
 
 int snapshot_read(struct source *source, const struct snapshot_choice *choice,
@@ -422,7 +422,7 @@ int snapshot_read(struct source *source, const struct snapshot_choice *choice,
     int members = slotshare_stat_members(source->handle, visit_member, &reading);
     (void)slotshare_stat_blocked(source->handle, visit_blocked, out);
     out->apart = slotshare_trouble(source->handle, out->problem, sizeof out->problem) == EXDEV;
-    out->bulletin = bulletin_read(stat.path);
+    out->status_file = status_file_read(stat.path);
     gate_report_read(stat.path, &out->gate);
     out->only = choice->counter;
     out->damaged = slots != SLOTSHARE_OK || owners != SLOTSHARE_OK || counters != SLOTSHARE_OK ||

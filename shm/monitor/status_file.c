@@ -16,10 +16,10 @@
 
 enum { BYTES_MAX = 1024 * 1024 };
 
-int bulletin_post(const char *segment, const json_t *bulletin, int *fd) {
+int status_file_publish(const char *segment, const json_t *status_file, int *fd) {
     char path[PATH_MAX];
     char next[PATH_MAX];
-    char *text = json_dumps(bulletin, JSON_COMPACT);
+    char *text = json_dumps(status_file, JSON_COMPACT);
     text_path_beside(segment, "bulletin", path);
     text_path_beside(segment, "bulletin.new", next);
     (void)unlink(next);
@@ -36,10 +36,10 @@ int bulletin_post(const char *segment, const json_t *bulletin, int *fd) {
         close(*fd);
     }
     *fd = new;
-    return good || bulletin == NULL ? 0 : -1;
+    return good || status_file == NULL ? 0 : -1;
 }
 
-json_t *bulletin_read(const char *segment) {
+json_t *status_file_read(const char *segment) {
     char path[PATH_MAX];
     json_t *out = NULL;
     struct stat file = {0};
@@ -62,10 +62,10 @@ json_t *bulletin_read(const char *segment) {
     return out;
 }
 
-const json_t *bulletin_node(const json_t *bulletin, const char *name) {
+const json_t *status_file_node(const json_t *status_file, const char *name) {
     size_t i;
     json_t *node;
-    json_array_foreach(json_object_get(bulletin, "cluster"), i, node) {
+    json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
         if (ask_says(node, "name", name)) {
             return node;
         }
@@ -73,11 +73,11 @@ const json_t *bulletin_node(const json_t *bulletin, const char *name) {
     return NULL;
 }
 
-const json_t *bulletin_entry(const json_t *bulletin, const char *kind, const char *node,
-                             const char *about) {
+const json_t *status_file_entry(const json_t *status_file, const char *kind, const char *node,
+                                const char *about) {
     size_t i;
     json_t *entry;
-    json_array_foreach(json_object_get(bulletin, "trouble"), i, entry) {
+    json_array_foreach(json_object_get(status_file, "trouble"), i, entry) {
         if (ask_says(entry, "kind", kind) && (node == NULL || ask_says(entry, "node", node)) &&
             (about == NULL || ask_says(entry, "about", about))) {
             return entry;

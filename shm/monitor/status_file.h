@@ -11,22 +11,22 @@
 /**
  * Replace the file.
  * @param segment   path of the segment
- * @param bulletin  NULL: remove the file
+ * @param status_file  NULL: remove the file
  * @param fd        holds the lock; -1: none. It is closed and replaced
  * @return 0; -1: the file cannot be written
  */
-int bulletin_post(const char *segment, const json_t *bulletin, int *fd);
+int status_file_publish(const char *segment, const json_t *status_file, int *fd);
 
 /**
- * Read the bulletin of a running bridge. Its contents are not checked.
+ * Read the status file of a running bridge. Its contents are not checked.
  * @param segment  path of the segment, or of its admin socket
  * @return a new object; NULL: no bridge runs, or one of an earlier version
  */
-json_t *bulletin_read(const char *segment);
+json_t *status_file_read(const char *segment);
 
 /** Return the row of a node in "cluster"; NULL: there is none. */
-const json_t *bulletin_node(const json_t *bulletin, const char *name);
+const json_t *status_file_node(const json_t *status_file, const char *name);
 
 /** Return the first entry of a kind in "trouble"; NULL: there is none. node, about: NULL: any */
-const json_t *bulletin_entry(const json_t *bulletin, const char *kind, const char *node,
-                             const char *about);
+const json_t *status_file_entry(const json_t *status_file, const char *kind, const char *node,
+                                const char *about);

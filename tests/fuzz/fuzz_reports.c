@@ -58,9 +58,9 @@ static void start(void) {
 static void check_posted(void) {
     static struct problem_list problems;
     char line[PROBLEM_TEXT_MAX];
-    const json_t *list = json_object_get(bridge->posted, "trouble");
+    const json_t *list = json_object_get(bridge->published, "trouble");
     must(json_is_array(list) && json_array_size(list) <= PROBLEMS_MAX, "no list, or a long one");
-    must(json_array_size(json_object_get(bridge->posted, "cluster")) == 3, "a node is missing");
+    must(json_array_size(json_object_get(bridge->published, "cluster")) == 3, "a node is missing");
     problem_list_init(&problems, "a");
     for (size_t i = 0; i < json_array_size(list); i++) {
         problem_add_json(&problems, json_array_get(list, i), PROBLEM_WAIT_MS);

@@ -90,11 +90,11 @@ static void explain_error(char *error, size_t size, const char *path, int why) {
     const char *hint =
         "the bridge that made it is not running: start slotshare-bridge; if it runs, its log says "
         "what it waits for";
-    json_t *bulletin = bulletin_read(path);
-    const json_t *first = json_array_get(json_object_get(bulletin, "trouble"), 0);
+    json_t *status_file = status_file_read(path);
+    const json_t *first = json_array_get(json_object_get(status_file, "trouble"), 0);
     const bool waits = strcmp(ask_text(first, "kind"), "start-waits") == 0;
     (void)snprintf(error, size, "slotshare-bridge waits to start: %s", ask_text(first, "cost"));
-    json_decref(bulletin);
+    json_decref(status_file);
     if (waits) {
         text_make_printable(error);
         return;

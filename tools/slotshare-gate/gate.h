@@ -104,7 +104,7 @@ extern const struct mode direct_mode, relay_mode;
 /* ---- what `slotshare status` shows (status_file.c) ---- */
 
 /** Note that the gate runs. @return false, after a message */
-bool status_post(enum gate_mode mode);
+bool status_publish(enum gate_mode mode);
 
 /** Note that it does not run after all. */
 void status_withdraw(void);

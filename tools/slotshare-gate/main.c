@@ -253,7 +253,7 @@ static bool switch_on(enum gate_mode chosen) {
         service_log("cannot start: %s", strerror(errno));
         return false;
     }
-    return naming_start() && mode->start() && firewall_update() && status_post(chosen) &&
+    return naming_start() && mode->start() && firewall_update() && status_publish(chosen) &&
            supply_tend(mode) && (mode->check_path == NULL || mode->check_path());
 }
 

@@ -20,7 +20,7 @@ static bool write_report(void) {
     return pwrite(file, text, size, 0) == (ssize_t)size && ftruncate(file, (off_t)size) == 0;
 }
 
-bool status_post(enum gate_mode mode) {
+bool status_publish(enum gate_mode mode) {
     const struct flock lock = {.l_type = F_WRLCK};
     report.mode = mode;
     file = gate_open_file("gate", S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);

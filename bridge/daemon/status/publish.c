@@ -36,11 +36,11 @@ static void write_status_file(struct daemon *daemon) {
     }
     json_t *file = json_pack("{s:o, s:o*}", "trouble", problems_json_with(&status->problems, false),
                              "cluster", nodes);
-    if (!json_equal(file, daemon->posted)) {
+    if (!json_equal(file, daemon->published)) {
         const bool written =
-            bulletin_post(control_path(daemon->control), file, &daemon->posted_fd) == 0;
-        json_decref(daemon->posted);
-        daemon->posted = written ? json_incref(file) : NULL;
+            status_file_publish(control_path(daemon->control), file, &daemon->status_file_fd) == 0;
+        json_decref(daemon->published);
+        daemon->published = written ? json_incref(file) : NULL;
     }
     json_decref(file);
 }

@@ -58,7 +58,7 @@ json_t *json_of(const struct snapshot *snapshot) {
                   "answered", (int)snapshot->answered, "idle", (json_int_t)snapshot->idle,
                   "trouble", problems_json(&problems), "blocked", json_rows(snapshot, VIEW_BLOCKED),
                   "segment", object(view_get(VIEW_SEGMENT), &snapshot->segment));
-    json_t *cluster = json_object_get(snapshot->bulletin, "cluster");
+    json_t *cluster = json_object_get(snapshot->status_file, "cluster");
     (void)json_object_set_new(root, "cluster",
                               cluster != NULL ? json_incref(cluster) : json_array());
     for (enum view_name name = 0; name < VIEWS && root != NULL; name++) {

@@ -34,13 +34,13 @@ int compare_counters_by_urgency(const void *one, const void *other) {
     return snapshot_by_use(one, other);
 }
 
-void problem_write_reserved_for_down(const json_t *bulletin, int unused, int reserve,
+void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
                                      unsigned seconds, char *out, size_t size) {
     const char *name = "";
     int64_t down = 0;
     size_t i;
     json_t *node;
-    json_array_foreach(json_object_get(bulletin, "cluster"), i, node) {
+    json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
         if (ask_says(node, "state", "down") && !ask_says(node, "role", "witness")) {
             name = down++ == 0 ? ask_text(node, "name") : name;
         }
@@ -84,7 +84,7 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
     if (row->held_since == 0 || stat->limit <= 0) {
         return;
     }
-    problem_write_reserved_for_down(snapshot->bulletin, stat->limit - stat->cluster_in_use,
+    problem_write_reserved_for_down(snapshot->status_file, stat->limit - stat->cluster_in_use,
                                     stat->reserve, stat->seconds, kept, sizeof kept);
     fputs(kept, out);
     if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
@@ -316,7 +316,7 @@ static void add_drained(const char *name, struct problem_list *out) {
     problem_add(out, &facts, "%s is drained", *name != '\0' ? name : "this host");
 }
 
-/* Add the members that a bridge without a bulletin does not hear. */
+/* Add the members that a bridge without a status file does not hear. */
 static void add_silent(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->members; i++) {
         const struct slotshare_member_stat *member = &snapshot->member[i].stat;
@@ -334,10 +334,11 @@ static void add_silent(const struct snapshot *snapshot, struct problem_list *out
 }
 
 /* Add the list of the bridge. The segment knows better whether this node has a session. */
-static void add_posted(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
+static void add_published_problems(const struct snapshot *snapshot, int64_t wait_ms,
+                                   struct problem_list *out) {
     size_t i;
     json_t *entry;
-    json_array_foreach(json_object_get(snapshot->bulletin, "trouble"), i, entry) {
+    json_array_foreach(json_object_get(snapshot->status_file, "trouble"), i, entry) {
         const char *kind = ask_text(entry, "kind");
         const bool of_counter =
             strcmp(kind, PROBLEM_WAITS) == 0 || strcmp(kind, PROBLEM_OVERRIDE) == 0;
@@ -361,11 +362,11 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     /* This is first, because a display of root knows more about programs than the bridge. */
     add_without_slot(snapshot->without_slot, out);
     add_idle(snapshot->without_slot, out);
-    add_posted(snapshot, wait_ms, out);
+    add_published_problems(snapshot, wait_ms, out);
     problem_add_gate(&snapshot->gate, out);
     add_tables(snapshot, out);
     const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
-    if (snapshot->bulletin == NULL || snapshot->only != NULL || starts) {
+    if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {
         problem_add_segment(snapshot, wait_ms, out);
     }
     for (size_t i = 0; i < snapshot->members; i++) {
@@ -386,7 +387,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     if (!stat->session && !stat->drained) { /* a drained node gets none */
         problem_add_no_session(out, 0);
     }
-    if (snapshot->bulletin == NULL) {
+    if (snapshot->status_file == NULL) {
         add_silent(snapshot, out);
     }
 }

@@ -140,7 +140,7 @@ void problem_add_certificates(struct problem_list *out, int64_t end);
  * down"; "" if nothing is.
  * @param unused  slots that no node reports in use
  * @param seconds window of a rate; 0: not a rate */
-void problem_write_reserved_for_down(const json_t *bulletin, int unused, int reserve,
+void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
                                      unsigned seconds, char *out, size_t size);
 
 /** Write when a rate admits the next start. unused: as above */

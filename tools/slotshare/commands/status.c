@@ -263,8 +263,8 @@ static int show(const struct settings *settings, const struct source *source,
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
     /* The bridge has updated it for the request. One that has no segment yet says why. */
-    json_decref(snapshot->bulletin);
-    snapshot->bulletin = bulletin_read(ask->path);
+    json_decref(snapshot->status_file);
+    snapshot->status_file = status_file_read(ask->path);
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     if (result != EX_OK) {
         if (settings->check) {
@@ -279,7 +279,7 @@ static int show(const struct settings *settings, const struct source *source,
     }
     if (settings->json) {
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
-        (void)json_object_set(status, "nodes", json_object_get(snapshot->bulletin, "cluster"));
+        (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
         result = command_print_json(ask->program, status);
     } else {
         print_status(status, &problems, known, single);
