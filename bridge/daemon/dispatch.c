@@ -36,7 +36,7 @@ static void handle_message(struct daemon *daemon, struct member *member,
         core_on_vote(daemon->core, daemon->now, &message->vote);
         break;
     case WIRE_TOTALS:
-        daemon_figures_receive(daemon, member, &message->totals);
+        daemon_usage_receive(daemon, member, &message->totals);
         break;
     case WIRE_CHANGES:
         daemon_changes_receive(daemon, member, &message->changes);

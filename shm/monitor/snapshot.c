@@ -47,7 +47,7 @@ static int64_t rate(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
 /* Find whether a counter holds mail back. One reading shows only processes that wait, and rates
  * that are used up. */
 static void find_held(struct reading *reading, const struct slotshare_counter_stat *stat,
-                      struct totals *totals, struct counter_row *row) {
+                      struct counter_totals *totals, struct counter_row *row) {
     const uint32_t now = (uint32_t)time(NULL);
     const bool full = stat->share >= 0 && stat->in_use >= stat->share;
     const struct slotshare_segment_stat *segment = &reading->out->segment.stat;
@@ -90,8 +90,9 @@ static bool compare(struct reading *reading, const struct slotshare_counter_stat
     }
     const uint64_t name = hash_name(stat->name, strnlen(stat->name, sizeof stat->name));
     const bool known = reading->source->before[stat->index].name == name;
-    const struct totals before = known ? reading->source->before[stat->index] : (struct totals){0};
-    struct totals now = {
+    const struct counter_totals before =
+        known ? reading->source->before[stat->index] : (struct counter_totals){0};
+    struct counter_totals now = {
         name, stat->takes, stat->refusals, stat->would_refuse, before.held_since, before.held_last};
     row->takes_rate = rate(now.takes, before.takes, reading->elapsed_ms);
     row->refusals_rate = rate(now.refusals, before.refusals, reading->elapsed_ms);

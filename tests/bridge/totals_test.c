@@ -8,15 +8,15 @@
 
 #include "tests/bridge/totals_support.h"
 
-static const struct totals_part all = {0, TOTALS_COUNTERS_MAX};
+static const struct usage_table_range all = {0, USAGE_COUNTERS_MAX};
 
 /* Process a message of a member. */
-static void hear(struct totals *totals, uint32_t member, uint64_t now, uint64_t sweep, bool last,
-                 const char *name, int32_t in_use) {
+static void hear(struct usage_table *totals, uint32_t member, uint64_t now, uint64_t sweep,
+                 bool last, const char *name, int32_t in_use) {
     struct wire_total total = {name, in_use, in_use / 2, in_use, in_use > 0 ? 600 : 0, 0};
     struct wire_totals message = {
         .sweep = sweep, .last = last, .count = name != NULL ? 1 : 0, .total = &total};
-    totals_receive(totals, member, now, &message);
+    usage_receive(totals, member, now, &message);
 }
 
 struct seen {
@@ -34,15 +34,15 @@ static void see(const char *name, int32_t in_use, uint64_t *memory, void *arg) {
     }
 }
 
-static int32_t sum_of(struct totals *totals, const char *name) {
+static int32_t sum_of(struct usage_table *totals, const char *name) {
     struct seen seen = {.name = name, .in_use = -1};
-    totals_each(totals, all, see, &seen);
+    usage_each(totals, all, see, &seen);
     return seen.in_use;
 }
 
 static void sums(void **state) {
     (void)state;
-    struct totals *totals = totals_create();
+    struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
     hear(totals, 0, 1000, 1, true, "host:a", 3);
     hear(totals, 1, 1000, 7, true, "host:a", 4);
@@ -52,24 +52,24 @@ static void sums(void **state) {
     assert_int_equal(sum_of(totals, "host:c"), -1);
     hear(totals, 1, 2000, 8, true, "host:a", 1);
     assert_int_equal(sum_of(totals, "host:a"), 4);
-    totals_destroy(totals);
+    usage_destroy(totals);
 }
 
 static void a_delay_is_not_shown_as_more_than_the_limit(void **state) {
     (void)state;
     uint64_t within = 0;
-    assert_int_equal(totals_shown(3, 2, &within, 1000), 3); /* it was never within the limit */
-    assert_int_equal(totals_shown(2, 2, &within, 2000), 2);
-    assert_int_equal(totals_shown(3, 2, &within, 3000), 2);
-    assert_int_equal(totals_shown(1, 2, &within, 4000), 1);
-    assert_int_equal(totals_shown(3, 2, &within, 8999), 2);
-    assert_int_equal(totals_shown(3, 2, &within, 9000),
+    assert_int_equal(usage_smooth_sum(3, 2, &within, 1000), 3); /* it was never within the limit */
+    assert_int_equal(usage_smooth_sum(2, 2, &within, 2000), 2);
+    assert_int_equal(usage_smooth_sum(3, 2, &within, 3000), 2);
+    assert_int_equal(usage_smooth_sum(1, 2, &within, 4000), 1);
+    assert_int_equal(usage_smooth_sum(3, 2, &within, 8999), 2);
+    assert_int_equal(usage_smooth_sum(3, 2, &within, 9000),
                      3); /* it stays above, so this is no delay */
-    assert_int_equal(totals_shown(3, -1, &within, 9000), 3);
+    assert_int_equal(usage_smooth_sum(3, -1, &within, 9000), 3);
 }
 
 /* The figures of one member, for one name and for all. */
-static void count(const char *name, const struct totals_figure *figure, void *arg) {
+static void count(const char *name, const struct member_usage *figure, void *arg) {
     int32_t *sum = arg;
     (void)name;
     *sum += figure->in_use;
@@ -77,61 +77,61 @@ static void count(const char *name, const struct totals_figure *figure, void *ar
 
 static void figures(void **state) {
     (void)state;
-    struct totals *totals = totals_create();
-    struct totals_figure figure;
+    struct usage_table *totals = usage_table_create();
+    struct member_usage figure;
     int32_t in_use = 0;
     assert_non_null(totals);
     hear(totals, 0, 10000, 1, true, "host:a", 6);
-    assert_true(totals_figure(totals, "host:a", 0, 12000, &figure));
+    assert_true(member_usage(totals, "host:a", 0, 12000, &figure));
     assert_int_equal(figure.in_use, 6);
     assert_int_equal(figure.share, 3);
     assert_int_equal(figure.wants, 6);
     assert_in_range(figure.oldest_ms, 2600, 3600); /* stored in seconds */
-    assert_false(totals_figure(totals, "host:a", 1, 12000, &figure));
-    assert_false(totals_figure(totals, "host:b", 0, 12000, &figure));
+    assert_false(member_usage(totals, "host:a", 1, 12000, &figure));
+    assert_false(member_usage(totals, "host:b", 0, 12000, &figure));
     /* Slots are requested but none is in use: the counter is shown, but adds nothing. */
     struct wire_total hungry = {"host:b", 0, 0, 2, 0, 0};
     struct wire_totals message = {
         .sweep = 1, .last = true, .no_session = true, .count = 1, .total = &hungry};
-    totals_receive(totals, 1, 10000, &message);
-    assert_true(totals_figure(totals, "host:b", 1, 12000, &figure));
+    usage_receive(totals, 1, 10000, &message);
+    assert_true(member_usage(totals, "host:b", 1, 12000, &figure));
     assert_int_equal(figure.share, 0);
     assert_int_equal(figure.wants, 2);
     assert_int_equal(figure.oldest_ms, 0);
     assert_false(figure.drains);
-    assert_true(totals_state(totals, 1).no_session);
+    assert_true(usage_member_state(totals, 1).no_session);
     /* More than its share, and until when. An impossible value is ignored. */
     struct wire_total above = {"host:b", 2, 1, 2, 0, 5001};
     message = (struct wire_totals){
         .sweep = 2, .last = true, .no_session = true, .count = 1, .total = &above};
-    totals_receive(totals, 1, 10000, &message);
-    assert_true(totals_figure(totals, "host:b", 1, 12000, &figure));
+    usage_receive(totals, 1, 10000, &message);
+    assert_true(member_usage(totals, "host:b", 1, 12000, &figure));
     assert_in_range(figure.drain_end, 14000, 15001); /* stored in seconds */
     above.drain_ms = UINT64_MAX;
-    totals_receive(totals, 1, 10000, &message);
-    assert_true(totals_figure(totals, "host:b", 1, 12000, &figure));
+    usage_receive(totals, 1, 10000, &message);
+    assert_true(member_usage(totals, "host:b", 1, 12000, &figure));
     assert_false(figure.drains);
     above.drain_ms = 1;
-    totals_receive(totals, 1, 10000, &message);
-    assert_true(totals_figure(totals, "host:b", 1, 12000, &figure));
+    usage_receive(totals, 1, 10000, &message);
+    assert_true(member_usage(totals, "host:b", 1, 12000, &figure));
     assert_true(figure.drains);
     assert_int_equal(figure.drain_end, 0);
-    assert_false(totals_state(totals, 0).no_session);
-    totals_each_of(totals, 0, 12000, count, &in_use);
-    totals_each_of(totals, 1, 12000, count, &in_use);
-    totals_each_of(totals, 2, 12000, count, &in_use);
+    assert_false(usage_member_state(totals, 0).no_session);
+    usage_each_of(totals, 0, 12000, count, &in_use);
+    usage_each_of(totals, 1, 12000, count, &in_use);
+    usage_each_of(totals, 2, 12000, count, &in_use);
     assert_int_equal(in_use, 8);
     /* A silent member is dropped after a while. */
-    totals_expire(totals, all, 10001 + TOTALS_SILENT_MS);
-    assert_false(totals_figure(totals, "host:b", 1, 30000, &figure));
-    assert_false(totals_state(totals, 1).no_session);
-    totals_destroy(totals);
+    usage_expire(totals, all, 10001 + USAGE_SILENT_MS);
+    assert_false(member_usage(totals, "host:b", 1, 30000, &figure));
+    assert_false(usage_member_state(totals, 1).no_session);
+    usage_destroy(totals);
 }
 
 /* A name that is missing in a whole sweep is not in use. One that is missing in a part can be. */
 static void sweeps(void **state) {
     (void)state;
-    struct totals *totals = totals_create();
+    struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
     hear(totals, 0, 1000, 1, false, "host:a", 3);
     hear(totals, 0, 1000, 1, true, "host:b", 4);
@@ -141,7 +141,7 @@ static void sweeps(void **state) {
     hear(totals, 0, 2000, 2, true, NULL, 0);
     assert_int_equal(sum_of(totals, "host:a"), 0);
     assert_int_equal(sum_of(totals, "host:b"), 5);
-    totals_destroy(totals);
+    usage_destroy(totals);
 }
 
 static void ignore(const struct wire_totals *message, void *arg) {
@@ -152,59 +152,59 @@ static void ignore(const struct wire_totals *message, void *arg) {
 /* A slot can be released before its counter is read. The message has the name until it is sent. */
 static void released_meanwhile(void **state) {
     (void)state;
-    struct totals *totals = totals_create();
+    struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
-    totals_send_begin(totals, 0, 1, 1000, ignore, NULL);
-    totals_send(totals, &(struct wire_total){.name = "host:a", .share = -1});
-    totals_expire(totals, all, 1000);
+    usage_send_begin(totals, 0, 1, 1000, ignore, NULL);
+    usage_send(totals, &(struct wire_total){.name = "host:a", .share = -1});
+    usage_expire(totals, all, 1000);
     assert_int_equal(sum_of(totals, "host:a"), 0);
-    totals_send_end(totals, all);
-    totals_expire(totals, all, 1000);
+    usage_send_end(totals, all);
+    usage_expire(totals, all, 1000);
     assert_int_equal(sum_of(totals, "host:a"), -1);
-    totals_destroy(totals);
+    usage_destroy(totals);
 }
 
 /* For displays, a silent member has nothing in use. Each of its names is shown once more as 0, and
  * then dropped. */
 static void silence(void **state) {
     (void)state;
-    struct totals *totals = totals_create();
+    struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
     hear(totals, 0, 1000, 1, true, "host:a", 3);
     hear(totals, 1, 5000, 1, true, "host:a", 4);
-    totals_expire(totals, all, 1000 + TOTALS_SILENT_MS);
+    usage_expire(totals, all, 1000 + USAGE_SILENT_MS);
     assert_int_equal(sum_of(totals, "host:a"), 7);
-    totals_expire(totals, all, 1001 + TOTALS_SILENT_MS);
+    usage_expire(totals, all, 1001 + USAGE_SILENT_MS);
     assert_int_equal(sum_of(totals, "host:a"), 4);
-    totals_expire(totals, all, 5001 + TOTALS_SILENT_MS);
+    usage_expire(totals, all, 5001 + USAGE_SILENT_MS);
     assert_int_equal(sum_of(totals, "host:a"), 0);
-    totals_expire(totals, all, 5002 + TOTALS_SILENT_MS);
+    usage_expire(totals, all, 5002 + USAGE_SILENT_MS);
     assert_int_equal(sum_of(totals, "host:a"), -1);
     hear(totals, 0, 30000, 9, true, "host:a", 2);
     assert_int_equal(sum_of(totals, "host:a"), 2);
-    totals_destroy(totals);
+    usage_destroy(totals);
 }
 
 /* Memory is limited. Known names are still updated when it is used up. */
 static void too_many(void **state) {
     (void)state;
-    struct totals *totals = totals_create();
+    struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
-    for (uint32_t i = 0; i < TOTALS_COUNTERS_MAX + 1000; i++) {
+    for (uint32_t i = 0; i < USAGE_COUNTERS_MAX + 1000; i++) {
         char name[40];
         (void)snprintf(name, sizeof name, "domain:d%u.example.com", i);
         hear(totals, 0, 1000, 1, false, name, 1);
     }
     struct seen seen = {.name = "domain:d0.example.com", .in_use = -1};
-    totals_each(totals, all, see, &seen);
-    assert_int_equal(seen.visited, TOTALS_COUNTERS_MAX);
+    usage_each(totals, all, see, &seen);
+    assert_int_equal(seen.visited, USAGE_COUNTERS_MAX);
     assert_int_equal(seen.in_use, 1);
     hear(totals, 0, 1000, 1, false, "domain:d0.example.com", 9);
     assert_int_equal(sum_of(totals, "domain:d0.example.com"), 9);
     /* Figures whose sum is larger than an int. */
     hear(totals, 1, 1000, 1, false, "domain:d0.example.com", INT32_MAX);
     assert_int_equal(sum_of(totals, "domain:d0.example.com"), INT32_MAX);
-    totals_destroy(totals);
+    usage_destroy(totals);
 }
 
 /* ---- sending totals, and receiving them ---- */
@@ -214,7 +214,7 @@ enum { NAMES = 40, SAID_MAX = NAMES, TURN_MS = 1000 };
 /* A node that sends what `truth` holds, and two that receive it. One of these has an earlier
  * version, which does not know message numbers. */
 struct talk {
-    struct totals *from, *to, *older;
+    struct usage_table *from, *to, *older;
     struct wire_total truth[NAMES];
     char name[NAMES][40];
     struct wire_total said[SAID_MAX];
@@ -225,9 +225,9 @@ struct talk {
 
 static void talk_begin(struct talk *talk) {
     memset(talk, 0, sizeof *talk);
-    talk->from = totals_create();
-    talk->to = totals_create();
-    talk->older = totals_create();
+    talk->from = usage_table_create();
+    talk->to = usage_table_create();
+    talk->older = usage_table_create();
     assert_true(talk->from != NULL && talk->to != NULL && talk->older != NULL);
     talk->now = 1000000;
     for (int i = 0; i < NAMES; i++) {
@@ -237,9 +237,9 @@ static void talk_begin(struct talk *talk) {
 }
 
 static void talk_end(struct talk *talk) {
-    totals_destroy(talk->from);
-    totals_destroy(talk->to);
-    totals_destroy(talk->older);
+    usage_destroy(talk->from);
+    usage_destroy(talk->to);
+    usage_destroy(talk->older);
 }
 
 static void talk_set(struct talk *talk, int i, int32_t in_use) {
@@ -259,35 +259,35 @@ static void talk_send(const struct wire_totals *message, void *arg) {
 /* Send the message of one second. @return the number of counters in it */
 static uint32_t talk_turn(struct talk *talk, bool lost) {
     talk->now += TURN_MS;
-    totals_send_begin(talk->from, 0, 0, talk->now, talk_send, talk);
+    usage_send_begin(talk->from, 0, 0, talk->now, talk_send, talk);
     for (int i = 0; i < NAMES; i++) {
         if (talk->truth[i].in_use > 0) {
             talk->truth[i].oldest_ms += TURN_MS;
         }
         if (talk->truth[i].in_use > 0 || talk->truth[i].wants > 0) {
-            totals_send(talk->from, &talk->truth[i]);
+            usage_send(talk->from, &talk->truth[i]);
         }
     }
-    totals_send_end(talk->from, all);
+    usage_send_end(talk->from, all);
     talk->sweeps += talk->message.last;
     if (!lost) {
-        totals_receive(talk->to, 0, talk->now, &talk->message);
+        usage_receive(talk->to, 0, talk->now, &talk->message);
         talk->message.number = 0;
-        totals_receive(talk->older, 0, talk->now, &talk->message);
+        usage_receive(talk->older, 0, talk->now, &talk->message);
     }
-    if (totals_state(talk->to, 0).incomplete) {
-        totals_request_sweep(talk->from);
+    if (usage_member_state(talk->to, 0).incomplete) {
+        usage_request_sweep(talk->from);
     }
-    totals_expire(talk->from, all, talk->now);
-    totals_expire(talk->to, all, talk->now);
-    totals_expire(talk->older, all, talk->now);
+    usage_expire(talk->from, all, talk->now);
+    usage_expire(talk->to, all, talk->now);
+    usage_expire(talk->older, all, talk->now);
     return talk->message.count;
 }
 
-static bool talk_knows(const struct talk *talk, const struct totals *reader) {
+static bool talk_knows(const struct talk *talk, const struct usage_table *reader) {
     for (int i = 0; i < NAMES; i++) {
-        struct totals_figure figure = {0};
-        (void)totals_figure(reader, talk->name[i], 0, talk->now, &figure);
+        struct member_usage figure = {0};
+        (void)member_usage(reader, talk->name[i], 0, talk->now, &figure);
         if (figure.in_use != talk->truth[i].in_use) {
             return false;
         }
@@ -296,7 +296,7 @@ static bool talk_knows(const struct talk *talk, const struct totals *reader) {
 }
 
 /* Make turns until the reader knows everything. */
-static unsigned talk_until(struct talk *talk, const struct totals *reader) {
+static unsigned talk_until(struct talk *talk, const struct usage_table *reader) {
     unsigned turns = 0;
     while (!talk_knows(talk, reader)) {
         assert_true(++turns < 1000);
@@ -322,9 +322,9 @@ static void deltas(void **state) {
     talk_set(&talk, NAMES - 1, 1); /* a new counter */
     assert_int_equal(talk_turn(&talk, false), 3);
     assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.older));
-    struct totals_figure figure;
-    assert_false(totals_figure(talk.to, talk.name[1], 0, talk.now, &figure));
-    assert_true(totals_figure(talk.to, talk.name[NAMES - 1], 0, talk.now, &figure));
+    struct member_usage figure;
+    assert_false(member_usage(talk.to, talk.name[1], 0, talk.now, &figure));
+    assert_true(member_usage(talk.to, talk.name[NAMES - 1], 0, talk.now, &figure));
     assert_int_equal(figure.share, 9);
     assert_in_range(figure.oldest_ms, 5000, 7000);
     /* A node reports at once when it starts to want more, but how much more can wait. */
@@ -332,19 +332,19 @@ static void deltas(void **state) {
     assert_int_equal(talk_turn(&talk, false), 1);
     talk.truth[0].wants = 9;
     assert_int_equal(talk_turn(&talk, false), 0);
-    for (uint64_t ms = 0; ms < TOTALS_REPEAT_MS; ms += TURN_MS) {
+    for (uint64_t ms = 0; ms < USAGE_REPEAT_MS; ms += TURN_MS) {
         (void)talk_turn(&talk, false);
     }
-    assert_true(totals_figure(talk.to, talk.name[0], 0, talk.now, &figure));
+    assert_true(member_usage(talk.to, talk.name[0], 0, talk.now, &figure));
     assert_int_equal(figure.wants, 9);
     /* There is a whole sweep now and then. */
     const unsigned sweeps = talk.sweeps;
-    for (uint64_t ms = 0; ms < TOTALS_SWEEP_MS; ms += TURN_MS) {
+    for (uint64_t ms = 0; ms < USAGE_SWEEP_MS; ms += TURN_MS) {
         (void)talk_turn(&talk, false);
     }
     assert_int_equal(talk.sweeps, sweeps + 1);
     assert_true(talk_knows(&talk, talk.to) && talk_knows(&talk, talk.older));
-    assert_false(totals_state(talk.to, 0).incomplete);
+    assert_false(usage_member_state(talk.to, 0).incomplete);
     talk_end(&talk);
 }
 
@@ -365,25 +365,25 @@ static void losses(void **state) {
     talk_set(&talk, 4, 0);
     (void)talk_turn(&talk, true);
     assert_false(talk_knows(&talk, talk.to));
-    assert_false(totals_state(talk.to, 0).incomplete); /* it cannot notice yet */
+    assert_false(usage_member_state(talk.to, 0).incomplete); /* it cannot notice yet */
     (void)talk_turn(&talk, false);
-    assert_true(totals_state(talk.to, 0).incomplete);
-    assert_true(talk_until(&talk, talk.to) <= TOTALS_SWEEP_MIN_MS / TURN_MS + 1);
-    assert_false(totals_state(talk.to, 0).incomplete);
+    assert_true(usage_member_state(talk.to, 0).incomplete);
+    assert_true(talk_until(&talk, talk.to) <= USAGE_SWEEP_MIN_MS / TURN_MS + 1);
+    assert_false(usage_member_state(talk.to, 0).incomplete);
     (void)talk_turn(&talk, true);
     talk_set(&talk, 5, 3);
     (void)talk_turn(&talk, true);
-    assert_true(talk_until(&talk, talk.older) <= TOTALS_SWEEP_MS / TURN_MS + 1);
+    assert_true(talk_until(&talk, talk.older) <= USAGE_SWEEP_MS / TURN_MS + 1);
     /* A node joins between two sweeps. */
-    totals_destroy(talk.to);
-    talk.to = totals_create();
+    usage_destroy(talk.to);
+    talk.to = usage_table_create();
     assert_non_null(talk.to);
     (void)talk_turn(&talk, false);
-    assert_true(totals_state(talk.to, 0).incomplete);
-    assert_true(talk_until(&talk, talk.to) <= TOTALS_SWEEP_MIN_MS / TURN_MS + 1);
+    assert_true(usage_member_state(talk.to, 0).incomplete);
+    assert_true(talk_until(&talk, talk.to) <= USAGE_SWEEP_MIN_MS / TURN_MS + 1);
     /* The sender is replaced by one without the old data. */
-    totals_destroy(talk.from);
-    talk.from = totals_create();
+    usage_destroy(talk.from);
+    talk.from = usage_table_create();
     assert_non_null(talk.from);
     for (int i = 0; i < NAMES / 2; i++) {
         talk_set(&talk, i, 0);
@@ -408,8 +408,8 @@ static void storms(void **state) {
             (void)talk_turn(&talk, (random >> 24) % 8 == 0);
         }
         (void)talk_turn(&talk, false); /* shows whether the message before was lost */
-        assert_true(talk_until(&talk, talk.to) <= TOTALS_SWEEP_MIN_MS / TURN_MS + 1);
-        assert_true(talk_until(&talk, talk.older) <= TOTALS_SWEEP_MS / TURN_MS + 1);
+        assert_true(talk_until(&talk, talk.to) <= USAGE_SWEEP_MIN_MS / TURN_MS + 1);
+        assert_true(talk_until(&talk, talk.older) <= USAGE_SWEEP_MS / TURN_MS + 1);
     }
     talk_end(&talk);
 }
@@ -419,30 +419,30 @@ static void crowd(void **state) {
     (void)state;
     static char name[1000][SLOTSHARE_COUNTER_MAX + 1];
     static struct wire_total total[1000];
-    struct totals *totals = totals_create();
+    struct usage_table *totals = usage_table_create();
     assert_non_null(totals);
-    for (uint32_t first = 0; first < TOTALS_COUNTERS_MAX; first += 1000) {
+    for (uint32_t first = 0; first < USAGE_COUNTERS_MAX; first += 1000) {
         for (uint32_t i = 0; i < 1000; i++) {
             (void)snprintf(name[i], sizeof name[i], "domain:d%u.example.com", first + i);
             total[i] = (struct wire_total){name[i], 1, 1, 1, 1, 0};
         }
         for (uint32_t member = 0; member < CORE_MEMBERS_MAX; member++) {
             struct wire_totals message = {.sweep = 1, .count = 1000, .total = total};
-            totals_receive(totals, member, 1000, &message);
+            usage_receive(totals, member, 1000, &message);
         }
     }
     struct seen seen = {.name = "domain:d0.example.com", .in_use = -1};
-    totals_each(totals, all, see, &seen);
+    usage_each(totals, all, see, &seen);
     assert_int_equal(seen.in_use, CORE_MEMBERS_MAX);
-    assert_int_equal(seen.visited, TOTALS_COUNTERS_MAX);
+    assert_int_equal(seen.visited, USAGE_COUNTERS_MAX);
     /* When they are silent, all are forgotten. */
-    totals_expire(totals, all, 1001 + TOTALS_SILENT_MS);
-    totals_expire(totals, all, 1002 + TOTALS_SILENT_MS);
-    totals_expire(totals, all, 1003 + TOTALS_SILENT_MS);
+    usage_expire(totals, all, 1001 + USAGE_SILENT_MS);
+    usage_expire(totals, all, 1002 + USAGE_SILENT_MS);
+    usage_expire(totals, all, 1003 + USAGE_SILENT_MS);
     seen.visited = 0;
-    totals_each(totals, all, see, &seen);
+    usage_each(totals, all, see, &seen);
     assert_int_equal(seen.visited, 0);
-    totals_destroy(totals);
+    usage_destroy(totals);
 }
 
 int main(void) {

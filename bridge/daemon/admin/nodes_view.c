@@ -13,27 +13,27 @@ enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
 /* A node and its usage of one counter, or the sum of all. */
 struct node {
     const struct member_status *status;
-    struct totals_figure figure;
+    struct member_usage usage;
     bool said; /* figure is known */
 };
 
 /* counter: NULL: sum of all, without a share. */
 static struct node read_node(const struct daemon *daemon, const struct member_status *status,
                              const char *counter) {
-    struct node node = {.status = status, .figure = status->usage, .said = status->usage_known};
+    struct node node = {.status = status, .usage = status->usage, .said = status->usage_known};
     if (counter != NULL) {
-        node.figure = (struct totals_figure){.share = -1};
-        node.said = totals_figure(daemon->totals, counter, status->member->place, daemon->now,
-                                  &node.figure);
+        node.usage = (struct member_usage){.share = -1};
+        node.said =
+            member_usage(daemon->totals, counter, status->member->place, daemon->now, &node.usage);
     }
     return node;
 }
 
-static void add_figures(json_t *out, const struct totals_figure *figure) {
-    set(out, "in_use", json_integer(figure->in_use));
-    set(out, "share", json_integer(figure->share));
-    set(out, "wants", json_integer(figure->wants));
-    set(out, "oldest_ms", json_integer((json_int_t)figure->oldest_ms));
+static void add_usage(json_t *out, const struct member_usage *usage) {
+    set(out, "in_use", json_integer(usage->in_use));
+    set(out, "share", json_integer(usage->share));
+    set(out, "wants", json_integer(usage->wants));
+    set(out, "oldest_ms", json_integer((json_int_t)usage->oldest_ms));
 }
 
 static json_t *node_json(const struct daemon *daemon, const struct node *node) {
@@ -50,7 +50,7 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
     set(out, "silent_ms",
         json_integer(received ? (json_int_t)(daemon->now - status->protocol.received) : -1));
     set(out, "session", json_boolean(status->session));
-    add_figures(out, &node->figure);
+    add_usage(out, &node->usage);
     return out;
 }
 
@@ -73,9 +73,9 @@ add_wait(const struct daemon *daemon, json_t *list, uint64_t until, const char *
 
 static void add_drain_wait(const struct daemon *daemon, const struct node *node, json_t *list) {
     const struct core_timers *timers = &daemon->timers;
-    const uint64_t end = node->figure.drain_end;
-    const int above = (int)(node->figure.in_use - node->figure.share);
-    if (!node->figure.drains) { /* bridges of older versions do not send it */
+    const uint64_t end = node->usage.drain_end;
+    const int above = (int)(node->usage.in_use - node->usage.share);
+    if (!node->usage.drains) { /* bridges of older versions do not send it */
         add_wait(daemon, list, 0,
                  "%s drains: it holds %d above its share, and its workers end these within %u s of "
                  "when it became smaller",
@@ -120,7 +120,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
                  node->status->member->name);
     }
     /* What has begun of a rate cannot be ended. */
-    if (!rate && node->figure.share >= 0 && node->figure.in_use > node->figure.share) {
+    if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
         add_drain_wait(daemon, node, list);
     }
 }
@@ -170,8 +170,8 @@ static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply
     status_refresh(daemon);
     status_each_member(&daemon->status, each) {
         const struct node node = read_node(daemon, each, counter);
-        wanting += node.figure.wants > 0;
-        asking += node.figure.wants > node.figure.in_use;
+        wanting += node.usage.wants > 0;
+        asking += node.usage.wants > node.usage.in_use;
         (void)json_array_append_new(nodes, node_json(daemon, &node));
         add_node_waits(daemon, &node, match.seconds != 0, waits);
     }
@@ -197,14 +197,14 @@ struct listing {
     size_t left_out;
 };
 
-static void list_counter(const char *name, const struct totals_figure *figure, void *arg) {
+static void list_counter(const char *name, const struct member_usage *usage, void *arg) {
     struct listing *listing = arg;
     if (json_array_size(listing->list) >= COUNTERS_MAX) {
         listing->left_out++;
         return;
     }
     json_t *item = json_pack("{s:o}", "name", text_json(name));
-    add_figures(item, figure);
+    add_usage(item, usage);
     (void)json_array_append_new(listing->list, item);
 }
 
@@ -233,7 +233,7 @@ void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *rep
     }
     struct listing listing = {.list = json_array()};
     const struct node node = read_node(daemon, found, NULL);
-    totals_each_of(daemon->totals, found->member->place, daemon->now, list_counter, &listing);
+    usage_each_of(daemon->totals, found->member->place, daemon->now, list_counter, &listing);
     set(reply, "node", node_json(daemon, &node));
     set(reply, "counters", listing.list);
     set(reply, "left_out", json_integer((json_int_t)listing.left_out));

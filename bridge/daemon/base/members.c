@@ -64,7 +64,7 @@ static void remove_member(struct daemon *daemon, struct member *member) {
     }
     wire_decoder_destroy(member->decoder);
     json_decref(member->report);
-    totals_forget(daemon->totals, member->place);
+    usage_forget(daemon->totals, member->place);
     *member = (struct member){0};
 }
 

@@ -3,7 +3,7 @@
 /**
  * What the members have in use, per counter, for display: figures received from members, and those
  * that this node sends. The protocol does not depend on them. Memory is bounded: names beyond
- * TOTALS_COUNTERS_MAX are not kept, and all figures of 64 members take 100 MB. Not thread-safe.
+ * USAGE_COUNTERS_MAX are not kept, and all figures of 64 members take 100 MB. Not thread-safe.
  *
  * A member sends all its figures in a sweep of several messages, and after it those that have
  * changed. Messages are numbered, so a receiver notices a lost one and requests the next sweep.
@@ -16,52 +16,52 @@
 #include "bridge/wire/wire.h"
 
 enum {
-    TOTALS_COUNTERS_MAX = 65536,
-    TOTALS_SILENT_MS = 10000,   /**< drop figures of a member after this silence */
-    TOTALS_SWEEP_MS = 30000,    /**< from the start of one sweep to the next */
-    TOTALS_SWEEP_MIN_MS = 3000, /**< the same if a member has requested one */
-    TOTALS_REPEAT_MS = 5000,    /**< minimum interval for changes that are not urgent */
+    USAGE_COUNTERS_MAX = 65536,
+    USAGE_SILENT_MS = 10000,   /**< drop figures of a member after this silence */
+    USAGE_SWEEP_MS = 30000,    /**< from the start of one sweep to the next */
+    USAGE_SWEEP_MIN_MS = 3000, /**< the same if a member has requested one */
+    USAGE_REPEAT_MS = 5000,    /**< minimum interval for changes that are not urgent */
 };
 
-struct totals;
+struct usage_table;
 
 /** Some of the names: from place `from` to below `to`. Where there are many, a caller that must not
  * be busy for long goes over them in parts. */
-struct totals_part {
-    uint32_t from, to; /**< up to TOTALS_COUNTERS_MAX */
+struct usage_table_range {
+    uint32_t from, to; /**< up to USAGE_COUNTERS_MAX */
 };
 
 /** @return NULL: out of memory. */
-struct totals *totals_create(void);
+struct usage_table *usage_table_create(void);
 
 /* ---- figures of members ---- */
 
 /** Store the figures of a message. member: here and below, less than CORE_MEMBERS_MAX */
-void totals_receive(struct totals *totals, uint32_t member, uint64_t now,
-                    const struct wire_totals *message);
+void usage_receive(struct usage_table *totals, uint32_t member, uint64_t now,
+                   const struct wire_totals *message);
 
 /** What a member has reported besides its figures. */
-struct totals_state {
+struct usage_member_state {
     bool incomplete; /**< messages were lost, or sent before this node listened, so a sweep should
                         be requested */
     bool no_session;
     int32_t connections; /**< that hold slots; -1: unknown */
 };
-struct totals_state totals_state(const struct totals *totals, uint32_t member);
+struct usage_member_state usage_member_state(const struct usage_table *totals, uint32_t member);
 
 /** Drop the member's figures, because its number may be given to another member. */
-void totals_forget(struct totals *totals, uint32_t member);
+void usage_forget(struct usage_table *totals, uint32_t member);
 
 /** Drop old figures and unused names. Call it for all names about once a second. */
-void totals_expire(struct totals *totals, struct totals_part part, uint64_t now);
+void usage_expire(struct usage_table *totals, struct usage_table_range part, uint64_t now);
 
 /* ---- figures of this node ---- */
 
 /** Send a message to all members. no_session and the list of lost ones are not set. */
-typedef void (*totals_sender)(const struct wire_totals *message, void *arg);
+typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
 
 /** Start the next sweep early, because a member has lost messages. */
-void totals_request_sweep(struct totals *totals);
+void usage_request_sweep(struct usage_table *totals);
 
 /**
  * Send figures that are due. Call it about once a second: begin, pass every counter in use, and
@@ -69,16 +69,16 @@ void totals_request_sweep(struct totals *totals);
  * @param self         this node's number, always the same
  * @param connections  of this node that hold slots, + 1; 0: unknown
  */
-void totals_send_begin(struct totals *totals, uint32_t self, uint32_t connections, uint64_t now,
-                       totals_sender send, void *arg);
-void totals_send(struct totals *totals, const struct wire_total *total);
+void usage_send_begin(struct usage_table *totals, uint32_t self, uint32_t connections, uint64_t now,
+                      usage_sender send, void *arg);
+void usage_send(struct usage_table *totals, const struct wire_total *total);
 /** Send zeros for counters that are no longer in use. The last part ends the turn. */
-void totals_send_end(struct totals *totals, struct totals_part part);
+void usage_send_end(struct usage_table *totals, struct usage_table_range part);
 
 /* ---- reading ---- */
 
 /** One member's figure for one counter. */
-struct totals_figure {
+struct member_usage {
     int32_t in_use;
     int32_t share;      /**< -1: unlimited, or not sent */
     int32_t wants;      /**< in use and requested */
@@ -90,24 +90,24 @@ struct totals_figure {
 };
 
 /** @return true, and fill *out, if the member has sent a figure for this name. */
-bool totals_figure(const struct totals *totals, const char *name, uint32_t member, uint64_t now,
-                   struct totals_figure *out);
+bool member_usage(const struct usage_table *totals, const char *name, uint32_t member, uint64_t now,
+                  struct member_usage *out);
 
 /** Visit all figures of a member. */
-typedef void (*totals_member_visitor)(const char *name, const struct totals_figure *figure,
-                                      void *arg);
-void totals_each_of(const struct totals *totals, uint32_t member, uint64_t now,
-                    totals_member_visitor visit, void *arg);
+typedef void (*usage_member_visitor)(const char *name, const struct member_usage *usage, void *arg);
+void usage_each_of(const struct usage_table *totals, uint32_t member, uint64_t now,
+                   usage_member_visitor visit, void *arg);
 
 /** Add up the figures of a member, with each connection once, and without a share.
  * @return false: it has sent none */
-bool totals_sum_of(const struct totals *totals, uint32_t member, uint64_t now,
-                   struct totals_figure *out);
+bool usage_sum_of(const struct usage_table *totals, uint32_t member, uint64_t now,
+                  struct member_usage *out);
 
 /** Visit every name with its sum over all members; once more after the sum has become 0. memory:
  * the visitor's own value for this name, initially 0. */
-typedef void (*totals_visitor)(const char *name, int32_t in_use, uint64_t *memory, void *arg);
-void totals_each(struct totals *totals, struct totals_part part, totals_visitor visit, void *arg);
+typedef void (*usage_visitor)(const char *name, int32_t in_use, uint64_t *memory, void *arg);
+void usage_each(struct usage_table *totals, struct usage_table_range part, usage_visitor visit,
+                void *arg);
 
 /**
  * Smooth a sum for display. When a slot moves between two members, figures from before and after
@@ -115,4 +115,4 @@ void totals_each(struct totals *totals, struct totals_part part, totals_visitor 
  * limit is shown only after 5 s.
  * @param within  when the sum was last within the limit; 0: never
  */
-int32_t totals_shown(int32_t in_use, int32_t limit, uint64_t *within, uint64_t now);
+int32_t usage_smooth_sum(int32_t in_use, int32_t limit, uint64_t *within, uint64_t now);

@@ -24,8 +24,8 @@ static void observe_member(const struct daemon *daemon, struct member *member,
                    : daemon->now > out->protocol.received + SILENT_MS ? CONTACT_SILENT
                                                                       : CONTACT_CONNECTED;
     out->session = member->self ? daemon_in_session(daemon)
-                                : !totals_state(daemon->totals, member->place).no_session;
-    out->usage_known = totals_sum_of(daemon->totals, member->place, daemon->now, &out->usage);
+                                : !usage_member_state(daemon->totals, member->place).no_session;
+    out->usage_known = usage_sum_of(daemon->totals, member->place, daemon->now, &out->usage);
 }
 
 /* ---- members, as the cluster sees them ---- */

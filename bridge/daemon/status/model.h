@@ -55,7 +55,7 @@ struct member_status {
     enum member_contact contact;
     bool session;
     bool usage_known;
-    struct totals_figure usage; /**< the sum of all its counters */
+    struct member_usage usage; /**< the sum of all its counters */
 
     /* what all nodes report, so that this is the same on each of them */
     enum member_condition condition;
