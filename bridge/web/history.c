@@ -32,7 +32,7 @@ struct series {
     uint64_t used;            /* hour of the last connection, since 1970; 0: without a limit */
     uint64_t worth;           /* worth_of() the whole week */
     uint64_t prior, added;    /* worth_of() its counter when the series was added, and the hour */
-    struct hour hour[WEEK_HOURS]; /* by the hour since 1970 % WEEK_HOURS */
+    struct hour hour[HISTORY_HOURS]; /* by the hour since 1970 % HISTORY_HOURS */
     struct recent {
         uint32_t reading; /* its number; 0: none */
         uint32_t refused;
@@ -40,8 +40,8 @@ struct series {
     } recent[RECENT]; /* by reading % RECENT */
 };
 
-struct week {
-    struct week_storage storage;
+struct history {
+    struct history_storage storage;
     pthread_mutex_t storing; /* held while the text is made and stored, so the latest one stays */
     pthread_mutex_t lock;    /* guards what follows */
     uint64_t since, now,
@@ -54,8 +54,8 @@ struct week {
     } wait[PROBLEMS_MAX]; /* on any node, for counters that the present sample has not reached */
     size_t waits;
     size_t count;
-    struct series *series[WEEK_COUNTERS]; /* sorted by name */
-    struct series room[WEEK_COUNTERS];    /* the system provides only the memory that is used */
+    struct series *series[HISTORY_COUNTERS]; /* sorted by name */
+    struct series room[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
     struct seen {
         uint32_t name, takes, refusals; /* a hash, and the totals at the last reading */
     } seen[SEEN];                       /* of counters without a series, by their index % SEEN */
@@ -63,13 +63,13 @@ struct week {
 
 /* ---- readings ---- */
 
-struct week *week_create(void) {
-    struct week *week = calloc(1, sizeof *week);
-    if (week != NULL) {
-        (void)pthread_mutex_init(&week->storing, NULL);
-        (void)pthread_mutex_init(&week->lock, NULL);
+struct history *history_create(void) {
+    struct history *history = calloc(1, sizeof *history);
+    if (history != NULL) {
+        (void)pthread_mutex_init(&history->storing, NULL);
+        (void)pthread_mutex_init(&history->lock, NULL);
     }
-    return week;
+    return history;
 }
 
 /* Rank what a limit did. Holding mail back weighs more than any number of connections. */
@@ -79,39 +79,40 @@ static uint64_t worth_of(uint64_t held_back, uint64_t sent) {
 
 static void add_up_worth(struct series *series) {
     series->worth = 0;
-    for (unsigned i = 0; i < WEEK_HOURS; i++) {
+    for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
         series->worth += worth_of((uint64_t)hour->refused + hour->full_s, hour->sent);
     }
 }
 
-void week_begin(struct week *week, uint64_t now_s) {
-    if (now_s + HOUR_S < week->now) { /* the clock was wrong, and so are all hours */
-        for (size_t i = 0; i < week->count; i++) {
-            memset(week->series[i]->hour, 0, sizeof week->series[i]->hour);
-            week->series[i]->used = 0;
+void history_begin(struct history *history, uint64_t now_s) {
+    if (now_s + HOUR_S < history->now) { /* the clock was wrong, and so are all hours */
+        for (size_t i = 0; i < history->count; i++) {
+            memset(history->series[i]->hour, 0, sizeof history->series[i]->hour);
+            history->series[i]->used = 0;
         }
-        week->now = 0;
+        history->now = 0;
     }
-    const uint64_t before = week->now;
-    week->readings++;
+    const uint64_t before = history->now;
+    history->readings++;
     /* A clock that was set back does not change hours that are past. */
-    week->now = now_s > before ? now_s : before;
-    const bool follows = before != 0 && week->readings > 1 && week->now - before <= STEP_MAX_S;
-    week->step = follows ? week->now - before : 0;
-    week->since = before == 0 ? now_s : week->since;
+    history->now = now_s > before ? now_s : before;
+    const bool follows =
+        before != 0 && history->readings > 1 && history->now - before <= STEP_MAX_S;
+    history->step = follows ? history->now - before : 0;
+    history->since = before == 0 ? now_s : history->since;
     uint64_t hour = before / HOUR_S;
-    for (unsigned i = 0; before != 0 && i < WEEK_HOURS && hour < week->now / HOUR_S; i++) {
+    for (unsigned i = 0; before != 0 && i < HISTORY_HOURS && hour < history->now / HOUR_S; i++) {
         hour++;
-        for (size_t at = 0; at < week->count; at++) {
-            week->series[at]->hour[hour % WEEK_HOURS] = (struct hour){0};
+        for (size_t at = 0; at < history->count; at++) {
+            history->series[at]->hour[hour % HISTORY_HOURS] = (struct hour){0};
         }
     }
-    const bool new_hour = week->readings == 1 || before / HOUR_S != week->now / HOUR_S;
-    for (size_t at = 0; new_hour && at < week->count; at++) {
-        add_up_worth(week->series[at]);
+    const bool new_hour = history->readings == 1 || before / HOUR_S != history->now / HOUR_S;
+    for (size_t at = 0; new_hour && at < history->count; at++) {
+        add_up_worth(history->series[at]);
     }
-    week->least = NULL;
+    history->least = NULL;
 }
 
 static int by_name(const void *one, const void *other) {
@@ -122,25 +123,25 @@ static int compare_name(const void *name, const void *series) {
     return strcmp(name, (*(struct series *const *)series)->name);
 }
 
-static struct series *find_series(const struct week *week, const char *name) {
+static struct series *find_series(const struct history *history, const char *name) {
     struct series *const *found =
-        bsearch(name, week->series, week->count, sizeof(struct series *), compare_name);
+        bsearch(name, history->series, history->count, sizeof(struct series *), compare_name);
     return found != NULL ? *found : NULL;
 }
 
-static uint64_t rank_of(const struct week *week, const struct series *series) {
-    const bool is_new = week->now / HOUR_S < series->added + NEW_HOURS;
+static uint64_t rank_of(const struct history *history, const struct series *series) {
+    const bool is_new = history->now / HOUR_S < series->added + NEW_HOURS;
     return series->limit < 0                         ? 0
            : is_new && series->prior > series->worth ? series->prior
                                                      : series->worth;
 }
 
-static struct series *find_least(struct week *week) {
-    struct series *least = &week->room[0];
-    for (size_t i = 1; i < WEEK_COUNTERS; i++) {
-        const uint64_t rank = rank_of(week, &week->room[i]), lowest = rank_of(week, least);
-        if (rank < lowest || (rank == lowest && week->room[i].used < least->used)) {
-            least = &week->room[i];
+static struct series *find_least(struct history *history) {
+    struct series *least = &history->room[0];
+    for (size_t i = 1; i < HISTORY_COUNTERS; i++) {
+        const uint64_t rank = rank_of(history, &history->room[i]), lowest = rank_of(history, least);
+        if (rank < lowest || (rank == lowest && history->room[i].used < least->used)) {
+            least = &history->room[i];
         }
     }
     return least;
@@ -150,21 +151,22 @@ static struct series *find_least(struct week *week) {
  * or if it has neither held mail back nor been used in this hour.
  * @param worth  of the new one; 0: it replaces none
  * @return NULL: there is no room */
-static struct series *make_series(struct week *week, uint64_t worth) {
-    if (week->count < WEEK_COUNTERS) {
-        week->series[week->count] = &week->room[week->count];
-        return week->series[week->count++];
+static struct series *make_series(struct history *history, uint64_t worth) {
+    if (history->count < HISTORY_COUNTERS) {
+        history->series[history->count] = &history->room[history->count];
+        return history->series[history->count++];
     }
     if (worth == 0) {
         return NULL;
     }
-    struct series *least = week->least = week->least != NULL ? week->least : find_least(week);
-    const uint64_t rank = rank_of(week, least);
-    if (rank >= worth && (rank >= worth_of(1, 0) || least->used >= week->now / HOUR_S)) {
+    struct series *least = history->least =
+        history->least != NULL ? history->least : find_least(history);
+    const uint64_t rank = rank_of(history, least);
+    if (rank >= worth && (rank >= worth_of(1, 0) || least->used >= history->now / HOUR_S)) {
         return NULL;
     }
     memset(least, 0, sizeof *least);
-    week->least = NULL;
+    history->least = NULL;
     return least;
 }
 
@@ -185,29 +187,30 @@ static uint32_t fingerprint(const char *name) {
 }
 
 /* @return NULL: the counter was not used since the last reading, or there is no room */
-static struct series *add_series(struct week *week, const struct slotshare_counter_stat *stat) {
+static struct series *add_series(struct history *history,
+                                 const struct slotshare_counter_stat *stat) {
     const bool limited = stat->limit >= 0;
     const struct seen now = {fingerprint(stat->name), (uint32_t)stat->takes,
                              (uint32_t)stat->refusals};
-    struct seen *seen = &week->seen[stat->index % SEEN];
+    struct seen *seen = &history->seen[stat->index % SEEN];
     const struct seen before = seen->name == now.name ? *seen : (struct seen){0};
     const bool active =
         now.takes != before.takes || now.refusals != before.refusals || is_full(stat, 0);
     const uint64_t worth = worth_of(stat->refusals + is_full(stat, 0), stat->takes);
-    struct series *series = active ? make_series(week, limited ? worth : 0) : NULL;
+    struct series *series = active ? make_series(history, limited ? worth : 0) : NULL;
     *seen = now;
     if (series == NULL) {
         return NULL;
     }
     memcpy(series->name, stat->name, sizeof series->name);
     series->limit = stat->limit;
-    series->used = limited ? week->now / HOUR_S : 0;
+    series->used = limited ? history->now / HOUR_S : 0;
     series->prior = worth;
-    series->added = week->now / HOUR_S;
+    series->added = history->now / HOUR_S;
     /* At the first reading, it may have counted for long. */
-    series->takes = stat->takes - (week->step != 0 ? now.takes - before.takes : 0);
-    series->refusals = stat->refusals - (week->step != 0 ? now.refusals - before.refusals : 0);
-    qsort(week->series, week->count, sizeof(struct series *), by_name);
+    series->takes = stat->takes - (history->step != 0 ? now.takes - before.takes : 0);
+    series->refusals = stat->refusals - (history->step != 0 ? now.refusals - before.refusals : 0);
+    qsort(history->series, history->count, sizeof(struct series *), by_name);
     return series;
 }
 
@@ -215,13 +218,13 @@ static uint32_t grow(uint64_t now, uint64_t before) {
     return (uint32_t)(now >= before ? now - before : now); /* a new segment counts from 0 */
 }
 
-void week_add(struct week *week, const struct slotshare_counter_stat *stat) {
-    struct series *series = find_series(week, stat->name);
-    series = series != NULL ? series : add_series(week, stat);
+void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
+    struct series *series = find_series(history, stat->name);
+    series = series != NULL ? series : add_series(history, stat);
     if (series == NULL) {
         return;
     }
-    struct hour *hour = &series->hour[week->now / HOUR_S % WEEK_HOURS];
+    struct hour *hour = &series->hour[history->now / HOUR_S % HISTORY_HOURS];
     const uint32_t sent = grow(stat->takes, series->takes);
     const uint32_t refused = grow(stat->refusals, series->refusals);
     const int64_t wait = stat->longest_wait_ms < UINT32_MAX ? stat->longest_wait_ms : UINT32_MAX;
@@ -229,18 +232,18 @@ void week_add(struct week *week, const struct slotshare_counter_stat *stat) {
     hour->refused += refused;
     hour->longest_wait_ms =
         wait > (int64_t)hour->longest_wait_ms ? (uint32_t)wait : hour->longest_wait_ms;
-    const uint32_t full_s = is_full(stat, refused) ? (uint32_t)week->step : 0;
+    const uint32_t full_s = is_full(stat, refused) ? (uint32_t)history->step : 0;
     hour->full_s += full_s;
     series->worth += worth_of((uint64_t)refused + full_s, sent);
-    week->least = week->least == series ? NULL : week->least;
-    series->recent[week->readings % RECENT] =
-        (struct recent){week->readings, refused, stat->in_use, stat->cluster_in_use};
+    history->least = history->least == series ? NULL : history->least;
+    series->recent[history->readings % RECENT] =
+        (struct recent){history->readings, refused, stat->in_use, stat->cluster_in_use};
     series->takes = stat->takes;
     series->refusals = stat->refusals;
     if (stat->limit >= 0) {
         series->limit = stat->limit;
         series->used =
-            sent > 0 || refused > 0 || is_full(stat, 0) ? week->now / HOUR_S : series->used;
+            sent > 0 || refused > 0 || is_full(stat, 0) ? history->now / HOUR_S : series->used;
     }
 }
 
@@ -253,7 +256,7 @@ void week_add(struct week *week, const struct slotshare_counter_stat *stat) {
 static void write_series(FILE *out, const struct series *series) {
     fprintf(out, "c %d %" PRIu64 " %" PRIu64 " %" PRIu64 " %s\n", series->limit, series->takes,
             series->refusals, series->used, series->name);
-    for (unsigned i = 0; i < WEEK_HOURS; i++) {
+    for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
         if (memcmp(hour, &(struct hour){0}, sizeof *hour) != 0) {
             fprintf(out, "h %u %u %u %u %u\n", i, hour->sent, hour->refused, hour->longest_wait_ms,
@@ -262,21 +265,21 @@ static void write_series(FILE *out, const struct series *series) {
     }
 }
 
-char *week_text(struct week *week) {
+char *history_text(struct history *history) {
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
     if (out == NULL) {
         return NULL;
     }
-    (void)pthread_mutex_lock(&week->lock);
-    fprintf(out, "w %" PRIu64 " %" PRIu64 "\n", week->since, week->now);
-    for (size_t i = 0; i < week->count; i++) {
-        if (week->series[i]->limit >= 0) {
-            write_series(out, week->series[i]);
+    (void)pthread_mutex_lock(&history->lock);
+    fprintf(out, "w %" PRIu64 " %" PRIu64 "\n", history->since, history->now);
+    for (size_t i = 0; i < history->count; i++) {
+        if (history->series[i]->limit >= 0) {
+            write_series(out, history->series[i]);
         }
     }
-    (void)pthread_mutex_unlock(&week->lock);
+    (void)pthread_mutex_unlock(&history->lock);
     if (fclose(out) != 0) {
         free(text);
         return NULL;
@@ -284,7 +287,7 @@ char *week_text(struct week *week) {
     return text;
 }
 
-void week_restore(struct week *week, const char *text) {
+void history_restore(struct history *history, const char *text) {
     struct series *series = NULL;
     for (const char *end; (end = strchr(text, '\n')) != NULL; text = end + 1) {
         uint64_t number[5] = {0};
@@ -295,10 +298,10 @@ void week_restore(struct week *week, const char *text) {
             rest = after;
         }
         if (*text == 'w' && number[0] <= number[1] && number[1] <= UINT32_MAX) {
-            week->since = number[0];
-            week->now = number[1];
+            history->since = number[0];
+            history->now = number[1];
         } else if (*text == 'c') {
-            series = rest < end && number[0] <= INT32_MAX ? make_series(week, 0) : NULL;
+            series = rest < end && number[0] <= INT32_MAX ? make_series(history, 0) : NULL;
             if (series != NULL) {
                 *series = (struct series){.limit = (int)number[0],
                                           .takes = number[1],
@@ -307,82 +310,82 @@ void week_restore(struct week *week, const char *text) {
                 (void)snprintf(series->name, sizeof series->name, "%.*s", (int)(end - rest - 1),
                                rest + 1);
             }
-        } else if (*text == 'h' && series != NULL && number[0] < WEEK_HOURS) {
+        } else if (*text == 'h' && series != NULL && number[0] < HISTORY_HOURS) {
             series->hour[number[0]] = (struct hour){(uint32_t)number[1], (uint32_t)number[2],
                                                     (uint32_t)number[3], (uint32_t)number[4]};
         }
     }
-    qsort(week->series, week->count, sizeof(struct series *), by_name);
+    qsort(history->series, history->count, sizeof(struct series *), by_name);
 }
 
-void week_store(struct week *week) {
-    if (week == NULL) {
+void history_store(struct history *history) {
+    if (history == NULL) {
         return;
     }
-    (void)pthread_mutex_lock(&week->storing);
-    char *text = week_text(week);
+    (void)pthread_mutex_lock(&history->storing);
+    char *text = history_text(history);
     if (text != NULL) {
-        week->storage.store(week->storage.arg, text);
+        history->storage.store(history->storage.arg, text);
     }
-    (void)pthread_mutex_unlock(&week->storing);
+    (void)pthread_mutex_unlock(&history->storing);
     free(text);
 }
 
-struct week *week_open(struct week_storage storage) {
-    struct week *week = week_create();
-    if (week != NULL) {
-        week->storage = storage;
-        week_restore(week, storage.text != NULL ? storage.text : "");
+struct history *week_open(struct history_storage storage) {
+    struct history *history = history_create();
+    if (history != NULL) {
+        history->storage = storage;
+        history_restore(history, storage.text != NULL ? storage.text : "");
     }
-    return week;
+    return history;
 }
 
 /* ---- samples ---- */
 
-void week_sample_begin(struct week *week, const struct problem_list *cluster) {
-    (void)pthread_mutex_lock(&week->lock);
-    week_begin(week, (uint64_t)time(NULL));
-    week->waits = 0;
+void week_sample_begin(struct history *history, const struct problem_list *cluster) {
+    (void)pthread_mutex_lock(&history->lock);
+    history_begin(history, (uint64_t)time(NULL));
+    history->waits = 0;
     for (const struct problem *row = cluster->row; row < cluster->row + cluster->count; row++) {
         if (strcmp(row->kind, PROBLEM_WAITS) == 0) {
-            struct cluster_wait *wait = &week->wait[week->waits++];
+            struct cluster_wait *wait = &history->wait[history->waits++];
             memcpy(wait->counter, row->about, sizeof wait->counter);
             wait->longest_ms = row->wait_ms;
         }
     }
 }
 
-void week_sample_counter(struct week *week, const struct slotshare_counter_stat *stat) {
-    for (struct cluster_wait *wait = week->wait; wait < week->wait + week->waits; wait++) {
+void week_sample_counter(struct history *history, const struct slotshare_counter_stat *stat) {
+    for (struct cluster_wait *wait = history->wait; wait < history->wait + history->waits; wait++) {
         if (strcmp(wait->counter, stat->name) == 0) {
             struct slotshare_counter_stat held = *stat;
             held.waiting = 1;
             held.longest_wait_ms = wait->longest_ms;
-            *wait = week->wait[--week->waits];
-            week_add(week, &held);
+            *wait = history->wait[--history->waits];
+            history_add(history, &held);
             return;
         }
     }
-    week_add(week, stat);
+    history_add(history, stat);
 }
 
-void week_sample_end(struct week *week, slotshare *segment) {
+void week_sample_end(struct history *history, slotshare *segment) {
     struct slotshare_explanation found;
     /* Add the counters that only other nodes have. */
-    for (size_t i = 0; segment != NULL && i < week->waits; i++) {
-        if (slotshare_explain_counter(segment, week->wait[i].counter, &found) == SLOTSHARE_OK) {
+    for (size_t i = 0; segment != NULL && i < history->waits; i++) {
+        if (slotshare_explain_counter(segment, history->wait[i].counter, &found) == SLOTSHARE_OK) {
             struct slotshare_counter_stat stat = {.limit = found.counter[0].limit,
                                                   .cluster_in_use = -1,
                                                   .waiting = 1,
-                                                  .longest_wait_ms = week->wait[i].longest_ms};
+                                                  .longest_wait_ms = history->wait[i].longest_ms};
             memcpy(stat.name, found.counter[0].counter, sizeof stat.name);
-            week_add(week, &stat);
+            history_add(history, &stat);
         }
     }
-    const bool store = week->readings % STORE_READINGS == 0;
-    (void)pthread_mutex_unlock(&week->lock);
+    const bool store = history->readings % STORE_READINGS == 0;
+    (void)pthread_mutex_unlock(&history->lock);
     if (store) {
-        week_store(week);
+        history_store(history);
     }
 }
 
@@ -399,7 +402,7 @@ static struct hour add_up(const struct series *series, uint64_t first, uint64_t 
                           json_t *by_hour) {
     struct hour sum = {0};
     for (uint64_t i = first; i <= last; i++) {
-        const struct hour *hour = &series->hour[i % WEEK_HOURS];
+        const struct hour *hour = &series->hour[i % HISTORY_HOURS];
         sum.sent += hour->sent;
         sum.refused += hour->refused;
         sum.full_s += hour->full_s;
@@ -427,8 +430,8 @@ static int by_refused(const void *one, const void *other) {
                                     : (a->sent < b->sent) - (a->sent > b->sent);
 }
 
-json_t *week_json(struct week *week, unsigned hours, const char *counter) {
-    struct sum *sum = week != NULL ? calloc(WEEK_COUNTERS, sizeof *sum) : NULL;
+json_t *history_json(struct history *history, unsigned hours, const char *counter) {
+    struct sum *sum = history != NULL ? calloc(HISTORY_COUNTERS, sizeof *sum) : NULL;
     const bool one = counter != NULL && *counter != '\0';
     json_t *list = json_array();
     json_t *by_hour = one ? json_array() : NULL;
@@ -437,16 +440,17 @@ json_t *week_json(struct week *week, unsigned hours, const char *counter) {
         json_decref(by_hour);
         return NULL;
     }
-    (void)pthread_mutex_lock(&week->lock);
-    const uint64_t last = week->now / HOUR_S;
-    const uint64_t known = week->since / HOUR_S;
+    (void)pthread_mutex_lock(&history->lock);
+    const uint64_t last = history->now / HOUR_S;
+    const uint64_t known = history->since / HOUR_S;
     uint64_t first = last >= hours ? last - hours + 1 : 0;
     first = first > known ? first : known;
     size_t count = 0;
-    for (size_t i = 0; i < week->count; i++) {
-        if (week->series[i]->limit >= 0 && (!one || strcmp(week->series[i]->name, counter) == 0)) {
-            sum[count].series = week->series[i];
-            sum[count++].hour = add_up(week->series[i], first, last, by_hour);
+    for (size_t i = 0; i < history->count; i++) {
+        if (history->series[i]->limit >= 0 &&
+            (!one || strcmp(history->series[i]->name, counter) == 0)) {
+            sum[count].series = history->series[i];
+            sum[count++].hour = add_up(history->series[i], first, last, by_hour);
         }
     }
     qsort(sum, count, sizeof *sum, by_refused);
@@ -459,16 +463,16 @@ json_t *week_json(struct week *week, unsigned hours, const char *counter) {
         }
         (void)json_array_append_new(list, item);
     }
-    const uint64_t since = week->since > first * HOUR_S ? week->since : first * HOUR_S;
-    (void)pthread_mutex_unlock(&week->lock);
+    const uint64_t since = history->since > first * HOUR_S ? history->since : first * HOUR_S;
+    (void)pthread_mutex_unlock(&history->lock);
     free(sum);
     json_decref(by_hour);
     return json_pack("{s:I, s:o}", "since", (json_int_t)since, "counters", list);
 }
 
-static json_t *recent_json(const struct week *week, const struct series *series) {
+static json_t *recent_json(const struct history *history, const struct series *series) {
     json_t *list[] = {json_array(), json_array(), json_array()};
-    const uint32_t last = week->readings;
+    const uint32_t last = history->readings;
     for (uint32_t i = last > RECENT ? last - RECENT + 1 : 1; i <= last; i++) {
         const struct recent *recent = &series->recent[i % RECENT];
         const json_int_t value[] = {recent->in_use, recent->cluster_in_use, recent->refused};
@@ -482,24 +486,25 @@ static json_t *recent_json(const struct week *week, const struct series *series)
                      list[2]);
 }
 
-static void add_recent(const struct week *week, const char *counter, json_t *counters) {
+static void add_recent(const struct history *history, const char *counter, json_t *counters) {
     char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)];
-    const struct series *series = find_series(week, counter);
+    const struct series *series = find_series(history, counter);
     if (series != NULL) {
         text_escape(name, sizeof name, series->name); /* a key must be UTF-8 */
-        (void)json_object_set_new(counters, name, recent_json(week, series));
+        (void)json_object_set_new(counters, name, recent_json(history, series));
     }
 }
 
-json_t *week_recent(struct week *week, const struct snapshot *snapshot, const char *counter) {
+json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
+                            const char *counter) {
     json_t *counters = json_object();
-    if (week != NULL) {
-        (void)pthread_mutex_lock(&week->lock);
+    if (history != NULL) {
+        (void)pthread_mutex_lock(&history->lock);
         for (size_t i = 0; i < snapshot->counters && i < RECENT_COUNTERS; i++) {
-            add_recent(week, snapshot->counter[i].stat.name, counters);
+            add_recent(history, snapshot->counter[i].stat.name, counters);
         }
-        add_recent(week, counter, counters);
-        (void)pthread_mutex_unlock(&week->lock);
+        add_recent(history, counter, counters);
+        (void)pthread_mutex_unlock(&history->lock);
     }
     return json_pack("{s:i, s:o}", "interval_ms", (int)WEEK_SAMPLE_MS, "counters", counters);
 }

@@ -5,10 +5,10 @@
  * ones; the longest wait, and how long the limit was full or held mail back, on any node that the
  * list of problems names. Also the last minutes of each counter,
  * for small charts. The bridge's sampler adds a sample every few seconds.
- * Memory is bounded: of more than WEEK_COUNTERS limits, those are kept that held back the most mail
- * in the week, and then those with the most connections. Counters without a limit get the places
- * that are left. The hours are stored every five minutes, and when the bridge ends. Nothing depends
- * on them. Thread-safe.
+ * Memory is bounded: of more than HISTORY_COUNTERS limits, those are kept that held back the most
+ * mail in the week, and then those with the most connections. Counters without a limit get the
+ * places that are left. The hours are stored every five minutes, and when the bridge ends. Nothing
+ * depends on them. Thread-safe.
  */
 #include <jansson.h>
 #include <stdint.h>
@@ -16,12 +16,12 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 
-enum { WEEK_HOURS = 168, WEEK_COUNTERS = 1000, WEEK_SAMPLE_MS = 5000 };
+enum { HISTORY_HOURS = 168, HISTORY_COUNTERS = 1000, WEEK_SAMPLE_MS = 5000 };
 
-struct week;
+struct history;
 
 /** How the hours outlast the bridge. */
-struct week_storage {
+struct history_storage {
     const char
         *text; /**< what was stored last, not trusted; NULL: nothing. Only week_open() reads it */
     void (*store)(void *arg, const char *text); /**< called on any thread, but on one at a time */
@@ -29,28 +29,28 @@ struct week_storage {
 };
 
 /** Continue the stored history. @return NULL: out of memory */
-struct week *week_open(struct week_storage storage);
+struct history *week_open(struct history_storage storage);
 
 /** Add a sample: begin it, pass each counter of the segment, and end it. Readers wait meanwhile.
  * @param cluster  the problems of all nodes, which say for which limits mail waits elsewhere
  * @param segment  for the limits of these; NULL: it is not open */
-void week_sample_begin(struct week *week, const struct problem_list *cluster);
-void week_sample_counter(struct week *week, const struct slotshare_counter_stat *stat);
-void week_sample_end(struct week *week, slotshare *segment);
+void week_sample_begin(struct history *history, const struct problem_list *cluster);
+void week_sample_counter(struct history *history, const struct slotshare_counter_stat *stat);
+void week_sample_end(struct history *history, slotshare *segment);
 
 /** Store the hours now. NULL: do nothing */
-void week_store(struct week *week);
+void history_store(struct history *history);
 
 /**
  * Convert the last hours to JSON: {"since": S, "counters": [{"name", "limit", "sent", "refused",
  * "longest_wait_ms", "full_s"}, ...]}, the most refused first. S is the beginning of the first
  * hour, or of the first reading if that is later, in seconds since 1970.
- * @param hours    1 to WEEK_HOURS, with the current one
+ * @param hours    1 to HISTORY_HOURS, with the current one
  * @param counter  add "hours" to it: an array of the same by hour, the oldest first, with "at"; ""
  *                 or NULL: all counters, without that
  * @return a new object; NULL: out of memory, or week is NULL
  */
-json_t *week_json(struct week *week, unsigned hours, const char *counter);
+json_t *history_json(struct history *history, unsigned hours, const char *counter);
 
 /**
  * Convert the last minutes of the first counters of a snapshot to JSON: {"interval_ms": N,
@@ -59,17 +59,18 @@ json_t *week_json(struct week *week, unsigned hours, const char *counter);
  * @param counter  one more to convert; "": none
  * @return a new object, without counters if week is NULL; NULL: out of memory
  */
-json_t *week_recent(struct week *week, const struct snapshot *snapshot, const char *counter);
+json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
+                            const char *counter);
 
 /* For tests, with a clock of their own. Then free() it. */
 
-struct week *week_create(void);
+struct history *history_create(void);
 
 /** Write the hours of all limits. @return free() it; NULL: out of memory */
-char *week_text(struct week *week);
+char *history_text(struct history *history);
 /** Read such a text into a new week. */
-void week_restore(struct week *week, const char *text);
+void history_restore(struct history *history, const char *text);
 
-/** Add what was read. Call it for each counter, after week_begin(). */
-void week_begin(struct week *week, uint64_t now_s);
-void week_add(struct week *week, const struct slotshare_counter_stat *stat);
+/** Add what was read. Call it for each counter, after history_begin(). */
+void history_begin(struct history *history, uint64_t now_s);
+void history_add(struct history *history, const struct slotshare_counter_stat *stat);

@@ -11,7 +11,7 @@
 
 enum { HOUR = 3600, BEGIN = 480000 * HOUR + 1800 };
 
-static void add(struct week *week, const char *name, uint64_t takes, uint64_t refusals,
+static void add(struct history *history, const char *name, uint64_t takes, uint64_t refusals,
                 int in_use) {
     struct slotshare_counter_stat stat = {.limit = 5,
                                           .share = 5,
@@ -20,13 +20,13 @@ static void add(struct week *week, const char *name, uint64_t takes, uint64_t re
                                           .refusals = refusals,
                                           .longest_wait_ms = refusals > 0 ? 700 : -1};
     (void)snprintf(stat.name, sizeof stat.name, "%s", name);
-    week_add(week, &stat);
+    history_add(history, &stat);
 }
 
 /* Check the sums of the first counter, the most refused one. */
-static void expect(struct week *week, unsigned hours, const char *name, int sent, int refused,
+static void expect(struct history *history, unsigned hours, const char *name, int sent, int refused,
                    int full_s) {
-    json_t *found = week_json(week, hours, NULL);
+    json_t *found = history_json(history, hours, NULL);
     const json_t *first = json_array_get(json_object_get(found, "counters"), 0);
     assert_string_equal(json_string_value(json_object_get(first, "name")), name);
     assert_int_equal(json_integer_value(json_object_get(first, "sent")), sent);
@@ -44,37 +44,37 @@ static void full_below_the_limit(void **state) {
                                           .in_use = 40,
                                           .cluster_in_use = 163,
                                           .takes = 40};
-    struct week *week = week_create();
+    struct history *history = history_create();
     (void)state;
     for (uint64_t i = 0; i <= 12; i++) {
-        week_begin(week, BEGIN + 5 * i);
+        history_begin(history, BEGIN + 5 * i);
         stat.refusals = i;
-        week_add(week, &stat);
+        history_add(history, &stat);
     }
-    expect(week, 24, "daily", 0, 12, 60);
-    free(week);
+    expect(history, 24, "daily", 0, 12, 60);
+    free(history);
 }
 
 static void sums(void **state) {
     (void)state;
-    struct week *week = week_create();
-    week_begin(week, BEGIN);
-    add(week, "old", 1000, 10, 5); /* from before the bridge has started */
-    expect(week, 24, "old", 0, 0, 0);
-    week_begin(week, BEGIN + 5);
-    add(week, "old", 1004, 12, 5);
-    add(week, "new", 3, 0, 3);
-    expect(week, 24, "old", 4, 2, 5);
-    week_begin(week, BEGIN + 10);
-    add(week, "old", 1, 0, 1); /* a new segment */
-    expect(week, 24, "old", 5, 2, 5);
+    struct history *history = history_create();
+    history_begin(history, BEGIN);
+    add(history, "old", 1000, 10, 5); /* from before the bridge has started */
+    expect(history, 24, "old", 0, 0, 0);
+    history_begin(history, BEGIN + 5);
+    add(history, "old", 1004, 12, 5);
+    add(history, "new", 3, 0, 3);
+    expect(history, 24, "old", 4, 2, 5);
+    history_begin(history, BEGIN + 10);
+    add(history, "old", 1, 0, 1); /* a new segment */
+    expect(history, 24, "old", 5, 2, 5);
     for (uint64_t i = 1; i <= 10; i++) { /* an hour later */
-        week_begin(week, BEGIN + 10 + i * HOUR / 10);
-        add(week, "old", 1 + i, 0, 5);
+        history_begin(history, BEGIN + 10 + i * HOUR / 10);
+        add(history, "old", 1 + i, 0, 5);
     }
-    expect(week, 24, "old", 15, 2, 5 + HOUR);
-    expect(week, 1, "old", 6, 0, 6 * HOUR / 10);
-    json_t *found = week_json(week, 24, "old");
+    expect(history, 24, "old", 15, 2, 5 + HOUR);
+    expect(history, 1, "old", 6, 0, 6 * HOUR / 10);
+    json_t *found = history_json(history, 24, "old");
     const json_t *hours =
         json_object_get(json_array_get(json_object_get(found, "counters"), 0), "hours");
     assert_int_equal(json_array_size(hours), 2);
@@ -83,124 +83,125 @@ static void sums(void **state) {
     assert_int_equal(json_array_size(json_object_get(found, "counters")), 1);
     json_decref(found);
     /* After a week, the first hour is forgotten. */
-    week_begin(week, BEGIN + (uint64_t)WEEK_HOURS * HOUR);
-    add(week, "old", 11, 0, 0);
-    expect(week, WEEK_HOURS, "old", 6, 0, 6 * HOUR / 10);
-    week_begin(week, BEGIN + (uint64_t)WEEK_HOURS * HOUR * 3);
-    add(week, "old", 12, 0, 0);
-    expect(week, WEEK_HOURS, "old", 1, 0, 0);
-    free(week);
+    history_begin(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR);
+    add(history, "old", 11, 0, 0);
+    expect(history, HISTORY_HOURS, "old", 6, 0, 6 * HOUR / 10);
+    history_begin(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR * 3);
+    add(history, "old", 12, 0, 0);
+    expect(history, HISTORY_HOURS, "old", 1, 0, 0);
+    free(history);
 }
 
 /* Of too many limits, one that is used replaces one that is not. */
 static void bounded(void **state) {
     (void)state;
-    struct week *week = week_create();
+    struct history *history = history_create();
     char name[16];
-    week_begin(week, BEGIN);
-    week_begin(week, BEGIN + 5);
-    for (unsigned i = 0; i < 2 * WEEK_COUNTERS; i++) {
+    history_begin(history, BEGIN);
+    history_begin(history, BEGIN + 5);
+    for (unsigned i = 0; i < 2 * HISTORY_COUNTERS; i++) {
         (void)snprintf(name, sizeof name, "%u", i);
-        add(week, name, 1, 0, 0);
+        add(history, name, 1, 0, 0);
     }
-    week_begin(week, BEGIN + HOUR);
-    add(week, "later", 1, 0, 0);
-    week_begin(week, BEGIN + HOUR + 5);
-    add(week, "later", 2, 1, 0);
-    expect(week, 24, "later", 1, 1, 0);
-    json_t *found = week_json(week, 24, "");
-    assert_int_equal(json_array_size(json_object_get(found, "counters")), WEEK_COUNTERS);
+    history_begin(history, BEGIN + HOUR);
+    add(history, "later", 1, 0, 0);
+    history_begin(history, BEGIN + HOUR + 5);
+    add(history, "later", 2, 1, 0);
+    expect(history, 24, "later", 1, 1, 0);
+    json_t *found = history_json(history, 24, "");
+    assert_int_equal(json_array_size(json_object_get(found, "counters")), HISTORY_COUNTERS);
     json_decref(found);
-    free(week);
+    free(history);
 }
 
 /* Thousands of hosts had one connection each. They replace no busy limit when the hour ends, and a
  * limit that becomes busy later replaces one of them. */
 static void keeps_the_busiest(void **state) {
     (void)state;
-    struct week *week = week_create();
+    struct history *history = history_create();
     const uint64_t at[] = {0, 5, 10, 1795, 1800, 1805, 1810};
     for (uint64_t i = 0; i < sizeof at / sizeof *at; i++) {
-        week_begin(week, BEGIN + at[i]);
-        for (uint32_t k = 1; i >= 2 && k <= 3 * WEEK_COUNTERS; k++) {
+        history_begin(history, BEGIN + at[i]);
+        for (uint32_t k = 1; i >= 2 && k <= 3 * HISTORY_COUNTERS; k++) {
             struct slotshare_counter_stat stat = {.index = k, .limit = 5, .share = 5, .takes = 1};
             (void)snprintf(stat.name, sizeof stat.name, "%u", k);
-            week_add(week, &stat);
+            history_add(history, &stat);
         }
-        add(week, "busy", 2, i >= 1 ? 500 : 0, 0);
+        add(history, "busy", 2, i >= 1 ? 500 : 0, 0);
     }
-    expect(week, 24, "busy", 0, 500, 0);
-    week_begin(week, BEGIN + 1815);
-    add(week, "later", 7, 900, 0);
-    expect(week, 24, "later", 7, 900, 0);
-    free(week);
+    expect(history, 24, "busy", 0, 500, 0);
+    history_begin(history, BEGIN + 1815);
+    add(history, "later", 7, 900, 0);
+    expect(history, 24, "later", 7, 900, 0);
+    free(history);
 }
 
 /* The last readings are known of every counter, the hours only of limits. */
 static void without_limit(void **state) {
     (void)state;
-    struct week *week = week_create();
+    struct history *history = history_create();
     struct counter_row row = {.stat = {.name = "free", .limit = -1, .takes = 1, .in_use = 1}};
     const struct snapshot snapshot = {.counter = &row, .counters = 1};
     for (uint64_t i = 0; i < 3; i++) {
-        week_begin(week, BEGIN + 5 * i);
+        history_begin(history, BEGIN + 5 * i);
         if (i != 1) {
-            week_add(week, &row.stat);
+            history_add(history, &row.stat);
         }
     }
-    json_t *found = week_recent(week, &snapshot, "");
+    json_t *found = history_recent_json(history, &snapshot, "");
     json_t *in_use =
         json_object_get(json_object_get(json_object_get(found, "counters"), "free"), "in_use");
     char *text = json_dumps(in_use, JSON_COMPACT);
     assert_string_equal(text, "[1,null,1]");
     free(text);
     json_decref(found);
-    found = week_json(week, 24, "free");
+    found = history_json(history, 24, "free");
     assert_int_equal(json_array_size(json_object_get(found, "counters")), 0);
     json_decref(found);
-    free(week);
+    free(history);
 }
 
 /* A host starts with a clock that is a year ahead, until NTP sets it. */
 static void clock_set_back(void **state) {
     (void)state;
-    struct week *week = week_create();
+    struct history *history = history_create();
     for (uint64_t i = 0; i <= 2; i++) {
-        week_begin(week, BEGIN + (uint64_t)365 * 24 * HOUR + 5 * i);
-        add(week, "mx", 10 * i, 0, 5);
+        history_begin(history, BEGIN + (uint64_t)365 * 24 * HOUR + 5 * i);
+        add(history, "mx", 10 * i, 0, 5);
     }
     for (uint64_t i = 0; i <= 2; i++) {
-        week_begin(week, BEGIN + 5 * i);
-        add(week, "mx", 20 + i, 0, 5);
+        history_begin(history, BEGIN + 5 * i);
+        add(history, "mx", 20 + i, 0, 5);
     }
-    expect(week, 24, "mx", 2, 0, 10);
-    json_t *found = week_json(week, 24, NULL);
+    expect(history, 24, "mx", 2, 0, 10);
+    json_t *found = history_json(history, 24, NULL);
     assert_int_equal(json_integer_value(json_object_get(found, "since")), BEGIN);
     json_decref(found);
-    free(week);
+    free(history);
 }
 
 /* The bridge ends for five minutes, while the limit stays full, and then for eight days. */
 static void kept_over_a_restart(void **state) {
     (void)state;
-    struct week *week = week_create();
+    struct history *history = history_create();
     for (uint64_t i = 0; i <= 2; i++) {
-        week_begin(week, BEGIN + 5 * i);
-        add(week, "mx", 10 * i, i, 5);
-        add(week, "1.example", i, 0, 1);
+        history_begin(history, BEGIN + 5 * i);
+        add(history, "mx", 10 * i, i, 5);
+        add(history, "1.example", i, 0, 1);
     }
-    char *text = week_text(week);
-    free(week);
+    char *text = history_text(history);
+    free(history);
     for (uint64_t days = 0; days <= 8; days += 8) {
-        week = week_create();
-        week_restore(week, text);
-        char *again = week_text(week);
+        history = history_create();
+        history_restore(history, text);
+        char *again = history_text(history);
         assert_string_equal(again, text);
         free(again);
-        week_begin(week, BEGIN + 300 + days * 24 * HOUR);
-        add(week, "mx", 23, 3, 5);
-        expect(week, WEEK_HOURS, "mx", days == 0 ? 23 : 3, days == 0 ? 3 : 1, days == 0 ? 10 : 0);
-        free(week);
+        history_begin(history, BEGIN + 300 + days * 24 * HOUR);
+        add(history, "mx", 23, 3, 5);
+        expect(history, HISTORY_HOURS, "mx", days == 0 ? 23 : 3, days == 0 ? 3 : 1,
+               days == 0 ? 10 : 0);
+        free(history);
     }
     free(text);
 }

@@ -151,9 +151,10 @@ static void answer_events(struct daemon *daemon, const json_t *request, json_t *
 /* What the limits did in the last hours: {"hours": N, "counter": NAME, optional}. */
 static void answer_history(struct daemon *daemon, const json_t *request, json_t *reply) {
     const int64_t hours = ask_number(request, "hours");
-    json_t *found = hours >= 1 && hours <= WEEK_HOURS
-                        ? week_json(daemon->week, (unsigned)hours, ask_text(request, "counter"))
-                        : NULL;
+    json_t *found =
+        hours >= 1 && hours <= HISTORY_HOURS
+            ? history_json(daemon->history, (unsigned)hours, ask_text(request, "counter"))
+            : NULL;
     if (json_object_update_new(reply, found) != 0) {
         admin_refuse(reply, "the history is not known: out of memory, or a wrong number of hours");
     }

@@ -31,7 +31,7 @@ static void add_to_history(const struct slotshare_counter_stat *stat, void *hist
 }
 
 /* Read the segment. history: NULL: it gets no sample this time. @return as snapshot_read() */
-static int scan(struct sampler *sampler, struct week *history) {
+static int scan(struct sampler *sampler, struct history *history) {
     struct snapshot_choice choice = {.problem = true, .most = COUNTERS_MAX};
     struct slotshare_segment_stat stat;
     if (history == NULL || source_stat(&sampler->source, &stat) != SLOTSHARE_OK) {

@@ -11,13 +11,13 @@
 struct lookout;
 struct sampler;
 struct web;
-struct week;
+struct history;
 
 /** All of this must exist until the process ends. */
 struct sampler_options {
     const char *name, *directory; /**< of the segment, which need not exist yet */
     struct lookout *lookout;      /**< NULL: none */
-    struct week *history;         /**< NULL: none */
+    struct history *history;      /**< NULL: none */
     struct web *web;              /**< NULL: none */
 };
 
