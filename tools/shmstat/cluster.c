@@ -57,5 +57,5 @@ json_t *cluster_find_without_slot(const char *name, const char *directory) {
         access(path, F_OK) == 0 ? bridge_try(path, json_pack("{s:s}", "command", "status")) : NULL;
     json_t *found = json_incref(json_object_get(answer, "without_slot"));
     json_decref(answer);
-    return found != NULL ? found : without_slot_find(name, directory, NULL);
+    return found != NULL ? found : bypass_detect_once(name, directory, NULL);
 }

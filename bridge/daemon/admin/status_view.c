@@ -131,6 +131,6 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     set(reply, "session", json_boolean(daemon_in_session(daemon)));
     set(reply, "certificates_end", json_integer(net_certificates_end(daemon->net)));
     set(reply, "refused", refusals_of(daemon));
-    set(reply, "without_slot", lookout_read(daemon->lookout));
+    set(reply, "without_slot", bypass_detector_read(daemon->detector));
     set(reply, "members", members_of(daemon));
 }

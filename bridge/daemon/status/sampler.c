@@ -57,7 +57,7 @@ static void sample(void *arg) {
     }
     if (scan(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
-        snapshot->without_slot = lookout_read(sampler->of.lookout);
+        snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
         problem_add_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
     } else {

@@ -8,17 +8,17 @@
  */
 #include "shm/monitor/health/list.h"
 
-struct lookout;
+struct bypass_detector;
 struct sampler;
 struct web;
 struct history;
 
 /** All of this must exist until the process ends. */
 struct sampler_options {
-    const char *name, *directory; /**< of the segment, which need not exist yet */
-    struct lookout *lookout;      /**< NULL: none */
-    struct history *history;      /**< NULL: none */
-    struct web *web;              /**< NULL: none */
+    const char *name, *directory;     /**< of the segment, which need not exist yet */
+    struct bypass_detector *detector; /**< NULL: none */
+    struct history *history;          /**< NULL: none */
+    struct web *web;                  /**< NULL: none */
 };
 
 /** Start the thread, which runs until the process ends. @return NULL: no memory, or no thread */

@@ -25,12 +25,12 @@ enum {
     EACH = 4,        /* one of so many looks compares each process, which reads /proc */
     OLD_MS = 30000,  /* without a configuration: when a slot without a connection is idle */
     STUCK = 10,      /* after so many times of that, its process is not expected to release it */
-    FIND_LOOKS = 10, /* of without_slot_find() */
+    FIND_LOOKS = 10, /* of bypass_detect_once() */
     FIND_PAUSE_MS = 100, /* between these */
     LOOK_MS = 250,       /* between those of the thread */
 };
 
-struct lookout {
+struct bypass_detector {
     struct source own; /* the segment that the caller named; its path tells the directory */
     struct connections connections, later;
     struct ignored now;   /* for both */
@@ -50,56 +50,57 @@ struct lookout {
     uint64_t old_ms;
 };
 
-static struct lookout *create(const char *name, const char *directory, const struct conf *conf) {
-    struct lookout *lookout = calloc(1, sizeof *lookout);
-    if (lookout != NULL) {
-        (void)pthread_mutex_init(&lookout->lock, NULL);
-        lookout->own = (struct source){.name = name, .directory = directory};
-        lookout->holders = json_array();
-        lookout->connections.ignored = lookout->later.ignored = &lookout->now;
-        lookout->connections.further = lookout->later.further = &lookout->further;
-        lookout->old_ms = OLD_MS;
-        lookout_ignore(lookout, conf);
+static struct bypass_detector *create(const char *name, const char *directory,
+                                      const struct conf *conf) {
+    struct bypass_detector *detector = calloc(1, sizeof *detector);
+    if (detector != NULL) {
+        (void)pthread_mutex_init(&detector->lock, NULL);
+        detector->own = (struct source){.name = name, .directory = directory};
+        detector->holders = json_array();
+        detector->connections.ignored = detector->later.ignored = &detector->now;
+        detector->connections.further = detector->later.further = &detector->further;
+        detector->old_ms = OLD_MS;
+        bypass_detector_ignore(detector, conf);
     }
-    return lookout;
+    return detector;
 }
 
-void lookout_ignore(struct lookout *lookout, const struct conf *conf) {
-    if (lookout != NULL && conf != NULL) {
-        (void)pthread_mutex_lock(&lookout->lock);
-        memcpy(lookout->ignored.network, conf->ignored, sizeof conf->ignored);
-        lookout->ignored.count = conf->ignored_count;
-        lookout->old_ms = conf->clustered ? conf->drain_ms : OLD_MS;
-        (void)pthread_mutex_unlock(&lookout->lock);
+void bypass_detector_ignore(struct bypass_detector *detector, const struct conf *conf) {
+    if (detector != NULL && conf != NULL) {
+        (void)pthread_mutex_lock(&detector->lock);
+        memcpy(detector->ignored.network, conf->ignored, sizeof conf->ignored);
+        detector->ignored.count = conf->ignored_count;
+        detector->old_ms = conf->clustered ? conf->drain_ms : OLD_MS;
+        (void)pthread_mutex_unlock(&detector->lock);
     }
 }
 
-static void destroy(struct lookout *lookout) {
-    connections_free(&lookout->connections);
-    connections_free(&lookout->later);
-    json_decref(lookout->holders);
-    json_decref(lookout->idle);
-    json_decref(lookout->latest);
-    source_close(&lookout->own);
-    (void)pthread_mutex_destroy(&lookout->lock);
-    free(lookout);
+static void destroy(struct bypass_detector *detector) {
+    connections_free(&detector->connections);
+    connections_free(&detector->later);
+    json_decref(detector->holders);
+    json_decref(detector->idle);
+    json_decref(detector->latest);
+    source_close(&detector->own);
+    (void)pthread_mutex_destroy(&detector->lock);
+    free(detector);
 }
 
 /* ---- the slots of all segments ---- */
 
 /* Add up the slots in use of a segment. One that cannot be read may have any number. */
-static bool read_segment(struct lookout *lookout, const char *name, const char *directory,
+static bool read_segment(struct bypass_detector *detector, const char *name, const char *directory,
                          struct holders *owners) {
     struct source source = {.name = name, .directory = directory};
     struct slotshare_segment_stat stat;
     const int code = source_stat(&source, &stat);
     if (code == SLOTSHARE_OK) {
-        lookout->slots += stat.slots_used;
+        detector->slots += stat.slots_used;
         if (owners != NULL) {
-            holders_read(owners, source.handle);
+            slot_holders_read(owners, source.handle);
         }
     } else if (code != SLOTSHARE_ENOSEGMENT) { /* else it was removed just now */
-        (void)snprintf(lookout->reason, sizeof lookout->reason,
+        (void)snprintf(detector->reason, sizeof detector->reason,
                        "the slots of segment %s are not known: %.*s", name,
                        (int)strcspn(source.error, "\n"), source.error);
     }
@@ -110,34 +111,34 @@ static bool read_segment(struct lookout *lookout, const char *name, const char *
 /* Add up the slots in use, and find the further ports for the next list of connections.
  * @param owners  add the processes that hold them; NULL: not wanted
  * @return false: lookout->reason */
-static bool read_segments(struct lookout *lookout, struct holders *owners) {
+static bool read_segments(struct bypass_detector *detector, struct holders *owners) {
     static const char end[] = ".seg";
     struct slotshare_segment_stat stat;
-    if (source_stat(&lookout->own, &stat) != SLOTSHARE_OK) {
-        (void)snprintf(lookout->reason, sizeof lookout->reason, "%.*s",
-                       (int)strcspn(lookout->own.error, "\n"), lookout->own.error);
+    if (source_stat(&detector->own, &stat) != SLOTSHARE_OK) {
+        (void)snprintf(detector->reason, sizeof detector->reason, "%.*s",
+                       (int)strcspn(detector->own.error, "\n"), detector->own.error);
         return false;
     }
     struct gate_report gate;
     gate_report_read(stat.path, &gate);
-    lookout->connections.omits_connecting = lookout->later.omits_connecting =
+    detector->connections.omits_connecting = detector->later.omits_connecting =
         gate.state == GATE_RUNS && gate.mode == GATE_DIRECT;
     const char *directory = dirname(stat.path);
     DIR *files = opendir(directory);
     if (files == NULL) {
-        (void)snprintf(lookout->reason, sizeof lookout->reason, "cannot read %s: %s", directory,
+        (void)snprintf(detector->reason, sizeof detector->reason, "cannot read %s: %s", directory,
                        strerror(errno));
         return false;
     }
     bool good = true;
-    lookout->slots = lookout->further.count = 0;
+    detector->slots = detector->further.count = 0;
     for (struct dirent *file; good && (file = readdir(files)) != NULL;) {
         char *dot = strrchr(file->d_name, '.');
         if (dot != NULL && dot - file->d_name <= SLOTSHARE_NAME_MAX && strcmp(dot, end) == 0) {
             *dot = '\0';
-            good = read_segment(lookout, file->d_name, directory, owners);
+            good = read_segment(detector, file->d_name, directory, owners);
         } else if (dot != NULL && strcmp(dot, PORT_FILE_ENDING) == 0) {
-            (void)ports_add(&lookout->further, strtoul(file->d_name, NULL, 10));
+            (void)ports_add(&detector->further, strtoul(file->d_name, NULL, 10));
         }
     }
     (void)closedir(files);
@@ -150,26 +151,26 @@ static bool read_segments(struct lookout *lookout, struct holders *owners) {
  * @param owners     as for read_segments()
  * @param with_slot  set to how many of all connections the slots are enough for. These include the
  *                   ones that have ended meanwhile, which on a slow machine can be all */
-static bool compare(struct lookout *lookout, struct holders *owners, size_t *with_slot) {
-    if (!connections_read(&lookout->connections, lookout->reason, sizeof lookout->reason) ||
-        !read_segments(lookout, owners)) {
+static bool compare(struct bypass_detector *detector, struct holders *owners, size_t *with_slot) {
+    if (!connections_read(&detector->connections, detector->reason, sizeof detector->reason) ||
+        !read_segments(detector, owners)) {
         return false;
     }
-    const size_t all = lookout->connections.count;
-    *with_slot = all < lookout->slots ? all : lookout->slots;
-    if (all > (owners != NULL ? 0 : lookout->slots)) {
-        if (!connections_read(&lookout->later, lookout->reason, sizeof lookout->reason)) {
+    const size_t all = detector->connections.count;
+    *with_slot = all < detector->slots ? all : detector->slots;
+    if (all > (owners != NULL ? 0 : detector->slots)) {
+        if (!connections_read(&detector->later, detector->reason, sizeof detector->reason)) {
             return false;
         }
-        connections_keep_common(&lookout->connections, &lookout->later);
+        connections_keep_common(&detector->connections, &detector->later);
     }
     return true;
 }
 
 /* Return the highest number that FOUND of the last looks have reached. */
-static uint32_t lasting(const struct lookout *lookout) {
+static uint32_t lasting(const struct bypass_detector *detector) {
     uint32_t found[LOOKS];
-    memcpy(found, lookout->found, sizeof found);
+    memcpy(found, detector->found, sizeof found);
     qsort(found, LOOKS, sizeof *found, array_compare_numbers);
     return found[LOOKS - FOUND];
 }
@@ -180,105 +181,107 @@ static bool is_named(const json_t *holders) {
 
 /* Compare each process. A short connection may end before its process is found, so keep an earlier
  * result that is better. @return the number of connections without a slot */
-static uint32_t compare_each(struct lookout *lookout, struct holders *owners) {
-    const struct holders_found found = holders_compare(owners, &lookout->connections);
+static uint32_t compare_each(struct bypass_detector *detector, struct holders *owners) {
+    const struct holders_found found = slot_holders_compare(owners, &detector->connections);
     /* Connections that are not in the list can have slots, too. */
     const int64_t idle =
-        found.idle - (int64_t)(lookout->connections.local + lookout->connections.omitted);
-    if (is_named(found.holders) || (found.without_slot > 0 && !is_named(lookout->holders))) {
-        json_decref(lookout->holders);
-        lookout->holders = json_incref(found.holders);
+        found.idle - (int64_t)(detector->connections.local + detector->connections.omitted);
+    if (is_named(found.holders) || (found.without_slot > 0 && !is_named(detector->holders))) {
+        json_decref(detector->holders);
+        detector->holders = json_incref(found.holders);
     }
-    json_decref(lookout->idle);
-    lookout->idle =
-        idle > 0 && lookout->was_idle > 0
+    json_decref(detector->idle);
+    detector->idle =
+        idle > 0 && detector->was_idle > 0
             ? json_pack("{s:I, s:I, s:b, s:O}", "count", (json_int_t)idle, "since",
                         (json_int_t)((clock_of(CLOCK_REALTIME) - found.oldest_ms) / 1000), "stuck",
                         (uint64_t)found.oldest_ms > STUCK * owners->old_ms, "holders", found.idlers)
             : NULL;
-    lookout->was_idle = idle;
+    detector->was_idle = idle;
     json_decref(found.holders);
     json_decref(found.idlers);
     return (uint32_t)found.without_slot;
 }
 
-/* @return as without_slot_find() */
-static json_t *look_once(struct lookout *lookout) {
-    struct holders owners = {.old_ms = lookout->old_now};
-    const bool each = lookout->looks % EACH == 0 ||
-                      (lookout->found[(lookout->looks - 1) % LOOKS] > 0 && lasting(lookout) == 0);
+/* @return as bypass_detect_once() */
+static json_t *look_once(struct bypass_detector *detector) {
+    struct holders owners = {.old_ms = detector->old_now};
+    const bool each =
+        detector->looks % EACH == 0 ||
+        (detector->found[(detector->looks - 1) % LOOKS] > 0 && lasting(detector) == 0);
     size_t with_slot = 0;
-    if (!compare(lookout, each ? &owners : NULL, &with_slot)) {
+    if (!compare(detector, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
-        memset(lookout->found, 0, sizeof lookout->found);
-        return json_pack("{s:o}", "unknown", text_json(lookout->reason));
+        memset(detector->found, 0, sizeof detector->found);
+        return json_pack("{s:o}", "unknown", text_json(detector->reason));
     }
-    const size_t connections = lookout->connections.count;
-    const uint32_t slots = lookout->slots;
+    const size_t connections = detector->connections.count;
+    const uint32_t slots = detector->slots;
     const uint32_t by_sums = connections > slots ? (uint32_t)connections - slots : 0;
-    const uint32_t by_process = each ? compare_each(lookout, &owners) : 0;
+    const uint32_t by_process = each ? compare_each(detector, &owners) : 0;
     free(owners.row);
-    lookout->found[lookout->looks++ % LOOKS] = by_process > by_sums ? by_process : by_sums;
-    const uint32_t count = lasting(lookout);
+    detector->found[detector->looks++ % LOOKS] = by_process > by_sums ? by_process : by_sums;
+    const uint32_t count = lasting(detector);
     if (count == 0 && by_process == 0) {
-        json_decref(lookout->holders);
-        lookout->holders = json_array();
+        json_decref(detector->holders);
+        detector->holders = json_array();
     }
     return json_pack("{s:I, s:I, s:I, s:I, s:o, s:O*}", "count", (json_int_t)count, "connections",
                      (json_int_t)with_slot + by_sums, "slots", (json_int_t)slots, "local",
-                     (json_int_t)lookout->connections.local, "holders",
-                     count > 0 ? json_incref(lookout->holders) : json_array(), "idle",
-                     lookout->idle);
+                     (json_int_t)detector->connections.local, "holders",
+                     count > 0 ? json_incref(detector->holders) : json_array(), "idle",
+                     detector->idle);
 }
 
 static void look(void *arg) {
-    struct lookout *lookout = arg;
-    (void)pthread_mutex_lock(&lookout->lock);
-    lookout->now = lookout->ignored;
-    lookout->old_now = lookout->old_ms;
-    (void)pthread_mutex_unlock(&lookout->lock);
-    json_t *found = look_once(lookout);
-    (void)pthread_mutex_lock(&lookout->lock);
-    json_decref(lookout->latest);
-    lookout->latest = found;
-    (void)pthread_mutex_unlock(&lookout->lock);
+    struct bypass_detector *detector = arg;
+    (void)pthread_mutex_lock(&detector->lock);
+    detector->now = detector->ignored;
+    detector->old_now = detector->old_ms;
+    (void)pthread_mutex_unlock(&detector->lock);
+    json_t *found = look_once(detector);
+    (void)pthread_mutex_lock(&detector->lock);
+    json_decref(detector->latest);
+    detector->latest = found;
+    (void)pthread_mutex_unlock(&detector->lock);
 }
 
-struct lookout *lookout_start(const char *name, const char *directory, const struct conf *conf) {
-    struct lookout *lookout = create(name, directory, conf);
-    if (lookout == NULL) {
+struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
+                                              const struct conf *conf) {
+    struct bypass_detector *detector = create(name, directory, conf);
+    if (detector == NULL) {
         return NULL;
     }
-    look(lookout); /* the result is known from now on */
-    if (!repeat_start(&lookout->repeat, look, lookout, LOOK_MS)) {
-        destroy(lookout);
+    look(detector); /* the result is known from now on */
+    if (!repeat_start(&detector->repeat, look, detector, LOOK_MS)) {
+        destroy(detector);
         return NULL;
     }
-    return lookout;
+    return detector;
 }
 
-json_t *lookout_read(struct lookout *lookout) {
-    if (lookout == NULL) {
+json_t *bypass_detector_read(struct bypass_detector *detector) {
+    if (detector == NULL) {
         return json_pack("{s:s}", "unknown", "no thread could be started");
     }
-    (void)pthread_mutex_lock(&lookout->lock);
-    json_t *out = json_deep_copy(lookout->latest);
-    (void)pthread_mutex_unlock(&lookout->lock);
+    (void)pthread_mutex_lock(&detector->lock);
+    json_t *out = json_deep_copy(detector->latest);
+    (void)pthread_mutex_unlock(&detector->lock);
     return out;
 }
 
-json_t *without_slot_find(const char *name, const char *directory, const struct conf *conf) {
-    struct lookout *lookout = create(name, directory, conf);
-    if (lookout == NULL) {
+json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf) {
+    struct bypass_detector *detector = create(name, directory, conf);
+    if (detector == NULL) {
         return NULL;
     }
-    look(lookout);
-    for (int i = 1; i < FIND_LOOKS && without_slot_count(lookout->latest) >= 0; i++) {
+    look(detector);
+    for (int i = 1; i < FIND_LOOKS && without_slot_count(detector->latest) >= 0; i++) {
         (void)poll(NULL, 0, FIND_PAUSE_MS);
-        look(lookout);
+        look(detector);
     }
-    json_t *found = json_incref(lookout->latest);
-    destroy(lookout);
+    json_t *found = json_incref(detector->latest);
+    destroy(detector);
     return found;
 }
 

@@ -33,21 +33,23 @@
  * connection for longer than `drain`: {"count", "since", "stuck": ten times as long,
  * "holders"}. Or {"unknown": the reason}. NULL: out of memory
  */
-json_t *without_slot_find(const char *name, const char *directory, const struct conf *conf);
+json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf);
 
 /** A thread that looks all the time, with at most 1% of a processor. */
-struct lookout;
+struct bypass_detector;
 
-/** Start the thread, which runs until the process ends. As for without_slot_find(), but the segment
- * need not exist yet, and name and directory must exist from then on.
+/** Start the thread, which runs until the process ends. As for bypass_detect_once(), but the
+ * segment need not exist yet, and name and directory must exist from then on.
  * @return NULL: no memory, or no thread */
-struct lookout *lookout_start(const char *name, const char *directory, const struct conf *conf);
+struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
+                                              const struct conf *conf);
 
-/** Ignore connections to these networks from now on, as configured. lookout: NULL: do nothing */
-void lookout_ignore(struct lookout *lookout, const struct conf *conf);
+/** Ignore connections to these networks from now on, as configured. bypass detector: NULL: do
+ * nothing */
+void bypass_detector_ignore(struct bypass_detector *detector, const struct conf *conf);
 
-/** Return the latest result, as without_slot_find(). lookout: NULL: it is unknown */
-json_t *lookout_read(struct lookout *lookout);
+/** Return the latest result, as bypass_detect_once(). bypass detector: NULL: it is unknown */
+json_t *bypass_detector_read(struct bypass_detector *detector);
 
 /** Return the number of connections without a slot in such an object; -1: it is unknown. */
 int without_slot_count(const json_t *found);

@@ -93,7 +93,7 @@ static int add_slot(const struct slotshare_slot_stat *slot, void *arg) {
     return 0;
 }
 
-void holders_read(struct holders *holders, slotshare *handle) {
+void slot_holders_read(struct holders *holders, slotshare *handle) {
     holders->first = holders->count;
     (void)slotshare_stat_owners(handle, add_owner, holders);
     if (holders->count > holders->first) {
@@ -257,7 +257,8 @@ static void find_idle(const struct holders *holders, struct holders_found *out) 
     }
 }
 
-struct holders_found holders_compare(struct holders *holders, struct connections *connections) {
+struct holders_found slot_holders_compare(struct holders *holders,
+                                          struct connections *connections) {
     struct holders_found out = {.holders = json_array(), .idlers = json_array()};
     struct holder *holder =
         holders->incomplete ? NULL : calloc(connections->count + 1, sizeof *holder);

@@ -19,16 +19,16 @@ struct holders {
 };
 
 /** Add the processes of a segment. */
-void holders_read(struct holders *holders, slotshare *handle);
+void slot_holders_read(struct holders *holders, slotshare *handle);
 
 /** What the comparison has found. json_decref() both arrays. */
 struct holders_found {
     int64_t without_slot; /**< connections that no slot can belong to */
-    json_t *holders;      /**< those with most of them, as without_slot_find() describes */
+    json_t *holders;      /**< those with most of them, as bypass_detect_once() describes */
     int64_t idle;         /**< old slots that no connection can belong to */
     int64_t oldest_ms;    /**< of the processes that have these */
     json_t *idlers;       /**< some of these processes */
 };
 
 /** Compare. Changes the order of the connections, and sets their `pid`. */
-struct holders_found holders_compare(struct holders *holders, struct connections *connections);
+struct holders_found slot_holders_compare(struct holders *holders, struct connections *connections);

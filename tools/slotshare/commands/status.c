@@ -172,7 +172,7 @@ static void find_without_slot(const struct settings *settings, json_t *status) {
         return;
     }
     struct conf *conf = load_file_in_force(&settings->ask);
-    json_t *found = without_slot_find(settings->ask.name, settings->ask.directory, conf);
+    json_t *found = bypass_detect_once(settings->ask.name, settings->ask.directory, conf);
     conf_free(conf);
     if (known == NULL || without_slot_count(found) > 0 || json_object_get(found, "idle") != NULL) {
         (void)json_object_set(status, "without_slot", found);
