@@ -7,21 +7,21 @@
 
 #include "conf/base/array.h"
 
-const char *ask_text(const json_t *object, const char *key) {
+const char *field_text(const json_t *object, const char *key) {
     const char *text = json_string_value(json_object_get(object, key));
     return text != NULL ? text : "";
 }
 
-int64_t ask_number(const json_t *object, const char *key) {
+int64_t field_number(const json_t *object, const char *key) {
     return json_integer_value(json_object_get(object, key));
 }
 
-bool ask_is(const json_t *object, const char *key) {
+bool field_is_true(const json_t *object, const char *key) {
     return json_is_true(json_object_get(object, key));
 }
 
-bool ask_says(const json_t *object, const char *key, const char *text) {
-    return strcmp(ask_text(object, key), text) == 0;
+bool field_equals(const json_t *object, const char *key, const char *text) {
+    return strcmp(field_text(object, key), text) == 0;
 }
 
 /* Make a table of the rows in an array of the answer. */
@@ -38,10 +38,10 @@ static bool take_rows(const json_t *answer, const char *key, json_t ***rows, siz
 }
 
 static int by_name(const void *a, const void *b) {
-    return strcmp(ask_text(*(json_t *const *)a, "name"), ask_text(*(json_t *const *)b, "name"));
+    return strcmp(field_text(*(json_t *const *)a, "name"), field_text(*(json_t *const *)b, "name"));
 }
 
-bool answer_take(struct snapshot *snapshot, json_t *answer, bool debug) {
+bool snapshot_add_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
     size_t kept = 0;
 
     if (snapshot->answer == NULL) {
@@ -54,7 +54,7 @@ bool answer_take(struct snapshot *snapshot, json_t *answer, bool debug) {
                          take_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
                          take_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
     for (size_t i = 0; i < snapshot->nodes; i++) {
-        if (ask_number(snapshot->node[i], "oldest_ms") <= 0) { /* it holds none */
+        if (field_number(snapshot->node[i], "oldest_ms") <= 0) { /* it holds none */
             (void)json_object_set_new(snapshot->node[i], "oldest_ms", json_integer(-1));
         }
     }
@@ -62,7 +62,7 @@ bool answer_take(struct snapshot *snapshot, json_t *answer, bool debug) {
         qsort(snapshot->node, snapshot->nodes, sizeof(json_t *), by_name);
     }
     for (size_t i = 0; i < snapshot->events; i++) {
-        if (debug || !ask_says(snapshot->event[i], "level", "debug")) {
+        if (debug || !field_equals(snapshot->event[i], "level", "debug")) {
             snapshot->event[kept++] = snapshot->event[i];
         }
     }
@@ -78,7 +78,7 @@ static int by_counter_name(const void *a, const void *b) {
 }
 
 static int count_of(const json_t *object, const char *key) {
-    const int64_t number = ask_number(object, key);
+    const int64_t number = field_number(object, key);
     return number < 0 || number >= INT32_MAX ? -1 : (int)number;
 }
 
@@ -91,7 +91,7 @@ static void take_counter(struct counter_row *row, const json_t *item,
     const bool is_above = !here->stat.observed && share >= 0 && in_use > share;
 
     *row = *here;
-    (void)snprintf(row->stat.name, sizeof row->stat.name, "%s", ask_text(item, "name"));
+    (void)snprintf(row->stat.name, sizeof row->stat.name, "%s", field_text(item, "name"));
     row->stat.in_use = in_use;
     row->stat.share = share;
     row->stat.waiting = wants > in_use ? wants - in_use : 0;
@@ -104,8 +104,8 @@ static void take_counter(struct counter_row *row, const json_t *item,
     row->takes_rate = row->refusals_rate = row->would_refuse_rate = SNAPSHOT_UNKNOWN;
 }
 
-bool answer_take_counters(struct snapshot *snapshot, json_t *answer, const char *name,
-                          const char *only) {
+bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer, const char *name,
+                                  const char *only) {
     static const struct counter_row unknown = {
         .stat = {.limit = -1, .cluster_in_use = -1}, .scope = "?", .window_ms = -1, .enforced = ""};
     const json_t *counters = json_object_get(answer, "counters");
@@ -117,7 +117,7 @@ bool answer_take_counters(struct snapshot *snapshot, json_t *answer, const char 
 
     array_sort(snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
     json_array_foreach(rows != NULL ? counters : NULL, i, item) {
-        (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", ask_text(item, "name"));
+        (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", field_text(item, "name"));
         const struct counter_row *here = array_search(
             &wanted, snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
         if (only == NULL || strcmp(wanted.stat.name, only) == 0) {

@@ -10,17 +10,17 @@
 #include "shm/monitor/snapshot.h"
 
 /** Read a member of an object; "", 0 or false if it is missing, or of another type. */
-const char *ask_text(const json_t *object, const char *key);
-int64_t ask_number(const json_t *object, const char *key);
-bool ask_is(const json_t *object, const char *key);
+const char *field_text(const json_t *object, const char *key);
+int64_t field_number(const json_t *object, const char *key);
+bool field_is_true(const json_t *object, const char *key);
 
 /** Return whether a member of an object is this text. */
-bool ask_says(const json_t *object, const char *key, const char *text);
+bool field_equals(const json_t *object, const char *key, const char *text);
 
 /** Return whether the bridge does not hear this node, a row of its answer to "nodes". */
-static inline bool ask_is_unheard(const json_t *node) {
-    return ask_says(node, "state", NODE_STATE_SILENT) ||
-           ask_says(node, "state", NODE_STATE_NO_CONTACT);
+static inline bool node_is_unreachable(const json_t *node) {
+    return field_equals(node, "state", NODE_STATE_SILENT) ||
+           field_equals(node, "state", NODE_STATE_NO_CONTACT);
 }
 
 /** Values of a change's `state` and of a reload's `result`. Programs compare them, so they never
@@ -35,7 +35,7 @@ static inline bool ask_is_unheard(const json_t *node) {
  * @param debug   also events of the level debug, which are most of them
  * @return false: there is no answer, or no memory
  */
-bool answer_take(struct snapshot *snapshot, json_t *answer, bool debug);
+bool snapshot_add_reply(struct snapshot *snapshot, json_t *answer, bool debug);
 
 /**
  * Replace the counters by those of another node, from the answer to "from". Their limits and scopes
@@ -45,5 +45,5 @@ bool answer_take(struct snapshot *snapshot, json_t *answer, bool debug);
  * @param only    only this counter; NULL: all
  * @return false: there is no answer, or no memory
  */
-bool answer_take_counters(struct snapshot *snapshot, json_t *answer, const char *name,
-                          const char *only);
+bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer, const char *name,
+                                  const char *only);

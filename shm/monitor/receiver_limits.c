@@ -97,7 +97,7 @@ json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
     size_t i;
     json_t *entry;
     json_array_foreach(problem, i, entry) {
-        if (slotshare_explain_counter(handle, ask_text(entry, "about"), &found) == SLOTSHARE_OK) {
+        if (slotshare_explain_counter(handle, field_text(entry, "about"), &found) == SLOTSHARE_OK) {
             add(list, handle, &found.counter[0]);
         }
     }

@@ -66,7 +66,7 @@ const json_t *status_file_node(const json_t *status_file, const char *name) {
     size_t i;
     json_t *node;
     json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
-        if (ask_says(node, "name", name)) {
+        if (field_equals(node, "name", name)) {
             return node;
         }
     }
@@ -78,8 +78,9 @@ const json_t *status_file_entry(const json_t *status_file, const char *kind, con
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(status_file, "trouble"), i, entry) {
-        if (ask_says(entry, "kind", kind) && (node == NULL || ask_says(entry, "node", node)) &&
-            (about == NULL || ask_says(entry, "about", about))) {
+        if (field_equals(entry, "kind", kind) &&
+            (node == NULL || field_equals(entry, "node", node)) &&
+            (about == NULL || field_equals(entry, "about", about))) {
             return entry;
         }
     }

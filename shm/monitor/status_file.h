@@ -3,8 +3,8 @@
 /**
  * What the bridge knows about the whole cluster, for all displays: a JSON object in the file
  * NAME.bulletin next to the segment. It has "trouble", as from problems_json(), and "cluster", the
- * nodes as json_help() describes them. The bridge holds a lock on that file, so the file of a dead
- * bridge does not count. Thread-safe.
+ * nodes as snapshot_json_help() describes them. The bridge holds a lock on that file, so the file
+ * of a dead bridge does not count. Thread-safe.
  */
 #include <jansson.h>
 

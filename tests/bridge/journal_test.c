@@ -36,7 +36,7 @@ static void replies_do_not_displace_operators(void **state) {
         assert_true(add(&audit_log, "reply", i));
     }
     assert_int_equal(audit_log.count, AUDIT_LOG_KEPT + 1);
-    assert_string_equal(ask_text(audit_log.entry[AUDIT_LOG_KEPT], "kind"), "override");
+    assert_string_equal(field_text(audit_log.entry[AUDIT_LOG_KEPT], "kind"), "override");
     audit_log.unstored = false;
     assert_false(add(&audit_log, "reply", 5));
     assert_false(audit_log.unstored);
@@ -59,7 +59,7 @@ static void members_agree(void **state) {
     for (size_t i = 0; i < 3; i++) {
         assert_int_equal(audit_log[i].count, 2 * AUDIT_LOG_KEPT);
         assert_int_equal(audit_log[i].sum, audit_log[2].sum);
-        assert_int_equal(ask_number(audit_log[i].entry[2 * AUDIT_LOG_KEPT - 1], "at_ms"),
+        assert_int_equal(field_number(audit_log[i].entry[2 * AUDIT_LOG_KEPT - 1], "at_ms"),
                          2 * AUDIT_LOG_KEPT + 1);
     }
     char *quiet = audit_log_message(&audit_log[0]);
@@ -85,7 +85,7 @@ static void invalid_entries_are_ignored(void **state) {
                    AUDIT_LOG_ENTRY_MAX, "");
     receive(&audit_log, large);
     assert_int_equal(audit_log.count, 1);
-    assert_int_equal(ask_number(audit_log.entry[0], "new"), 7);
+    assert_int_equal(field_number(audit_log.entry[0], "new"), 7);
     audit_log_free(&audit_log);
 }
 

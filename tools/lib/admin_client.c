@@ -92,8 +92,8 @@ static void explain_error(char *error, size_t size, const char *path, int why) {
         "what it waits for";
     json_t *status_file = status_file_read(path);
     const json_t *first = json_array_get(json_object_get(status_file, "trouble"), 0);
-    const bool waits = strcmp(ask_text(first, "kind"), "start-waits") == 0;
-    (void)snprintf(error, size, "slotshare-bridge waits to start: %s", ask_text(first, "cost"));
+    const bool waits = strcmp(field_text(first, "kind"), "start-waits") == 0;
+    (void)snprintf(error, size, "slotshare-bridge waits to start: %s", field_text(first, "cost"));
     json_decref(status_file);
     if (waits) {
         text_make_printable(error);
@@ -116,8 +116,8 @@ enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms
     (void)json_object_set_new(question, "slotshare", json_integer(VERSION));
     *answer = exchange(&stream, path, question, timeout_ms);
     json_decref(question);
-    if (ask_number(*answer, "slotshare") == VERSION) {
-        return ask_is(*answer, "ok") ? BRIDGE_ANSWERED : BRIDGE_REFUSED;
+    if (field_number(*answer, "slotshare") == VERSION) {
+        return field_is_true(*answer, "ok") ? BRIDGE_ANSWERED : BRIDGE_REFUSED;
     }
     if (stream.error != 0) {
         explain_error(error, error_size, path, stream.error);

@@ -32,17 +32,17 @@ enum bridge_result cluster_ask(const struct settings *settings, unsigned views, 
     error[0] = '\0';
     if (settings->from != NULL) {
         json_t *question = json_pack("{s:s, s:s}", "command", "from", "node", settings->from);
-        good = answer_take_counters(snapshot, ask(settings, question, &result, error, size),
-                                    settings->from, settings->counter);
+        good = snapshot_use_remote_counters(snapshot, ask(settings, question, &result, error, size),
+                                            settings->from, settings->counter);
     }
     if (good && (views & 1U << VIEW_NODES) != 0) {
         json_t *question = json_pack("{s:s, s:s*}", "command", "nodes", "counter", counter);
-        good = answer_take(snapshot, ask(settings, question, &result, error, size), true);
+        good = snapshot_add_reply(snapshot, ask(settings, question, &result, error, size), true);
     }
     if (good && (views & 1U << VIEW_EVENTS) != 0) {
         json_t *question = json_pack("{s:s}", "command", "events");
-        good = answer_take(snapshot, ask(settings, question, &result, error, size),
-                           settings->json || settings->idle);
+        good = snapshot_add_reply(snapshot, ask(settings, question, &result, error, size),
+                                  settings->json || settings->idle);
     }
     if (!good && error[0] == '\0') {
         snprintf(error, size, "out of memory for the answer of the bridge");

@@ -56,7 +56,7 @@ static const struct option_row option_rows[] = {
 
 static void more_help(void) {
     screen_help(stdout);
-    json_help(stdout);
+    snapshot_json_help(stdout);
     fputs("\nMetrics:\n", stdout);
     metrics_describe(stdout);
     fputs("\nEnvironment:\n"
@@ -93,7 +93,7 @@ static int show(struct snapshot *snapshot, const struct settings *settings) {
                 settings->counter, snapshot->segment.stat.name);
         return NOTHING;
     }
-    if (settings->json ? !json_show(stdout, snapshot)
+    if (settings->json ? !snapshot_print_json(stdout, snapshot)
                        : !tables_show(stdout, snapshot, views_of(settings), problem)) {
         fprintf(stderr, "shmstat: out of memory, or standard output cannot be written\n");
         return EX_OSERR;

@@ -210,7 +210,7 @@ void find_file_in_force(const struct ask *ask, char *path, size_t size) {
     source_close(&source);
     if (path[0] != '/') { /* there is no segment yet */
         json_t *status = ask_status(ask);
-        (void)snprintf(path, size, "%s", ask_text(status, "file"));
+        (void)snprintf(path, size, "%s", field_text(status, "file"));
         json_decref(status);
     }
 }
@@ -239,7 +239,7 @@ void ask_init(struct ask *ask, const struct command *command) {
     ask->single = read_stat(ask->name, ask->directory, &stat) && !stat.clustered;
 }
 
-bool ask_possible(const struct ask *ask) {
+bool bridge_has_run(const struct ask *ask) {
     return !ask->single && access(ask->path, F_OK) == 0;
 }
 
@@ -271,8 +271,8 @@ int ask_bridge_status(const struct ask *ask, json_t **answer) {
 }
 
 json_t *ask_status(const struct ask *ask) {
-    return ask_possible(ask) ? bridge_try(ask->path, json_pack("{s:s}", "command", "status"))
-                             : NULL;
+    return bridge_has_run(ask) ? bridge_try(ask->path, json_pack("{s:s}", "command", "status"))
+                               : NULL;
 }
 
 /* A change that the bridge has accepted, to be committed. */
@@ -284,21 +284,21 @@ struct edition {
 /* @return true: the bridge loads the file later, because another one is promised. */
 static bool is_postponed(const json_t *status, const struct edition *edition) {
     const json_t *pending = json_object_get(status, "pending");
-    return edition->version == 0 && ask_is(status, "file_later") &&
-           !ask_says(pending, "digest", edition->digest);
+    return edition->version == 0 && field_is_true(status, "file_later") &&
+           !field_equals(pending, "digest", edition->digest);
 }
 
 void print_waits(const json_t *pending) {
-    const char *waits = ask_text(pending, "waits_for");
+    const char *waits = field_text(pending, "waits_for");
     size_t i;
     json_t *item;
     print_line(stdout, "  waits for  %s", *waits != '\0' ? waits : "the coordinator");
-    if (ask_is(pending, "raised")) {
+    if (field_is_true(pending, "raised")) {
         puts("  raised     the other members use the higher limits already");
     }
     json_array_foreach(json_object_get(pending, "drains"), i, item) {
-        print_line(stdout, "  drains     %s, %" PRId64 " in use here", ask_text(item, "counter"),
-                   ask_number(item, "in_use"));
+        print_line(stdout, "  drains     %s, %" PRId64 " in use here", field_text(item, "counter"),
+                   field_number(item, "in_use"));
     }
 }
 
@@ -308,7 +308,7 @@ static int print_pending(const json_t *status, const struct edition *edition) {
         puts("later: another change is promised already, and comes first; the file is read again "
              "after it. That one is");
     }
-    puts(ask_number(pending, "promised") != 0 ? "promised" : "proposed");
+    puts(field_number(pending, "promised") != 0 ? "promised" : "proposed");
     print_waits(pending);
     return EX_TEMPFAIL;
 }
@@ -319,11 +319,11 @@ static bool print_lost(const json_t *changes, int64_t version) {
     size_t i;
     json_t *item;
     json_array_foreach(json_object_get(changes, "lost"), i, item) {
-        if (ask_number(item, "version") == version) {
+        if (field_number(item, "version") == version) {
             print_line(stdout,
                        "lost: another operator changed the same at the same time, on %s, and that "
                        "counts; 'slotshare override list' and 'slotshare status' show it",
-                       ask_text(item, "by"));
+                       field_text(item, "by"));
             return true;
         }
     }
@@ -335,7 +335,7 @@ static bool print_lost(const json_t *changes, int64_t version) {
  * @return the exit status; -1: not committed yet */
 static int print_decided(const json_t *status, const struct edition *edition) {
     const json_t *changes = json_object_get(status, "changes");
-    const char *pending = ask_text(json_object_get(status, "pending"), "digest");
+    const char *pending = field_text(json_object_get(status, "pending"), "digest");
     const bool is_file = edition->version == 0;
     if (!is_file && print_lost(changes, edition->version)) {
         return EXIT_LOST;
@@ -343,9 +343,9 @@ static int print_decided(const json_t *status, const struct edition *edition) {
     if (is_postponed(status, edition)) {
         return -1;
     }
-    if (is_file ? ask_says(status, "digest", edition->digest)
-                : ask_number(changes, "committed") >= edition->version) {
-        printf("committed: epoch %" PRId64 "\n", ask_number(status, "epoch"));
+    if (is_file ? field_equals(status, "digest", edition->digest)
+                : field_number(changes, "committed") >= edition->version) {
+        printf("committed: epoch %" PRId64 "\n", field_number(status, "epoch"));
         return EX_OK;
     }
     if (is_file && strcmp(pending, edition->digest) != 0) {
@@ -384,7 +384,7 @@ static void print_meanwhile(const struct ask *ask, const struct conf_override *o
     const int64_t before = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
     const bool rises = before >= 0 && (override->limit < 0 || override->limit > before);
     json_t *status = rises ? ask_status(ask) : NULL;
-    const bool raised = ask_is(json_object_get(status, "pending"), "raised");
+    const bool raised = field_is_true(json_object_get(status, "pending"), "raised");
     json_decref(status);
     if (raised) {
         printf("the limit is %s already on the nodes that run; the commit waits for the others\n",
@@ -438,13 +438,13 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
     if (status != EX_OK) {
         return status;
     }
-    const char *result = ask_text(answer, "result");
+    const char *result = field_text(answer, "result");
     if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        printf("in force: epoch %" PRId64 "\n", ask_number(answer, "epoch"));
+        printf("in force: epoch %" PRId64 "\n", field_number(answer, "epoch"));
     } else {
-        print_line(stdout, "%s", ask_text(answer, "changes"));
-        const struct edition edition = {.digest = ask_text(answer, "digest"),
-                                        .version = ask_number(answer, "version")};
+        print_line(stdout, "%s", field_text(answer, "changes"));
+        const struct edition edition = {.digest = field_text(answer, "digest"),
+                                        .version = field_number(answer, "version")};
         if (node && new->node->listed != CONF_LISTED_WITNESS) {
             warn_of_rates(ask, new->node->name);
         }
@@ -463,20 +463,20 @@ void print_reload(const char *file, const char *changes, bool differs) {
 
 /* Print what a file changes in a cluster, and its warnings if this user can read it. */
 static void print_proposal(const json_t *answer) {
-    struct conf *conf = load_file(ask_text(answer, "file"));
+    struct conf *conf = load_file(field_text(answer, "file"));
     if (conf != NULL) {
         print_conf_warnings(conf);
     }
     conf_free(conf);
-    const char *changes = ask_text(answer, "changes");
+    const char *changes = field_text(answer, "changes");
     /* A bridge before 0.3.0 has only the text. */
     const bool differs = json_object_get(answer, "differences") != NULL
-                             ? ask_number(answer, "differences") > 0 || *changes == '\0'
+                             ? field_number(answer, "differences") > 0 || *changes == '\0'
                              : strcmp(changes, "nothing") != 0;
-    print_reload(ask_text(answer, "file"),
-                 *changes != '\0'                   ? changes
-                 : ask_number(answer, "epoch") != 0 ? "as it is in force now"
-                                                    : "the cluster's first configuration",
+    print_reload(field_text(answer, "file"),
+                 *changes != '\0'                     ? changes
+                 : field_number(answer, "epoch") != 0 ? "as it is in force now"
+                                                      : "the cluster's first configuration",
                  differs);
 }
 
@@ -492,36 +492,36 @@ int ask_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bo
     if (status != EX_OK) {
         return status;
     }
-    const char *result = ask_text(answer, "result");
+    const char *result = field_text(answer, "result");
     if (json_object_get(answer, "reverts") != NULL && !all) {
         print_line(stderr,
                    "warning: %s: is outdated, and undoes what another member has sent: %s. "
                    "No limit rises until all members have the same file",
-                   ask_text(answer, "file"), ask_text(answer, "reverts"));
+                   field_text(answer, "file"), field_text(answer, "reverts"));
     }
     if (json_object_get(answer, "adopted") != NULL) { /* a bridge before 0.3.0 keeps that file */
         print_line(stdout,
                    "%s: was replaced by what another member has sent, and has not changed since. "
                    "To use it, change it, or add --all",
-                   ask_text(answer, "file"));
+                   field_text(answer, "file"));
     }
     if (dry_run) {
         print_proposal(answer);
-        print_line(stdout, "%s: " NOT_LOADED, ask_text(answer, "file"));
+        print_line(stdout, "%s: " NOT_LOADED, field_text(answer, "file"));
     } else if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        print_line(stdout, "%s: %s: epoch %" PRId64, ask_text(answer, "file"),
+        print_line(stdout, "%s: %s: epoch %" PRId64, field_text(answer, "file"),
                    strcmp(result, CHANGE_IN_FORCE) == 0 ? "in force already"
                                                         : "what was proposed is withdrawn",
-                   ask_number(answer, "epoch"));
+                   field_number(answer, "epoch"));
     } else {
         print_proposal(answer);
-        status = wait_committed(ask, &(struct edition){.digest = ask_text(answer, "digest")});
+        status = wait_committed(ask, &(struct edition){.digest = field_text(answer, "digest")});
     }
-    if (ask_says(answer, "certificates", "new")) {
+    if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");
-    } else if (ask_says(answer, "certificates", "refused")) {
+    } else if (field_equals(answer, "certificates", "refused")) {
         fprintf(stderr, "%s: certificates: the previous ones stay in use: %s\n", ask->program,
-                ask_text(answer, "certificates_error"));
+                field_text(answer, "certificates_error"));
         status = EX_CONFIG;
     }
     json_decref(answer);

@@ -29,9 +29,9 @@ static bool is_listed(const json_t *list, const json_t *wanted) {
     json_t *item;
     json_array_foreach(list, i, item) {
         if (json_equal(item, wanted) ||
-            (json_is_object(item) && ask_says(item, "of", ask_text(wanted, "of")) &&
-             ask_number(item, "limit") == ask_number(wanted, "limit") &&
-             ask_number(item, "until") == ask_number(wanted, "until"))) {
+            (json_is_object(item) && field_equals(item, "of", field_text(wanted, "of")) &&
+             field_number(item, "limit") == field_number(wanted, "limit") &&
+             field_number(item, "until") == field_number(wanted, "until"))) {
             return true;
         }
     }
@@ -41,7 +41,7 @@ static bool is_listed(const json_t *list, const json_t *wanted) {
 /* Add what the bridge knows and the cluster has not committed yet. */
 static void add_waiting(json_t *list, const json_t *status) {
     const json_t *changes = json_object_get(status, "changes");
-    const char *pending = ask_text(json_object_get(status, "pending"), "waits_for");
+    const char *pending = field_text(json_object_get(status, "pending"), "waits_for");
     json_t *waits = json_string(*pending != '\0' ? pending : "the coordinator");
     json_t *overrides = json_object_get(list, "overrides");
     json_t *drained = json_object_get(list, "drained");
@@ -87,18 +87,18 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
 static void print_lowered(const char *before, const json_t *lowered) {
     if (lowered != NULL) {
         print_line(stdout, "%s%s %s; at %s a receiver replied to %s: %s", before,
-                   ask_is(lowered, "climbs") ? "climbs back to" : "was",
-                   text_limit(ask_number(lowered, "from")).text,
-                   text_when(ask_number(lowered, "at")).text, ask_text(lowered, "node"),
-                   ask_text(lowered, "reply"));
+                   field_is_true(lowered, "climbs") ? "climbs back to" : "was",
+                   text_limit(field_number(lowered, "from")).text,
+                   text_when(field_number(lowered, "at")).text, field_text(lowered, "node"),
+                   field_text(lowered, "reply"));
     }
 }
 
 /* Print the user and the reason of a change, and the members that have not confirmed it. */
 static void end_change(const json_t *change, const char *before) {
-    const char *user = ask_text(change, "user");
-    const char *reason = ask_text(change, "reason");
-    const char *waits = ask_text(change, "waits_for");
+    const char *user = field_text(change, "user");
+    const char *reason = field_text(change, "reason");
+    const char *waits = field_text(change, "waits_for");
     if (*user != '\0' || *reason != '\0') {
         fputs(", by ", stdout);
         print_text(*user != '\0' ? user : "an operator");
@@ -119,9 +119,9 @@ bool print_changes(const char *before, const json_t *changes) {
     json_t *item;
     (void)snprintf(below, sizeof below, "%*s", (int)strlen(before) + 10, "");
     json_array_foreach(overrides, i, item) {
-        const int64_t end = ask_number(item, "until");
-        printf("%s%-9s ", before, text_limit(ask_number(item, "limit")).text);
-        print_text(ask_text(item, "of"));
+        const int64_t end = field_number(item, "until");
+        printf("%s%-9s ", before, text_limit(field_number(item, "limit")).text);
+        print_text(field_text(item, "of"));
         printf(" until %s, %s left", text_when(end).text, text_span(end - time(NULL)).text);
         end_change(item, below);
         print_lowered(below, json_object_get(item, "lowered"));

@@ -41,10 +41,10 @@ static struct standing stands_uncommitted(const struct listing *listing, bool in
 static void add_live(struct listing *listing, json_t *entry, struct standing standing) {
     (void)json_object_set_new(entry, "state", json_string(standing.state));
     (void)json_object_set_new(entry, "note", text_json(standing.note));
-    if (ask_says(entry, "state", CHANGE_IN_FORCE)) {
-        (void)json_object_set(listing->covered, ask_text(entry, "of"), entry);
+    if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
+        (void)json_object_set(listing->covered, field_text(entry, "of"), entry);
     }
-    (void)json_object_set_new(listing->live, ask_text(entry, "id"), entry);
+    (void)json_object_set_new(listing->live, field_text(entry, "id"), entry);
 }
 
 static bool is_in(const struct conf_changes *changes, const struct conf_override *override) {
@@ -132,7 +132,7 @@ static void find_live(struct listing *listing) {
 static const json_t *swap_later(struct listing *listing, json_t *entry, const char *subject,
                                 const char *node) {
     char key[KEY_MAX];
-    (void)snprintf(key, sizeof key, "%s %s %s", subject, node, ask_text(entry, "of"));
+    (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
     const json_t *later = json_object_get(listing->later, key); /* others have references, too */
     (void)json_object_set(listing->later, key, entry);
     return later;
@@ -140,18 +140,18 @@ static const json_t *swap_later(struct listing *listing, json_t *entry, const ch
 
 /* Return the limit after or before a change, so that no limit is the highest. */
 static uint64_t height(const json_t *entry, const char *key) {
-    return json_object_get(entry, key) != NULL ? (uint64_t)ask_number(entry, key) : UINT64_MAX;
+    return json_object_get(entry, key) != NULL ? (uint64_t)field_number(entry, key) : UINT64_MAX;
 }
 
 static struct standing judge_file(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
-    const char *node = ask_text(entry, "node");
-    const bool limit = !ask_says(entry, "of", "");
+    const char *node = field_text(entry, "node");
+    const bool limit = !field_equals(entry, "of", "");
     const bool shared = json_object_get(entry, "epoch") != NULL;
     const struct member *member = daemon_member(daemon, name_hash_text(node));
     uint64_t digest = 0;
     const bool contact = daemon_member_digest(daemon, member, &digest);
-    const bool committed = (uint64_t)ask_number(entry, "epoch") <= daemon->configs.epoch;
+    const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
     const json_t *here = swap_later(listing, entry, "file", node);
     const json_t *anywhere = shared && committed ? swap_later(listing, entry, "commit", "") : NULL;
     if (here != NULL || (anywhere != NULL && height(anywhere, "to") != height(entry, "to"))) {
@@ -170,37 +170,37 @@ static struct standing judge_file(struct listing *listing, json_t *entry) {
         return stands_uncommitted(listing, core_raises(daemon->core) ||
                                                height(entry, "to") < height(entry, "from"));
     }
-    const json_t *cover = json_object_get(listing->covered, ask_text(entry, "of"));
+    const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     return stands(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
-                  cover != NULL && limit ? log_int(ask_number(cover, "to")).text : "");
+                  cover != NULL && limit ? log_int(field_number(cover, "to")).text : "");
 }
 
 static struct standing judge_override(struct listing *listing, json_t *entry) {
     const json_t *later = swap_later(listing, entry, "override", "");
-    const json_t *cover = json_object_get(listing->covered, ask_text(entry, "of"));
-    const int64_t until = ask_number(entry, "until");
-    if (ask_says(entry, "kind", "clear")) {
+    const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
+    const int64_t until = field_number(entry, "until");
+    if (field_equals(entry, "kind", "clear")) {
         return later != NULL   ? stands("replaced", "", "")
                : cover != NULL ? stands_uncommitted(listing, false)
                                : stands(CHANGE_IN_FORCE, "", "");
     }
-    if (later != NULL && ask_number(later, "at_ms") / 1000 < until) {
-        return stands(ask_says(later, "kind", "clear") ? "cleared" : "replaced", "", "");
+    if (later != NULL && field_number(later, "at_ms") / 1000 < until) {
+        return stands(field_equals(later, "kind", "clear") ? "cleared" : "replaced", "", "");
     }
     return stands(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
 }
 
 static struct standing judge_node(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
-    const struct conf_member *member = conf_member_find(committed, ask_text(entry, "of"));
-    const bool lists = ask_says(entry, "kind", "add") || ask_says(entry, "kind", "remove");
+    const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
+    const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
     if (swap_later(listing, entry, lists ? "member" : "drain", "") != NULL) {
         return stands("replaced", "", "");
     }
-    if (committed != NULL && ask_says(entry, "kind", "drain")) {
+    if (committed != NULL && field_equals(entry, "kind", "drain")) {
         return stands("ended", "", ""); /* unless it is live */
     }
-    const bool done = lists ? (member != NULL) == ask_says(entry, "kind", "add")
+    const bool done = lists ? (member != NULL) == field_equals(entry, "kind", "add")
                             : member == NULL || !member->drained;
     return done                                            ? stands(CHANGE_IN_FORCE, "", "")
            : listing->daemon->configs.pending.conf != NULL ? stands_uncommitted(listing, false)
@@ -209,14 +209,15 @@ static struct standing judge_node(struct listing *listing, json_t *entry) {
 
 /* Call it for all entries, the newest first. */
 static struct standing judge(struct listing *listing, json_t *entry) {
-    const json_t *live = json_object_get(listing->live, ask_text(entry, "id"));
-    const struct standing standing = ask_says(entry, "kind", "file") ? judge_file(listing, entry)
-                                     : ask_says(entry, "kind", "override") ||
-                                             ask_says(entry, "kind", "reply") ||
-                                             ask_says(entry, "kind", "clear")
-                                         ? judge_override(listing, entry)
-                                         : judge_node(listing, entry);
-    return live != NULL ? stands(ask_text(live, "state"), ask_text(live, "note"), "") : standing;
+    const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
+    const struct standing standing =
+        field_equals(entry, "kind", "file") ? judge_file(listing, entry)
+        : field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
+                field_equals(entry, "kind", "clear")
+            ? judge_override(listing, entry)
+            : judge_node(listing, entry);
+    return live != NULL ? stands(field_text(live, "state"), field_text(live, "note"), "")
+                        : standing;
 }
 
 /* ---- the list ---- */
@@ -227,32 +228,34 @@ static json_t *describe(const json_t *entry) {
                                            {"add", "added to the members"},
                                            {"remove", "removed from the members"},
                                            {"clear", "override cleared"}};
-    const char *of = ask_text(entry, "of");
+    const char *of = field_text(entry, "of");
     const bool from = json_object_get(entry, "from") != NULL;
     const bool to = json_object_get(entry, "to") != NULL;
     for (size_t i = 0; i < sizeof deeds / sizeof *deeds; i++) {
-        if (ask_says(entry, "kind", deeds[i][0])) {
+        if (field_equals(entry, "kind", deeds[i][0])) {
             return json_sprintf("%s %s", of, deeds[i][1]);
         }
     }
-    return from && to ? json_sprintf("%s %s -> %s", of, text_limit(ask_number(entry, "from")).text,
-                                     text_limit(ask_number(entry, "to")).text)
-           : to       ? json_sprintf("%s set to %s", of, text_limit(ask_number(entry, "to")).text)
-           : from
-               ? json_sprintf("%s removed, was %s", of, text_limit(ask_number(entry, "from")).text)
-               : json_string(ask_text(entry, "what"));
+    return from && to
+               ? json_sprintf("%s %s -> %s", of, text_limit(field_number(entry, "from")).text,
+                              text_limit(field_number(entry, "to")).text)
+           : to   ? json_sprintf("%s set to %s", of, text_limit(field_number(entry, "to")).text)
+           : from ? json_sprintf("%s removed, was %s", of,
+                                 text_limit(field_number(entry, "from")).text)
+                  : json_string(field_text(entry, "what"));
 }
 
 /* Make a row of the list. Copy only fields of the right type, because members wrote them. */
 static json_t *make_row(const json_t *entry, const struct standing *standing) {
     static const char *const texts[] = {"of", "counter", "user", "reason", "reply", "how"};
     static const char *const numbers[] = {"from", "to", "until"};
-    json_t *row = json_pack(
-        "{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at", (json_int_t)(ask_number(entry, "at_ms") / 1000),
-        "kind", ask_text(entry, "kind"), "what", describe(entry), "nodes", ask_text(entry, "node"),
-        "state", standing->state, "note", text_json_given(standing->note));
+    json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at",
+                            (json_int_t)(field_number(entry, "at_ms") / 1000), "kind",
+                            field_text(entry, "kind"), "what", describe(entry), "nodes",
+                            field_text(entry, "node"), "state", standing->state, "note",
+                            text_json_given(standing->note));
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        (void)json_object_set_new(row, texts[i], text_json_given(ask_text(entry, texts[i])));
+        (void)json_object_set_new(row, texts[i], text_json_given(field_text(entry, texts[i])));
     }
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         json_t *number = json_object_get(entry, numbers[i]);
@@ -266,12 +269,12 @@ static json_t *make_row(const json_t *entry, const struct standing *standing) {
 static bool join_rows(json_t *rows, const json_t *row) {
     static const char *const same[] = {"kind", "what", "user", "reason", "how", "state", "note"};
     json_t *node = json_array_get(json_object_get(row, "nodes"), 0);
-    for (size_t i = json_array_size(rows); ask_says(row, "kind", "file") && i > 0; i--) {
+    for (size_t i = json_array_size(rows); field_equals(row, "kind", "file") && i > 0; i--) {
         const json_t *later = json_array_get(rows, i - 1);
         json_t *nodes = json_object_get(later, "nodes");
-        bool equal = ask_number(later, "at") - ask_number(row, "at") < TOGETHER_MS / 1000;
+        bool equal = field_number(later, "at") - field_number(row, "at") < TOGETHER_MS / 1000;
         for (size_t j = 0; equal && j < sizeof same / sizeof *same; j++) {
-            equal = ask_says(later, same[j], ask_text(row, same[j]));
+            equal = field_equals(later, same[j], field_text(row, same[j]));
         }
         for (size_t j = 0; equal && j < json_array_size(nodes); j++) {
             equal = !json_equal(json_array_get(nodes, j), node);
@@ -294,7 +297,7 @@ static json_t **collect(const struct listing *listing, size_t *count) {
     *count = 0;
     for (size_t i = 0; all != NULL && i < audit_log->count; i++) {
         all[(*count)++] = audit_log->entry[i];
-        (void)json_object_del(lacking, ask_text(audit_log->entry[i], "id"));
+        (void)json_object_del(lacking, field_text(audit_log->entry[i], "id"));
     }
     if (all != NULL) {
         json_object_foreach(lacking, id, entry) {
@@ -307,9 +310,9 @@ static json_t **collect(const struct listing *listing, size_t *count) {
 }
 
 static bool is_found(const json_t *entry, const char *find) {
-    return strcasestr(ask_text(entry, "of"), find) != NULL ||
-           strcasestr(ask_text(entry, "counter"), find) != NULL ||
-           strcasestr(ask_text(entry, "what"), find) != NULL;
+    return strcasestr(field_text(entry, "of"), find) != NULL ||
+           strcasestr(field_text(entry, "counter"), find) != NULL ||
+           strcasestr(field_text(entry, "what"), find) != NULL;
 }
 
 json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
@@ -326,10 +329,10 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     for (size_t i = 0; i < count; i++) {
         const struct standing standing = judge(&listing, all[i]);
         const bool lasts =
-            json_object_get(listing.live, ask_text(all[i], "id")) != NULL ||
+            json_object_get(listing.live, field_text(all[i], "id")) != NULL ||
             strcmp(standing.state, "waiting") == 0 ||
-            (ask_says(all[i], "kind", "drain") && strcmp(standing.state, CHANGE_IN_FORCE) == 0);
-        if ((!lasts && ask_number(all[i], "at_ms") / 1000 < since) || !is_found(all[i], find)) {
+            (field_equals(all[i], "kind", "drain") && strcmp(standing.state, CHANGE_IN_FORCE) == 0);
+        if ((!lasts && field_number(all[i], "at_ms") / 1000 < since) || !is_found(all[i], find)) {
             continue;
         }
         json_t *row = json_array_size(rows) < LISTED_MAX ? make_row(all[i], &standing) : NULL;

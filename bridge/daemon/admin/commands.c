@@ -25,7 +25,7 @@ static bool check_reverts(struct daemon *daemon, const json_t *request, json_t *
         return true;
     }
     set(reply, "reverts", text_json(reverts));
-    if (!ask_is(request, "all") || ask_is(request, "force")) {
+    if (!field_is_true(request, "all") || field_is_true(request, "force")) {
         return true;
     }
     admin_refuse(reply, "%s: is outdated, and would undo what another member has sent: %s",
@@ -36,7 +36,7 @@ static bool check_reverts(struct daemon *daemon, const json_t *request, json_t *
 
 static void answer_status(struct daemon *daemon, const json_t *request, json_t *reply) {
     add_file(daemon, daemon->push.used, reply);
-    if (ask_is(request, "reverts")) { /* only on request, because it parses three files */
+    if (field_is_true(request, "reverts")) { /* only on request, because it parses three files */
         (void)check_reverts(daemon, NULL, reply);
     }
     admin_add_status(daemon, reply);
@@ -67,7 +67,7 @@ static void add_outcome(const struct daemon *daemon, struct reload_outcome *outc
 
 static struct conf_note note_of(const json_t *request) {
     struct conf_note note;
-    conf_note_set(&note, ask_text(request, "user"), ask_text(request, "reason"));
+    conf_note_set(&note, field_text(request, "user"), field_text(request, "reason"));
     return note;
 }
 
@@ -85,13 +85,13 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
 
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
-    const bool all = ask_is(request, "all");
+    const bool all = field_is_true(request, "all");
     if (!check_reverts(daemon, request, reply)) {
         return;
     }
     daemon_reload(daemon,
                   (struct reload_request){
-                      .asked = true, .no_limits = ask_is(request, "no_limits"), .own = all},
+                      .asked = true, .no_limits = field_is_true(request, "no_limits"), .own = all},
                   &outcome);
     if (outcome.result != RELOAD_REFUSED) {
         const struct conf_note note = note_of(request);
@@ -108,7 +108,7 @@ static void answer_reload_dry(struct daemon *daemon, const json_t *request, json
     if (!check_reverts(daemon, request, reply)) {
         return;
     }
-    daemon_reload_dry(daemon, ask_is(request, "no_limits"), &outcome);
+    daemon_reload_dry(daemon, field_is_true(request, "no_limits"), &outcome);
     add_outcome(daemon, &outcome, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
 }
@@ -144,16 +144,16 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
 
 /* The latest log events: {"after": NUMBER}. */
 static void answer_events(struct daemon *daemon, const json_t *request, json_t *reply) {
-    const int64_t after = ask_number(request, "after");
+    const int64_t after = field_number(request, "after");
     set(reply, "events", events_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
 }
 
 /* What the limits did in the last hours: {"hours": N, "counter": NAME, optional}. */
 static void answer_history(struct daemon *daemon, const json_t *request, json_t *reply) {
-    const int64_t hours = ask_number(request, "hours");
+    const int64_t hours = field_number(request, "hours");
     json_t *found =
         hours >= 1 && hours <= HISTORY_HOURS
-            ? history_json(daemon->history, (unsigned)hours, ask_text(request, "counter"))
+            ? history_json(daemon->history, (unsigned)hours, field_text(request, "counter"))
             : NULL;
     if (json_object_update_new(reply, found) != 0) {
         admin_refuse(reply, "the history is not known: out of memory, or a wrong number of hours");
@@ -162,8 +162,8 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 
 /* Who changed what: {"since": SECONDS, "find": TEXT}, both optional. */
 static void answer_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
-    if (json_object_update_new(reply, daemon_audit_query(daemon, ask_number(request, "since"),
-                                                         ask_text(request, "find"))) != 0) {
+    if (json_object_update_new(reply, daemon_audit_query(daemon, field_number(request, "since"),
+                                                         field_text(request, "find"))) != 0) {
         admin_refuse(reply, "the changes are not known: out of memory");
     }
 }
@@ -172,8 +172,8 @@ static void answer_changes(struct daemon *daemon, const json_t *request, json_t 
 static void answer_sign(struct daemon *daemon, const json_t *request, json_t *reply) {
     (void)reply;
     daemon_audit_attribute(daemon,
-                           &(struct attribution){ask_text(request, "kind"), ask_text(request, "of"),
-                                                 note_of(request)});
+                           &(struct attribution){field_text(request, "kind"),
+                                                 field_text(request, "of"), note_of(request)});
 }
 
 static const struct {

@@ -22,15 +22,15 @@ void audit_log_free(struct audit_log *audit_log) {
 int audit_log_order(const void *one, const void *other) {
     const json_t *a = *(json_t *const *)one;
     const json_t *b = *(json_t *const *)other;
-    const int64_t at_a = ask_number(a, "at_ms");
-    const int64_t at_b = ask_number(b, "at_ms");
-    return at_a != at_b ? (at_a < at_b ? 1 : -1) : strcmp(ask_text(a, "id"), ask_text(b, "id"));
+    const int64_t at_a = field_number(a, "at_ms");
+    const int64_t at_b = field_number(b, "at_ms");
+    return at_a != at_b ? (at_a < at_b ? 1 : -1) : strcmp(field_text(a, "id"), field_text(b, "id"));
 }
 
 static bool has_id(const struct audit_log *audit_log, const json_t *entry) {
-    const char *id = ask_text(entry, "id");
+    const char *id = field_text(entry, "id");
     for (size_t i = 0; i < audit_log->count; i++) {
-        if (ask_says(audit_log->entry[i], "id", id)) {
+        if (field_equals(audit_log->entry[i], "id", id)) {
             return true;
         }
     }
@@ -39,11 +39,11 @@ static bool has_id(const struct audit_log *audit_log, const json_t *entry) {
 
 /* Keep the sum positive, because JSON has signed numbers. */
 static uint64_t hash_of(const json_t *entry) {
-    return name_hash_text(ask_text(entry, "id")) >> 1;
+    return name_hash_text(field_text(entry, "id")) >> 1;
 }
 
 static bool is_reply(const json_t *entry) {
-    return ask_says(entry, "kind", "reply");
+    return field_equals(entry, "kind", "reply");
 }
 
 /* Remove the oldest entry of this class if there are too many. A night of replies must not displace
@@ -64,8 +64,8 @@ static size_t trim(struct audit_log *audit_log, bool replies) {
 }
 
 bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
-    const int64_t at_ms = ask_number(entry, "at_ms");
-    if (*ask_text(entry, "id") == '\0' || *ask_text(entry, "kind") == '\0' || at_ms <= 0 ||
+    const int64_t at_ms = field_number(entry, "at_ms");
+    if (*field_text(entry, "id") == '\0' || *field_text(entry, "kind") == '\0' || at_ms <= 0 ||
         at_ms >> TIME_BITS != 0 || has_id(audit_log, entry) ||
         json_dumpb(entry, NULL, 0, JSON_COMPACT) - 1 >= AUDIT_LOG_ENTRY_MAX) { /* 0: no memory */
         return false;
@@ -115,6 +115,6 @@ void audit_log_receive(struct audit_log *audit_log, const char *text, size_t siz
         (void)audit_log_add(audit_log, json_array_get(entries, i));
     }
     audit_log->differs =
-        audit_log->differs || (all != NULL && (uint64_t)ask_number(all, "sum") != audit_log->sum);
+        audit_log->differs || (all != NULL && (uint64_t)field_number(all, "sum") != audit_log->sum);
     json_decref(all);
 }

@@ -123,7 +123,7 @@ static bool store_text(struct daemon *daemon, enum state_file file, const char *
 static int64_t next_time_ms(const struct audit_log *audit_log) {
     const int64_t now = clock_of(CLOCK_REALTIME);
     for (size_t i = 0; i < audit_log->count; i++) {
-        const int64_t at = ask_number(audit_log->entry[i], "at_ms");
+        const int64_t at = field_number(audit_log->entry[i], "at_ms");
         if (at < now + INT64_C(1000) * WALL_SAME_S) {
             return at >= now ? at + 1 : now;
         }
@@ -446,7 +446,7 @@ static void record_set(struct daemon *daemon, const struct conf_override *overri
     struct ruleset_match match;
     if (old != NULL && old->ms > daemon->now) {
         set(entry, "from", json_integer(old->limit));
-    } else if (ruleset_counter(&rules, ask_text(entry, "counter"), &match) == SLOTSHARE_OK &&
+    } else if (ruleset_counter(&rules, field_text(entry, "counter"), &match) == SLOTSHARE_OK &&
                match.base >= 0) {
         set(entry, "from", json_integer(match.base));
     }
@@ -467,7 +467,7 @@ static void record_cleared(struct daemon *daemon, const struct conf_override *ol
 /* Return whether the newest entry about this host's drain says that it is drained. */
 static bool was_drained(const struct audit_log *audit_log) {
     for (size_t i = 0; i < audit_log->count; i++) {
-        const char *kind = ask_text(audit_log->entry[i], "kind");
+        const char *kind = field_text(audit_log->entry[i], "kind");
         if (strcmp(kind, "drain") == 0 || strcmp(kind, "resume") == 0) {
             return strcmp(kind, "drain") == 0;
         }

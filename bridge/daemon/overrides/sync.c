@@ -546,7 +546,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
                      "there is no coordinator with a majority: nothing can be committed. Try "
                      "again, or on another node; 'slotshare status' says more");
     }
-    const bool all = ask_is(request, "all") && new.overrides == 1;
+    const bool all = field_is_true(request, "all") && new.overrides == 1;
     const bool clears = all || (new.overrides == 1 && new.override->over);
     /* The names of a section mean its counters only if the section has no override itself. */
     const bool of_counters = all || (clears && check_override(daemon, new.override) != NULL);

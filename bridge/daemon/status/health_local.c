@@ -95,7 +95,7 @@ static void add_overrides(const struct status *status, struct problem_list *out)
         const struct problem_facts facts = {.kind = "override-without-effect",
                                             .level = PROBLEM_WARNING,
                                             .node = "",
-                                            .about = ask_text(named, "of"),
+                                            .about = field_text(named, "of"),
                                             .cost = problem,
                                             .advice = "put the limit into the file"};
         if (named != NULL) {

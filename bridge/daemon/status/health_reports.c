@@ -17,17 +17,17 @@ struct silence reports_silence(const struct member *listener, const struct membe
     const json_t *found =
         json_object_get(json_object_get(listener->report, "unheard"), member->name);
     return (struct silence){.lasts = found != NULL,
-                            .never = ask_is(found, "never"),
-                            .ms = ask_number(found, "ms"),
-                            .since = ask_number(found, "since"),
-                            .url = ask_text(found, "url")};
+                            .never = field_is_true(found, "never"),
+                            .ms = field_number(found, "ms"),
+                            .since = field_number(found, "since"),
+                            .url = field_text(found, "url")};
 }
 
 void reports_usage(const struct member *member, struct reported_usage *out) {
     if (member->report != NULL) {
-        *out = (struct reported_usage){.session = ask_is(member->report, "session"),
-                                       .connections = ask_number(member->report, "connections"),
-                                       .wants = ask_number(member->report, "wants")};
+        *out = (struct reported_usage){.session = field_is_true(member->report, "session"),
+                                       .connections = field_number(member->report, "connections"),
+                                       .wants = field_number(member->report, "wants")};
     }
 }
 

@@ -176,7 +176,7 @@ static uint32_t lasting(const struct bypass_detector *detector) {
 }
 
 static bool is_named(const json_t *holders) {
-    return ask_number(json_array_get(holders, 0), "pid") != 0;
+    return field_number(json_array_get(holders, 0), "pid") != 0;
 }
 
 /* Compare each process. A short connection may end before its process is found, so keep an earlier
@@ -301,11 +301,11 @@ void without_slot_print_holders(const json_t *found, char *out, size_t size) {
     out[0] = '\0';
     json_array_foreach(text != NULL ? json_object_get(found, "holders") : NULL, i, holder) {
         (void)fputs(i > 0 ? "; " : "", text);
-        if (ask_number(holder, "pid") != 0) {
-            (void)fprintf(text, "%s (PID %d, user %s)", ask_text(holder, "program"),
-                          (int)ask_number(holder, "pid"), ask_text(holder, "user"));
+        if (field_number(holder, "pid") != 0) {
+            (void)fprintf(text, "%s (PID %d, user %s)", field_text(holder, "program"),
+                          (int)field_number(holder, "pid"), field_text(holder, "user"));
         } else {
-            (void)fprintf(text, "user %s", ask_text(holder, "user"));
+            (void)fprintf(text, "user %s", field_text(holder, "user"));
         }
         json_array_foreach(json_object_get(holder, "to"), j, address) {
             const char *to = json_string_value(address);

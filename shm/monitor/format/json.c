@@ -33,7 +33,7 @@ static json_t *object(const struct view *view, const void *row) {
     return out;
 }
 
-json_t *json_rows(const struct snapshot *snapshot, enum view_name name) {
+json_t *snapshot_rows_json(const struct snapshot *snapshot, enum view_name name) {
     const struct view *view = view_get(name);
     size_t count = 0;
     const char *rows = view_rows(snapshot, name, &count);
@@ -48,21 +48,22 @@ json_t *json_rows(const struct snapshot *snapshot, enum view_name name) {
     return out;
 }
 
-json_t *json_of(const struct snapshot *snapshot) {
+json_t *snapshot_json(const struct snapshot *snapshot) {
     struct problem_list problems;
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
-    json_t *root =
-        json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}", "format", JSON_FORMAT, "time_ms",
-                  (json_int_t)clock_of(CLOCK_REALTIME), "damaged", (int)snapshot->damaged,
-                  "answered", (int)snapshot->answered, "idle", (json_int_t)snapshot->idle,
-                  "trouble", problems_json(&problems), "blocked", json_rows(snapshot, VIEW_BLOCKED),
-                  "segment", object(view_get(VIEW_SEGMENT), &snapshot->segment));
+    json_t *root = json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}", "format", JSON_FORMAT,
+                             "time_ms", (json_int_t)clock_of(CLOCK_REALTIME), "damaged",
+                             (int)snapshot->damaged, "answered", (int)snapshot->answered, "idle",
+                             (json_int_t)snapshot->idle, "trouble", problems_json(&problems),
+                             "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED), "segment",
+                             object(view_get(VIEW_SEGMENT), &snapshot->segment));
     json_t *cluster = json_object_get(snapshot->status_file, "cluster");
     (void)json_object_set_new(root, "cluster",
                               cluster != NULL ? json_incref(cluster) : json_array());
     for (enum view_name name = 0; name < VIEWS && root != NULL; name++) {
-        if (json_object_set_new(root, view_get(name)->name, json_rows(snapshot, name)) != 0) {
+        if (json_object_set_new(root, view_get(name)->name, snapshot_rows_json(snapshot, name)) !=
+            0) {
             json_decref(root);
             root = NULL;
         }
@@ -70,8 +71,8 @@ json_t *json_of(const struct snapshot *snapshot) {
     return root;
 }
 
-bool json_show(FILE *out, const struct snapshot *snapshot) {
-    json_t *root = json_of(snapshot);
+bool snapshot_print_json(FILE *out, const struct snapshot *snapshot) {
+    json_t *root = snapshot_json(snapshot);
     const bool good =
         root != NULL && json_dumpf(root, out, JSON_COMPACT) == 0 && fputc('\n', out) != EOF;
     json_decref(root);
@@ -89,7 +90,7 @@ static void help_view(FILE *out, enum view_name name) {
     }
 }
 
-void json_help(FILE *out) {
+void snapshot_json_help(FILE *out) {
     fputs("\nJSON:\n"
           "  One object on one line for each reading. Fields may be added; times and ages are in\n"
           "  milliseconds.\n\n",

@@ -13,13 +13,13 @@
 enum { JSON_FORMAT = 1 /**< increased when the meaning of a field changes */ };
 
 /** @return a new object, for the caller; NULL: out of memory */
-json_t *json_of(const struct snapshot *snapshot);
+json_t *snapshot_json(const struct snapshot *snapshot);
 
 /** The rows of one view. @return a new array, for the caller; NULL: out of memory */
-json_t *json_rows(const struct snapshot *snapshot, enum view_name name);
+json_t *snapshot_rows_json(const struct snapshot *snapshot, enum view_name name);
 
 /** Print it on one line. @return false: out of memory, or not written */
-bool json_show(FILE *out, const struct snapshot *snapshot);
+bool snapshot_print_json(FILE *out, const struct snapshot *snapshot);
 
 /** Print the meaning of each field, for --help. */
-void json_help(FILE *out);
+void snapshot_json_help(FILE *out);

@@ -24,7 +24,7 @@ bool view_is_text(const struct view_column *column) {
 
 const char *view_text(const struct view_column *column, const void *row) {
     const void *place = (const char *)row + column->offset;
-    return column->type == VIEW_MEMBER_TEXT ? ask_text(*(json_t *const *)row, column->field)
+    return column->type == VIEW_MEMBER_TEXT ? field_text(*(json_t *const *)row, column->field)
            : column->type == VIEW_STRING    ? *(const char *const *)place
                                             : place;
 }
@@ -45,7 +45,7 @@ int64_t view_number(const struct view_column *column, const void *row) {
         member = json_object_get(*(json_t *const *)row, column->field);
         return json_is_integer(member) ? json_integer_value(member) : -1;
     case VIEW_MEMBER_BOOL:
-        return ask_is(*(json_t *const *)row, column->field);
+        return field_is_true(*(json_t *const *)row, column->field);
     default:
         return *(const int64_t *)place;
     }
@@ -262,9 +262,9 @@ void view_facts(const struct snapshot *snapshot, struct view_facts *out) {
 }
 
 void view_wait(const json_t *wait, char *out, size_t size) {
-    const int64_t until_ms = ask_number(wait, "until_ms");
+    const int64_t until_ms = field_number(wait, "until_ms");
     snprintf(out, size, "%s%s",
              until_ms > 0 ? text_local(until_ms / 1000, "until %H:%M:%S: ").text : "",
-             ask_text(wait, "what"));
+             field_text(wait, "what"));
     text_make_printable(out);
 }

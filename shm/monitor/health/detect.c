@@ -41,8 +41,8 @@ void problem_write_reserved_for_down(const json_t *status_file, int unused, int 
     size_t i;
     json_t *node;
     json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
-        if (ask_says(node, "state", "down") && !ask_says(node, "role", "witness")) {
-            name = down++ == 0 ? ask_text(node, "name") : name;
+        if (field_equals(node, "state", "down") && !field_equals(node, "role", "witness")) {
+            name = down++ == 0 ? field_text(node, "name") : name;
         }
     }
     const int64_t kept = unused < down * reserve ? unused : down * reserve;
@@ -250,7 +250,7 @@ static void add_without_slot(const json_t *found, struct problem_list *out) {
     char holders[400];
     char cost[PROBLEM_PART_MAX];
     char command[128];
-    struct problem_facts facts = {.kind = "without-slot", .cost = ask_text(found, "unknown")};
+    struct problem_facts facts = {.kind = "without-slot", .cost = field_text(found, "unknown")};
     if (*facts.cost != '\0') {
         problem_add(out, &facts, "connections without a slot are unknown");
     } else if (count > 0) {
@@ -272,14 +272,14 @@ static void add_without_slot(const json_t *found, struct problem_list *out) {
  * so warn only of those that are stuck while mail waits. */
 static void add_idle(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
-    const int64_t count = ask_number(idle, "count");
+    const int64_t count = field_number(idle, "count");
     const bool waits = problem_list_find(out, PROBLEM_WAITS, NULL, NULL) != NULL;
     char holders[400];
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
         .kind = "idle-slots",
-        .level = waits && ask_is(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
-        .since = ask_number(idle, "since"),
+        .level = waits && field_is_true(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
+        .since = field_number(idle, "since"),
         .cost = cost,
         .advice = "restart the program if it hangs; its slots, on that node",
         .command = "shmstat --once"};
@@ -339,12 +339,13 @@ static void add_published_problems(const struct snapshot *snapshot, int64_t wait
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(snapshot->status_file, "trouble"), i, entry) {
-        const char *kind = ask_text(entry, "kind");
+        const char *kind = field_text(entry, "kind");
         const bool of_counter =
             strcmp(kind, PROBLEM_WAITS) == 0 || strcmp(kind, PROBLEM_OVERRIDE) == 0;
-        if ((of_counter && snapshot->only != NULL && !ask_says(entry, "about", snapshot->only)) ||
+        if ((of_counter && snapshot->only != NULL &&
+             !field_equals(entry, "about", snapshot->only)) ||
             (snapshot->segment.stat.session && strcmp(kind, "no-session") == 0 &&
-             ask_says(entry, "node", out->node))) {
+             field_equals(entry, "node", out->node))) {
             continue;
         }
         problem_add_json(out, entry, wait_ms);

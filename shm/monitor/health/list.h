@@ -97,7 +97,7 @@ const char *problem_level_name(enum problem_level level);
 /** @return the worst level; PROBLEM_NOTE: no trouble */
 enum problem_level problem_worst_level(const struct problem_list *problems);
 
-/** Convert to a JSON array, as json_help() describes it.
+/** Convert to a JSON array, as snapshot_json_help() describes it.
  * @param lines  with "text"
  * @return a new array; NULL: out of memory */
 json_t *problems_json_with(const struct problem_list *problems, bool lines);

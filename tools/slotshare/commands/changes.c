@@ -52,9 +52,9 @@ static struct short_text time_text(int64_t at) {
 
 /* Print who made a change, and where. */
 static void print_author(const json_t *change) {
-    const char *kind = ask_text(change, "kind");
-    const char *user = ask_text(change, "user");
-    const char *how = ask_text(change, "how");
+    const char *kind = field_text(change, "kind");
+    const char *user = field_text(change, "user");
+    const char *how = field_text(change, "how");
     const bool file = strcmp(kind, "file") == 0;
     size_t i;
     json_t *node;
@@ -73,18 +73,18 @@ static void print_author(const json_t *change) {
 }
 
 static void print_change(const json_t *change) {
-    const int64_t until = ask_number(change, "until");
-    const char *note = ask_text(change, "note");
+    const int64_t until = field_number(change, "until");
+    const char *note = field_text(change, "note");
     const char *why =
-        ask_text(change, json_object_get(change, "reply") != NULL ? "reply" : "reason");
-    printf("%-16s  ", time_text(ask_number(change, "at")).text);
+        field_text(change, json_object_get(change, "reply") != NULL ? "reply" : "reason");
+    printf("%-16s  ", time_text(field_number(change, "at")).text);
     print_author(change);
-    print_line(stdout, "  %s%s%s", ask_text(change, "what"), until != 0 ? " until " : "",
+    print_line(stdout, "  %s%s%s", field_text(change, "what"), until != 0 ? " until " : "",
                until != 0 ? time_text(until).text : "");
     if (*why != '\0') {
         print_line(stdout, "  why: %s", why);
     }
-    print_line(stdout, "  %s%s%s", ask_text(change, "state"), *note != '\0' ? ": " : "", note);
+    print_line(stdout, "  %s%s%s", field_text(change, "state"), *note != '\0' ? ": " : "", note);
 }
 
 static int run(const struct command *self, int argc, char **argv) {
@@ -111,9 +111,9 @@ static int run(const struct command *self, int argc, char **argv) {
     const json_t *changes = json_object_get(answer, "changes");
     if (json_array_size(changes) == 0) {
         printf("no changes since %s\n", time_text(since).text);
-    } else if (ask_number(answer, "left_out") > 0) {
+    } else if (field_number(answer, "left_out") > 0) {
         printf("%" PRId64 " earlier ones are left out; give a NAME to find them\n\n",
-               ask_number(answer, "left_out"));
+               field_number(answer, "left_out"));
     }
     for (size_t i = json_array_size(changes); i > 0; i--) {
         print_change(json_array_get(changes, i - 1));

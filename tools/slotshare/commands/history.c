@@ -25,29 +25,29 @@ static const struct option_row option_rows[] = {
 
 /* Print the numbers of a counter, or of one of its hours. */
 static void print_numbers(const json_t *item) {
-    const int64_t wait_ms = ask_number(item, "longest_wait_ms");
-    const int64_t full_s = ask_number(item, "full_s");
-    printf("%8" PRId64 "  %8" PRId64 "  %7s  %7s\n", ask_number(item, "sent"),
-           ask_number(item, "refused"), wait_ms > 0 ? text_age(wait_ms).text : "-",
+    const int64_t wait_ms = field_number(item, "longest_wait_ms");
+    const int64_t full_s = field_number(item, "full_s");
+    printf("%8" PRId64 "  %8" PRId64 "  %7s  %7s\n", field_number(item, "sent"),
+           field_number(item, "refused"), wait_ms > 0 ? text_age(wait_ms).text : "-",
            full_s > 0 ? text_age(full_s * 1000).text : "-");
 }
 
 /* Say which limits matter: those that were full, and those that never were. */
 static void print_first(const json_t *answer) {
     const json_t *counters = json_object_get(answer, "counters");
-    const int64_t seconds = time(NULL) - ask_number(answer, "since");
+    const int64_t seconds = time(NULL) - field_number(answer, "since");
     size_t never = 0;
     size_t mostly = 0;
     size_t i;
     json_t *item;
     json_array_foreach(counters, i, item) {
-        const int64_t full = ask_number(item, "full_s");
-        never += full == 0 && ask_number(item, "refused") == 0;
+        const int64_t full = field_number(item, "full_s");
+        never += full == 0 && field_number(item, "refused") == 0;
         mostly += 2 * full > seconds;
     }
     printf("since %s; limits in use: %zu, full for more than half of the time: %zu, never reached: "
            "%zu\n",
-           text_local(ask_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
+           text_local(field_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
            json_array_size(counters), mostly, never);
 }
 
@@ -59,8 +59,8 @@ static void print_counters(const json_t *answer) {
     printf("%-*s  %6s  %8s  %8s  %7s  %7s\n", NAME_WIDTH, "COUNTER", "LIMIT", "SENT", "REFUSED",
            "LONGEST", "FULL");
     json_array_foreach(json_object_get(answer, "counters"), i, item) {
-        const int width = text_fit(name, sizeof name, ask_text(item, "name"), NAME_WIDTH, "~");
-        printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", ask_number(item, "limit"));
+        const int width = text_fit(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
+        printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", field_number(item, "limit"));
         print_numbers(item);
     }
 }
@@ -70,7 +70,7 @@ static void print_hours(const json_t *counter) {
     json_t *item;
     printf("%-16s  %8s  %8s  %7s  %7s\n", "HOUR FROM", "SENT", "REFUSED", "LONGEST", "FULL");
     json_array_foreach(json_object_get(counter, "hours"), i, item) {
-        printf("%s  ", text_local(ask_number(item, "at"), "%Y-%m-%d %H:%M").text);
+        printf("%s  ", text_local(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
         print_numbers(item);
     }
 }

@@ -232,7 +232,7 @@ static int change(const struct command *self, const struct settings *settings, c
     int status = EX_OK;
     if (path == NULL) { /* change the file that the bridge reads */
         status = ask_bridge_status(&settings->ask, &answer);
-        path = ask_text(answer, "file");
+        path = field_text(answer, "file");
     }
     if (status == EX_OK) {
         status = edit_open(&edit, self->program, path);

@@ -48,23 +48,24 @@ static json_t *host_json(const struct mx_host *host, const struct slotshare_limi
 
 static struct short_text number_text(const json_t *host, const char *key) {
     return json_is_null(json_object_get(host, key)) ? (struct short_text){"-"}
-                                                    : text_limit(ask_number(host, key));
+                                                    : text_limit(field_number(host, key));
 }
 
 static void print_row(const json_t *host, int width) {
     struct short_text limit = number_text(host, "limit");
-    const char *source = ask_text(host, "source");
-    const int64_t seconds = ask_number(host, "seconds");
+    const char *source = field_text(host, "source");
+    const int64_t seconds = field_number(host, "seconds");
     if (seconds != 0) {
         (void)snprintf(limit.text, sizeof limit.text, "%" PRId64 "/%" PRId64,
-                       ask_number(host, "limit"), seconds);
+                       field_number(host, "limit"), seconds);
     }
     print_line(stdout, "%5" PRId64 "  %-*s  %7" PRId64 "  %9s  %9s  %6s  %7s  %-15s  %s  (%s%s)",
-               ask_number(host, "preference"), width, ask_text(host, "host"),
-               ask_number(host, "ttl"), limit.text, number_text(host, "share").text,
+               field_number(host, "preference"), width, field_text(host, "host"),
+               field_number(host, "ttl"), limit.text, number_text(host, "share").text,
                number_text(host, "in_use").text, number_text(host, "cluster_in_use").text,
-               ask_text(host, "scope"), ask_text(host, "counter"), *source != '\0' ? source : "-",
-               ask_is(host, "observed") ? "; only observed" : "");
+               field_text(host, "scope"), field_text(host, "counter"),
+               *source != '\0' ? source : "-",
+               field_is_true(host, "observed") ? "; only observed" : "");
 }
 
 static void print_table(const struct mx_list *list, const char *domain, const json_t *hosts) {

@@ -38,13 +38,13 @@ static void print_pending(const json_t *status) {
     if (pending == NULL) {
         return;
     }
-    printf("pending      digest %.*s, ", SHORT, ask_text(pending, "digest"));
-    if (ask_number(pending, "promised") != 0) {
-        printf("promised as epoch %" PRId64 "\n", ask_number(pending, "promised"));
+    printf("pending      digest %.*s, ", SHORT, field_text(pending, "digest"));
+    if (field_number(pending, "promised") != 0) {
+        printf("promised as epoch %" PRId64 "\n", field_number(pending, "promised"));
     } else {
         puts("proposed");
     }
-    print_line(stdout, "  changes    %s", ask_text(pending, "changes"));
+    print_line(stdout, "  changes    %s", field_text(pending, "changes"));
     print_waits(pending);
 }
 
@@ -76,10 +76,10 @@ static void print_without_slot(const json_t *status) {
     const json_t *found = json_object_get(status, "without_slot");
     if (without_slot_count(found) == 0) {
         printf("without slot none of %" PRId64 " SMTP connections to other hosts",
-               ask_number(found, "connections"));
-        if (ask_number(found, "local") > 0) {
+               field_number(found, "connections"));
+        if (field_number(found, "local") > 0) {
             printf("; %" PRId64 " more to this host, whose mail server takes the slots",
-                   ask_number(found, "local"));
+                   field_number(found, "local"));
         }
         putchar('\n');
     }
@@ -87,80 +87,80 @@ static void print_without_slot(const json_t *status) {
 
 static void print_head(const json_t *status) {
     const json_t *foreign = json_object_get(status, "foreign");
-    const char *coordinator = ask_text(status, "coordinator");
-    const char *adopted = ask_text(status, "adopted");
-    print_line(stdout, "node         %s of cluster %s", ask_text(status, "node"),
-               ask_text(status, "cluster"));
-    print_line(stdout, "file         %s%s%s", ask_text(status, "file"),
+    const char *coordinator = field_text(status, "coordinator");
+    const char *adopted = field_text(status, "adopted");
+    print_line(stdout, "node         %s of cluster %s", field_text(status, "node"),
+               field_text(status, "cluster"));
+    print_line(stdout, "file         %s%s%s", field_text(status, "file"),
                *adopted != '\0' ? ", replaced by what another member has sent: " : "", adopted);
     if (json_object_get(status, "reverts") != NULL) {
         print_line(stdout,
                    "  outdated   it would undo: %s; copy the file of the member that has sent it",
-                   ask_text(status, "reverts"));
+                   field_text(status, "reverts"));
     }
-    if (ask_number(status, "epoch") != 0) {
-        printf("in force     epoch %" PRId64 ", digest %.*s\n", ask_number(status, "epoch"), SHORT,
-               ask_text(status, "digest"));
+    if (field_number(status, "epoch") != 0) {
+        printf("in force     epoch %" PRId64 ", digest %.*s\n", field_number(status, "epoch"),
+               SHORT, field_text(status, "digest"));
     } else {
         puts("in force     nothing yet: a new node without a segment");
     }
     print_pending(status);
     if (foreign != NULL) {
         printf("unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s\n",
-               ask_number(foreign, "epoch"), SHORT, ask_text(foreign, "digest"),
-               ask_is(foreign, "same_file")
+               field_number(foreign, "epoch"), SHORT, field_text(foreign, "digest"),
+               field_is_true(foreign, "same_file")
                    ? "this node was removed meanwhile. End its workers and bridge, remove the "
                      "segment and its files in state, and start the bridge"
                    : "copy their file and reload");
     }
-    if (ask_is(status, "file_later")) {
+    if (field_is_true(status, "file_later")) {
         puts("later        the file has changed since, and is loaded after the commit");
     }
     (void)print_changes("override     ", json_object_get(status, "changes"));
     print_line(stdout, "coordinator  %s%s", *coordinator != '\0' ? coordinator : "none",
-               ask_is(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
+               field_is_true(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
     printf("session      %s\n",
-           ask_is(status, "session") ? "yes" : "none: this node keeps to its reserve");
-    print_certificates(ask_number(status, "certificates_end"));
+           field_is_true(status, "session") ? "yes" : "none: this node keeps to its reserve");
+    print_certificates(field_number(status, "certificates_end"));
     print_refused(json_object_get(status, "refused"));
     print_without_slot(status);
     putchar('\n');
 }
 
 static const char *role(const json_t *member) {
-    if (ask_is(member, "vouched_dead")) {
+    if (field_is_true(member, "vouched_dead")) {
         return "dead, by an operator's word";
     }
-    if (ask_is(member, "member_now")) {
+    if (field_is_true(member, "member_now")) {
         return "member";
     }
-    return ask_is(member, "member_then") ? "to be a member" : "no member";
+    return field_is_true(member, "member_then") ? "to be a member" : "no member";
 }
 
 static void print_member(const json_t *status, const json_t *member,
                          const struct problem_list *problems) {
     const json_t *silent_ms = json_object_get(member, "silent_ms");
     char name[200];
-    (void)text_fit(name, sizeof name, ask_text(member, "name"), 20, NULL);
+    (void)text_fit(name, sizeof name, field_text(member, "name"), 20, NULL);
     printf("%-20s ", name);
-    if (ask_is(member, "self")) {
-        printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ", "here", ask_number(status, "epoch"), SHORT,
-               ask_text(status, "digest"), SHORT,
-               ask_text(json_object_get(status, "pending"), "digest"));
+    if (field_is_true(member, "self")) {
+        printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ", "here", field_number(status, "epoch"), SHORT,
+               field_text(status, "digest"), SHORT,
+               field_text(json_object_get(status, "pending"), "digest"));
     } else {
         printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ",
                silent_ms != NULL ? text_age(json_integer_value(silent_ms)).text : "never",
-               ask_number(member, "epoch"), SHORT, ask_text(member, "digest"), SHORT,
-               ask_text(member, "proposed"));
+               field_number(member, "epoch"), SHORT, field_text(member, "digest"), SHORT,
+               field_text(member, "proposed"));
     }
-    const bool down = !ask_is(member, "vouched_dead") &&
-                      problem_list_find(problems, "down", ask_text(member, "name"), NULL) != NULL;
+    const bool down = !field_is_true(member, "vouched_dead") &&
+                      problem_list_find(problems, "down", field_text(member, "name"), NULL) != NULL;
     printf("%s%s\n", role(member), down ? ", down" : "");
 }
 
 static bool is_unnamed(const json_t *found) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
-    return ask_number(found, "count") > 0 && ask_number(first, "pid") == 0;
+    return field_number(found, "count") > 0 && field_number(first, "pid") == 0;
 }
 
 /* Look for connections without a slot if the bridge does not do it, or if it may not see whose they
@@ -236,7 +236,7 @@ static void print_status(const json_t *status, const struct problem_list *proble
     }
     tables_show_problem(stdout, problems);
     if (single) {
-        print_line(stdout, "segment      %s, of a single host", ask_text(status, "path"));
+        print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
         print_without_slot(status);
     } else {
         print_cluster(status, problems);

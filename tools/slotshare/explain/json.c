@@ -90,8 +90,8 @@ static json_t *details_json(const struct found *found) {
         "{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}", "from", "segment", "session", why->session,
         "would_admit", why->would_admit, "reason", text_json(why->reason), "decided_by",
         text_json(found_decisive(found)->counter), "holders",
-        json_rows(&found->snapshot, VIEW_SLOTS), "answered", (int)found->snapshot.answered, "nodes",
-        json_rows(&found->snapshot, VIEW_NODES), "waits",
+        snapshot_rows_json(&found->snapshot, VIEW_SLOTS), "answered", (int)found->snapshot.answered,
+        "nodes", snapshot_rows_json(&found->snapshot, VIEW_NODES), "waits",
         waits != NULL ? json_incref(waits) : json_array());
 }
 
