@@ -27,7 +27,8 @@ enum shortage take_shortage(const slotshare *handle, const slotshare_counters *c
     }
     const uint32_t limit = cap_number(caps_effective_limit(&setup));
     const uint32_t weight = take_weight(handle, counters, at, recipients);
-    const uint32_t in_use = (uint32_t)look_in_use_of_all(entry, counter_in_use(segment, entry));
+    const uint32_t in_use =
+        (uint32_t)readonly_cluster_in_use(entry, counter_in_use(segment, entry));
     return weight > limit ? SHORT_CLOSED : in_use + weight > limit ? SHORT_FULL : SHORT_OF_SHARE;
 }
 

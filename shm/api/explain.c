@@ -46,7 +46,7 @@ static const char *find_full(const struct segment *segment, bool counted) {
     const bool grows = readonly_grow_errno(segment) == 0;
     bool slot = grows && chunk_count(segment) < segment->chunk_max;
     bool entry = counted || (grows && counter_count(segment) < segment->counter_max) ||
-                 look_counters_used(segment) < counter_count(segment);
+                 readonly_counters_used(segment) < counter_count(segment);
     for (uint32_t i = 0; !slot && i < chunk_count(segment); i++) {
         slot = is_chunk_free(segment, i);
     }
@@ -68,7 +68,7 @@ struct decisive {
 
 /* A connection or a counter that is being explained. */
 struct question {
-    struct look look;
+    struct readonly_view view;
     uint64_t rules; /* of the matches that are being added */
     uint32_t recipients;
     const char *binding; /* "": none */
@@ -90,17 +90,17 @@ static uint64_t wait_for_claim(const struct segment *segment, uint32_t index, ui
     if (claimed == 0 || claimed == count) {
         return 0;
     }
-    const uint64_t theirs = rate_look(segment, index, claimed, clock_boot(), &in_use);
-    const uint64_t both = rate_look(segment, index, claimed + count, clock_boot(), &in_use);
+    const uint64_t theirs = rate_peek(segment, index, claimed, clock_boot(), &in_use);
+    const uint64_t both = rate_peek(segment, index, claimed + count, clock_boot(), &in_use);
     return theirs == UINT64_MAX ? 0 : both < theirs + RATE_CLAIM_MS ? both : theirs + RATE_CLAIM_MS;
 }
 
 /* Describe a limit, its counter, and whether it has a free slot. */
 static int explain_limit(struct question *question, const struct ruleset_match *match,
                          struct slotshare_limit *out, struct decisive *decisive) {
-    const struct look *look = &question->look;
+    const struct readonly_view *view = &question->view;
     const uint32_t recipients = question->recipients;
-    const struct segment *segment = &look->segment;
+    const struct segment *segment = &view->segment;
     struct counter_setup setup;
     struct slotshare_detail detail;
     uint32_t index;
@@ -116,7 +116,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
     const struct ruleset set = segment_rules_at(segment, question->rules);
     ruleset_section(&set, match, out->section);
-    look_detail(segment, match, &setup, &detail);
+    readonly_detail(segment, match, &setup, &detail);
     describe_source(&detail, out->source, sizeof out->source);
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_initial(&setup);
@@ -127,10 +127,10 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     hours_write_closed(setup.opens_at, setup.utc_offset_min, decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
-        cap = look_cap(look, counter, match->counter, &setup);
+        cap = readonly_cap(view, counter, match->counter, &setup);
         if (counter_is_rate(segment, counter)) {
             uint32_t in_use;
-            out->retry_ms = rate_look(segment, index, decisive->count, clock_boot(), &in_use);
+            out->retry_ms = rate_peek(segment, index, decisive->count, clock_boot(), &in_use);
             out->in_use = (int)in_use;
             if (out->retry_ms == RATE_STORING_MS && decisive->count > 1 &&
                 rate_demand(counter) < decisive->count) {
@@ -142,7 +142,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
             out->in_use = counter_in_use(segment, counter);
         }
         question->yields |= yields(segment, match, index, question->binding);
-        out->cluster_in_use = look_in_use_of_all(counter, out->in_use);
+        out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
         for (uint32_t i = 1; i < owner_count(segment); i++) {
             out->waiting += READ(segment->owners[i].waiting) == index + 1;
         }
@@ -155,7 +155,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         const int64_t left_s = 60 * (int64_t)setup.opens_at - time(NULL);
         out->retry_ms = 1000 * (uint64_t)(left_s > 1 ? left_s : 1);
     }
-    out->share = look_share(look, cap, &setup);
+    out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_limit(cap_reserve(cap));
     out->observed = (cap & CAP_OBSERVE) != 0;
     if (decisive->count > 1 && out->share != SLOTSHARE_UNLIMITED &&
@@ -286,10 +286,10 @@ static void write_reason(const struct segment *segment, const struct slotshare_l
     }
 }
 
-static void explain_begin(const struct look *look, struct slotshare_explanation *out) {
+static void explain_begin(const struct readonly_view *view, struct slotshare_explanation *out) {
     memset(out, 0, sizeof *out);
-    out->clustered = segment_is_clustered(&look->segment);
-    out->session = look_session(look);
+    out->clustered = segment_is_clustered(&view->segment);
+    out->session = readonly_in_session(view);
     out->would_admit = 1;
     out->another_host = 1;
 }
@@ -317,14 +317,14 @@ static int explain_match(struct question *question, const struct ruleset_match *
     return SLOTSHARE_OK;
 }
 
-static void explain_end(const struct look *look, const struct decisive *decisive,
+static void explain_end(const struct readonly_view *view, const struct decisive *decisive,
                         struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
-    write_reason(&look->segment, &out->counter[out->decisive], decisive, out);
+    write_reason(&view->segment, &out->counter[out->decisive], decisive, out);
     if (decisive->full == NULL || !decisive->room) {
         return;
     }
-    if (readonly_grow_errno(&look->segment) == 0) {
+    if (readonly_grow_errno(&view->segment) == 0) {
         (void)snprintf(out->reason, sizeof out->reason,
                        "no room for it in the tables of the segment: raise %s in [node]",
                        decisive->full);
@@ -337,7 +337,7 @@ static void explain_end(const struct look *look, const struct decisive *decisive
 
 /* Add that a caller that must wait goes first, or that another one does. */
 static void add_first(const struct question *question, struct slotshare_explanation *out) {
-    const struct ruleset rules = segment_rules(&question->look.segment, NULL);
+    const struct ruleset rules = segment_rules(&question->view.segment, NULL);
     const struct slotshare_limit *limit = &out->counter[out->decisive];
     const size_t used = strlen(out->reason);
     if (out->would_admit) {
@@ -362,20 +362,20 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
         return SLOTSHARE_EGONE;
     }
     question.binding = connection->binding != NULL ? connection->binding : "";
-    look_open(handle, &question.look);
-    explain_begin(&question.look, out);
+    readonly_open(handle, &question.view);
+    explain_begin(&question.view, out);
     for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
-        result = caps_resolve(&question.look.segment, connection, message != 0, &matches,
+        result = caps_resolve(&question.view.segment, connection, message != 0, &matches,
                               &question.rules);
         for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
             result = explain_match(&question, &matches.match[i], out);
         }
     }
     if (result == SLOTSHARE_OK) {
-        explain_end(&question.look, &question.decisive, out);
+        explain_end(&question.view, &question.decisive, out);
         add_first(&question, out);
     }
-    look_close(&question.look);
+    readonly_close(&question.view);
     return result;
 }
 
@@ -394,15 +394,15 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
-    look_open(handle, &question.look);
-    int result = caps_resolve_counter(&question.look.segment, counter, &match, &question.rules);
+    readonly_open(handle, &question.view);
+    int result = caps_resolve_counter(&question.view.segment, counter, &match, &question.rules);
     if (result == SLOTSHARE_OK) {
-        explain_begin(&question.look, out);
+        explain_begin(&question.view, out);
         result = explain_match(&question, &match, out);
-        explain_end(&question.look, &question.decisive, out);
+        explain_end(&question.view, &question.decisive, out);
         out->another_host = is_of_one_host(&match);
     }
-    look_close(&question.look);
+    readonly_close(&question.view);
     return result;
 }
 
@@ -427,7 +427,7 @@ static int find_detail(const struct segment *segment, const char *counter, const
         return result;
     }
     const struct ruleset set = segment_rules_at(segment, rules);
-    look_detail(segment, &match, &setup, out);
+    readonly_detail(segment, &match, &setup, out);
     if (*binding != '\0' && ruleset_goes_first(&set, counter, binding)) {
         out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;
     }
@@ -437,7 +437,7 @@ static int find_detail(const struct segment *segment, const char *counter, const
         out->flags |= SLOTSHARE_DETAIL_YIELDS;
     }
     if (match.seconds != 0 &&
-        (exists ? rate_look(segment, index, 1, clock_boot(), &in_use)
+        (exists ? rate_peek(segment, index, 1, clock_boot(), &in_use)
                 : rate_wait_new(segment, match.seconds, clock_boot())) == RATE_STORING_MS) {
         out->flags |= SLOTSHARE_DETAIL_NOT_STORED;
     }
@@ -447,16 +447,16 @@ static int find_detail(const struct segment *segment, const char *counter, const
 int slotshare_explain_detail(slotshare *handle, const char *counter, const char *binding,
                              struct slotshare_detail *out, size_t size) {
     struct slotshare_detail detail;
-    struct look look;
+    struct readonly_view view;
     if (handle == NULL || counter == NULL || out == NULL || size == 0) {
         return SLOTSHARE_EINVAL;
     }
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
-    look_open(handle, &look);
-    const int result = find_detail(&look.segment, counter, binding != NULL ? binding : "", &detail);
-    look_close(&look);
+    readonly_open(handle, &view);
+    const int result = find_detail(&view.segment, counter, binding != NULL ? binding : "", &detail);
+    readonly_close(&view);
     memset(out, 0, size);
     if (result == SLOTSHARE_OK) {
         memcpy(out, &detail, size < sizeof detail ? size : sizeof detail);
@@ -492,9 +492,9 @@ int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }
-    struct look look;
-    look_open(handle, &look);
-    const struct ruleset rules = segment_rules(&look.segment, NULL);
+    struct readonly_view view;
+    readonly_open(handle, &view);
+    const struct ruleset rules = segment_rules(&view.segment, NULL);
     int result = ruleset_trace(&rules, connection, found);
     for (int i = 0; result == SLOTSHARE_OK && i < SLOTSHARE_STEPS; i++) {
         struct slotshare_detail detail = {.cause = found[i].until != 0 ? SLOTSHARE_CAUSE_OVERRIDE
@@ -504,6 +504,6 @@ int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection
         step[i] = found[i].shown;
         describe_source(&detail, step[i].source, sizeof step[i].source);
     }
-    look_close(&look);
+    readonly_close(&view);
     return result;
 }

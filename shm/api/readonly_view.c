@@ -8,7 +8,7 @@
 
 #include "shm/api/reload.h"
 
-void look_open(slotshare *handle, struct look *out) {
+void readonly_open(slotshare *handle, struct readonly_view *out) {
     size_t size;
     if (!handle->segment.read_only && reload_is_due(&handle->segment)) {
         (void)reload_expire(handle); /* once, instead of a preview at each call */
@@ -21,34 +21,35 @@ void look_open(slotshare *handle, struct look *out) {
     }
 }
 
-void look_close(struct look *look) {
-    free(look->rules);
+void readonly_close(struct readonly_view *view) {
+    free(view->rules);
 }
 
-bool look_session(const struct look *look) {
-    return look->rules != NULL || segment_in_session(&look->segment);
+bool readonly_in_session(const struct readonly_view *view) {
+    return view->rules != NULL || segment_in_session(&view->segment);
 }
 
-uint64_t look_cap(const struct look *look, const struct counter *counter, const char *name,
-                  const struct counter_setup *setup) {
-    return look->rules != NULL ? caps_initial(setup)
-                               : caps_preview(&look->segment, setup, name, READ(counter->cap));
+uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
+                      const char *name, const struct counter_setup *setup) {
+    return view->rules != NULL ? caps_initial(setup)
+                               : caps_preview(&view->segment, setup, name, READ(counter->cap));
 }
 
-uint32_t look_ceiling(const struct counter_setup *setup) {
+uint32_t readonly_ceiling(const struct counter_setup *setup) {
     return setup->ceiling != 0 ? setup->ceiling - 1 : (uint32_t)CAP_UNLIMITED;
 }
 
-uint32_t look_part(const struct look *look, uint64_t cap) {
-    return look_session(look) ? cap_share(cap)
-                              : segment_sessionless_share(&look->segment, cap, clock_boot());
+uint32_t readonly_share_before_ceiling(const struct readonly_view *view, uint64_t cap) {
+    return readonly_in_session(view) ? cap_share(cap)
+                                     : segment_sessionless_share(&view->segment, cap, clock_boot());
 }
 
-int look_share(const struct look *look, uint64_t cap, const struct counter_setup *setup) {
-    return cap_limit(cap_lower(look_part(look, cap), look_ceiling(setup)));
+int readonly_share(const struct readonly_view *view, uint64_t cap,
+                   const struct counter_setup *setup) {
+    return cap_limit(cap_lower(readonly_share_before_ceiling(view, cap), readonly_ceiling(setup)));
 }
 
-int look_in_use_of_all(const struct counter *counter, int here) {
+int readonly_cluster_in_use(const struct counter *counter, int here) {
     int cluster = READ(counter->cluster_in_use);
     return cluster > here ? cluster : here;
 }
@@ -66,8 +67,8 @@ static void find_unconfirmed(const struct segment *segment, struct slotshare_det
     }
 }
 
-void look_detail(const struct segment *segment, const struct ruleset_match *match,
-                 const struct counter_setup *setup, struct slotshare_detail *out) {
+void readonly_detail(const struct segment *segment, const struct ruleset_match *match,
+                     const struct counter_setup *setup, struct slotshare_detail *out) {
     const struct ruleset rules = segment_rules_at(segment, setup->rules);
     struct ruleset_match now = *match;
     now.opens_at = setup->opens_at;
@@ -87,7 +88,7 @@ void look_detail(const struct segment *segment, const struct ruleset_match *matc
     }
 }
 
-uint32_t look_counters_used(const struct segment *segment) {
+uint32_t readonly_counters_used(const struct segment *segment) {
     uint32_t used = READ(segment->header->counters_used);
     uint32_t count = counter_count(segment);
     /* It can be off by one, and so below 0. */

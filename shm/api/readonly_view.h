@@ -12,38 +12,39 @@
  * A segment under the current limits. On a single host, an override that has ended stays in the
  * segment until a connection is refused.
  */
-struct look {
+struct readonly_view {
     struct segment segment; /**< a copy, with the rules below */
     void *rules;            /**< without such overrides; NULL: the segment's own rules */
 };
 
-void look_open(slotshare *handle, struct look *out);
-void look_close(struct look *look);
+void readonly_open(slotshare *handle, struct readonly_view *out);
+void readonly_close(struct readonly_view *view);
 
 /** As segment_in_session(). With other rules than the segment's, there would be a new session. */
-bool look_session(const struct look *look);
+bool readonly_in_session(const struct readonly_view *view);
 
 /** Return the cap of a counter with this name and setup. */
-uint64_t look_cap(const struct look *look, const struct counter *counter, const char *name,
-                  const struct counter_setup *setup);
+uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
+                      const char *name, const struct counter_setup *setup);
 
 /** Return the most slots that a ceiling allows; CAP_UNLIMITED: there is none. */
-uint32_t look_ceiling(const struct counter_setup *setup);
+uint32_t readonly_ceiling(const struct counter_setup *setup);
 
 /** Return how many slots the host can hold now under this cap, without and with the ceiling. */
-uint32_t look_part(const struct look *look, uint64_t cap);
-int look_share(const struct look *look, uint64_t cap, const struct counter_setup *setup);
+uint32_t readonly_share_before_ceiling(const struct readonly_view *view, uint64_t cap);
+int readonly_share(const struct readonly_view *view, uint64_t cap,
+                   const struct counter_setup *setup);
 
 /** Return the latest sum over all nodes, and at least what is in use here. */
-int look_in_use_of_all(const struct counter *counter, int here);
+int readonly_cluster_in_use(const struct counter *counter, int here);
 
 /** Collect the facts about a limit, apart from those that depend on the caller's binding. */
-void look_detail(const struct segment *segment, const struct ruleset_match *match,
-                 const struct counter_setup *setup, struct slotshare_detail *out);
+void readonly_detail(const struct segment *segment, const struct ruleset_match *match,
+                     const struct counter_setup *setup, struct slotshare_detail *out);
 
 /** Return the number of counters. It is stored beside the entries, because reading a million
  * entries takes milliseconds. */
-uint32_t look_counters_used(const struct segment *segment);
+uint32_t readonly_counters_used(const struct segment *segment);
 
 /** Return why a table could not grow when that was last necessary: an errno. If there is room on
  * the disk meanwhile, the next attempt will succeed, so it is 0. */

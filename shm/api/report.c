@@ -31,7 +31,7 @@ enum {
 /* Return how many connections the counter has on all hosts, as far as this one knows. */
 static uint32_t count_open(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
-    return (uint32_t)look_in_use_of_all(counter, counter_in_use(segment, counter));
+    return (uint32_t)readonly_cluster_in_use(counter, counter_in_use(segment, counter));
 }
 
 /* Return whether enough connections of this counter were refused since then.

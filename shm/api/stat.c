@@ -119,7 +119,7 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
     *out = (struct slotshare_segment_stat){.layout = LAYOUT_VERSION,
                                            .incarnation = header->incarnation,
                                            .age_ms = age(clock_boot(), header->created),
-                                           .counters_used = look_counters_used(segment),
+                                           .counters_used = readonly_counters_used(segment),
                                            .counters_room = counter_count(segment),
                                            .counters_max = segment->counter_max,
                                            .owners_used = count_owners(segment),
@@ -146,9 +146,9 @@ int slotshare_file(slotshare *handle, char *path, size_t size) {
     return SLOTSHARE_OK;
 }
 
-static bool fill_counter(const struct look *look, uint32_t index,
+static bool fill_counter(const struct readonly_view *view, uint32_t index,
                          struct slotshare_counter_stat *out, struct slotshare_detail *detail) {
-    const struct segment *segment = &look->segment;
+    const struct segment *segment = &view->segment;
     const struct counter *counter = &segment->counters[index];
     *out = (struct slotshare_counter_stat){.index = index};
     if (!counter_is_live(counter) || counter_name(segment, index, out->name) < 0) {
@@ -157,18 +157,18 @@ static bool fill_counter(const struct look *look, uint32_t index,
     struct counter_setup setup;
     struct ruleset_match match;
     (void)caps_setup_and_match(segment, out->name, &match, &setup);
-    uint64_t cap = look_cap(look, counter, out->name, &setup);
+    uint64_t cap = readonly_cap(view, counter, out->name, &setup);
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0';
-    look_detail(segment, &match, &setup, detail);
+    readonly_detail(segment, &match, &setup, detail);
     describe_source(detail, out->source, sizeof out->source);
     out->limit = caps_effective_limit(&setup);
-    out->share = look_share(look, cap, &setup);
+    out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_limit(cap_reserve(cap));
     out->in_use = counter_in_use(segment, counter);
     out->earlier = (int)counter_earlier(counter);
     out->peak = counter_is_rate(segment, counter) ? 0 : (int)(READ(counter->peak) & 0xfffff);
-    out->cluster_in_use = look_in_use_of_all(counter, out->in_use);
+    out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
     out->contended = READ(counter->contended) != 0;
     out->takes = READ(counter->takes);
     out->refusals = READ(counter->refusals);
@@ -176,7 +176,8 @@ static bool fill_counter(const struct look *look, uint32_t index,
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_span(segment, index);
     out->excess =
-        (int)excess_under(cap, look_ceiling(&setup), look_part(look, cap), (uint32_t)out->in_use);
+        (int)excess_under(cap, readonly_ceiling(&setup), readonly_share_before_ceiling(view, cap),
+                          (uint32_t)out->in_use);
     uint64_t deadline = out->excess ? excess_deadline(segment, counter) : UINT64_MAX;
     out->excess_left_ms = deadline == UINT64_MAX ? 0 : (int64_t)(deadline - clock_boot());
     return true;
@@ -188,18 +189,18 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
     }
     const struct segment *segment = &handle->segment;
     const uint32_t count = counter_count(segment);
-    struct look look;
+    struct readonly_view view;
     struct sleepers *sleepers = find_sleepers(segment, count);
     if (sleepers == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
-    look_open(handle, &look);
+    readonly_open(handle, &view);
     for (uint32_t i = 0; i < count; i++) {
         struct slotshare_counter_stat counter;
         struct slotshare_detail detail;
         /* Check this first, because most entries of a large table are free. */
         if (use_kind(READ(segment->counters[i].use)) == ENTRY_FREE ||
-            !fill_counter(&look, i, &counter, &detail)) {
+            !fill_counter(&view, i, &counter, &detail)) {
             continue;
         }
         counter.waiting = sleepers[i].count;
@@ -208,7 +209,7 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
             break;
         }
     }
-    look_close(&look);
+    readonly_close(&view);
     free(sleepers);
     return SLOTSHARE_OK;
 }

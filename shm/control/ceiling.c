@@ -75,7 +75,7 @@ bool control_ceiling_is_idle(const struct control *control, uint32_t index) {
     struct throttled found;
     return read_throttled(segment, index, &found) &&
            cap_share(found.cap) <= (uint32_t)found.throttle.limit &&
-           look_in_use_of_all(counter, counter_in_use(segment, counter)) == 0;
+           readonly_cluster_in_use(counter, counter_in_use(segment, counter)) == 0;
 }
 
 bool control_ceiling_is_reset(const struct control *control, uint32_t index) {

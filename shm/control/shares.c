@@ -47,11 +47,11 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
     return result;
 }
 
-int control_counter_find(struct control *control, const char *name, uint32_t *index) {
+int control_counter_find_or_create(struct control *control, const char *name, uint32_t *index) {
     return control_find(control, name, false, index);
 }
 
-int control_counter_look(struct control *control, const char *name, uint32_t *index) {
+int control_counter_lookup(struct control *control, const char *name, uint32_t *index) {
     uint32_t generation;
     int result = counter_find(&control->handle->segment, name, strlen(name), index, &generation);
     return result == SLOTSHARE_FULL ? SLOTSHARE_EINVAL : result;
@@ -172,7 +172,7 @@ static int32_t wants_at_once(struct control *control, uint32_t index, int32_t in
         sample->short_since = more == 0 ? 0 : sample->short_since;
         return more;
     }
-    if (look_in_use_of_all(counter, in_use) + demand > control_limit(control, control->name)) {
+    if (readonly_cluster_in_use(counter, in_use) + demand > control_limit(control, control->name)) {
         return 0; /* no share would help, and smaller messages elsewhere can use the rest */
     }
     const bool is_short = (uint32_t)(in_use + demand) > share;

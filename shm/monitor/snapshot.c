@@ -20,7 +20,7 @@ enum {
 
 /* Data for the visitors. */
 struct reading {
-    struct source *source;
+    struct segment_reader *source;
     const struct snapshot_choice *choice;
     struct snapshot *out;
     uint64_t elapsed_ms; /* since the last reading; 0: this is the first one */
@@ -327,13 +327,13 @@ static void name_rows(struct snapshot *out) {
     }
 }
 
-static int give_up(struct source *source, const char *what) {
+static int give_up(struct segment_reader *source, const char *what) {
     snprintf(source->error, sizeof source->error, "%s: %s", what, strerror(errno));
     return SLOTSHARE_ESYSTEM;
 }
 
 /* Make room for the totals of all counters in the table. */
-static int make_room(struct source *source, uint32_t counters) {
+static int make_room(struct segment_reader *source, uint32_t counters) {
     if (source->before_count != counters) {
         free(source->before);
         source->before = calloc(counters + 1, sizeof *source->before);
@@ -344,7 +344,7 @@ static int make_room(struct source *source, uint32_t counters) {
                                   : give_up(source, "no room for the counters' totals");
 }
 
-static int open_handle(struct source *source) {
+static int open_handle(struct segment_reader *source) {
     struct slotshare_options options = SLOTSHARE_OPTIONS_INIT;
 
     options.directory = source->directory;
@@ -354,13 +354,13 @@ static int open_handle(struct source *source) {
     return slotshare_open(&source->handle, source->name, &options);
 }
 
-void source_close(struct source *source) {
+void segment_reader_close(struct segment_reader *source) {
     slotshare_close(source->handle);
     free(source->before);
     memset(source, 0, sizeof *source);
 }
 
-int source_stat(struct source *source, struct slotshare_segment_stat *out) {
+int segment_reader_stat(struct segment_reader *source, struct slotshare_segment_stat *out) {
     int result = SLOTSHARE_EGONE;
 
     source->error[0] = '\0';
@@ -392,11 +392,11 @@ static void forget(struct snapshot *out) {
     out->answer = out->without_slot = out->status_file = NULL;
 }
 
-int snapshot_read(struct source *source, const struct snapshot_choice *choice,
+int snapshot_read(struct segment_reader *source, const struct snapshot_choice *choice,
                   struct snapshot *out) {
     struct reading reading = {.source = source, .choice = choice, .out = out};
     struct slotshare_segment_stat stat;
-    int result = source_stat(source, &stat);
+    int result = segment_reader_stat(source, &stat);
 
     if (result == SLOTSHARE_OK) {
         result = make_room(source, stat.counters_max);

@@ -357,7 +357,7 @@ bool counter_is_live(const struct counter *counter) {
 int counter_in_use(const struct segment *segment, const struct counter *counter) {
     if (counter_is_rate(segment, counter)) {
         uint32_t in_use;
-        (void)rate_look(segment, (uint32_t)(counter - segment->counters), 1, clock_boot(), &in_use);
+        (void)rate_peek(segment, (uint32_t)(counter - segment->counters), 1, clock_boot(), &in_use);
         return (int)in_use;
     }
     uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));

@@ -231,7 +231,8 @@ static void serve(void) {
     control_each_busy(control, see_control, control);
     control_each_record(control, see_control, control);
     control_each_over_reserve(control, see_control, control);
-    if (known(control_counter_find(control, "host:full.example", &index)) == SLOTSHARE_OK) {
+    if (known(control_counter_find_or_create(control, "host:full.example", &index)) ==
+        SLOTSHARE_OK) {
         (void)control_pin(control, index, "host:full.example");
         control_unpin(control, index);
     }

@@ -219,7 +219,7 @@ void bridge_propose(struct place *place, struct control *control, const struct c
 
 uint32_t find_counter(struct control *control, const char *name) {
     uint32_t index;
-    assert_int_equal(control_counter_find(control, name, &index), SLOTSHARE_OK);
+    assert_int_equal(control_counter_find_or_create(control, name, &index), SLOTSHARE_OK);
     return index;
 }
 

@@ -19,7 +19,7 @@ static bool serve(struct place *place, int argument) {
     struct control *control = NULL;
     uint32_t index;
     CHECK(bridge_try(place, &control, NULL) == SLOTSHARE_OK);
-    CHECK(control_counter_find(control, "host:edge", &index) == SLOTSHARE_OK);
+    CHECK(control_counter_find_or_create(control, "host:edge", &index) == SLOTSHARE_OK);
     CHECK(control_share_set(control, index, argument, 40 + (uint64_t)argument) >= 0);
     board_add(place, 0, 1);
     board_await(place, 1, 1);
@@ -51,7 +51,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         uint32_t index;
         struct control_counter counter;
         struct core_persistent memory;
-        assert_int_equal(control_counter_look(control, "host:edge", &index), SLOTSHARE_OK);
+        assert_int_equal(control_counter_lookup(control, "host:edge", &index), SLOTSHARE_OK);
         assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
         assert_true(counter.record);
         assert_int_equal(counter.share, 10 + round);
@@ -60,7 +60,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
         assert_int_equal(counter.reserve, 3); /* 25% of 24 in two parts: a witness holds none */
         control_persistent_load(control, &memory);
         assert_int_equal(memory.generation, 2 * round);
-        assert_int_equal(control_counter_look(control, "host:other", &index), SLOTSHARE_EINVAL);
+        assert_int_equal(control_counter_lookup(control, "host:other", &index), SLOTSHARE_EINVAL);
         bridge_close(control);
     }
 }

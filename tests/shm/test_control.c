@@ -15,7 +15,7 @@ static const char clustered[] = NODE_SMALL MEMBERS LIMITS;
 
 static uint32_t edge_of(struct control *control) {
     uint32_t index = UINT32_MAX;
-    assert_int_equal(control_counter_find(control, "host:edge", &index), SLOTSHARE_OK);
+    assert_int_equal(control_counter_find_or_create(control, "host:edge", &index), SLOTSHARE_OK);
     return index;
 }
 
@@ -55,7 +55,7 @@ PLACE_TEST(the_opening_allocation_adds_up, clustered) {
             uint32_t index;
             struct control_counter counter;
             (void)snprintf(domain, sizeof domain, "domain:d%d.example", i);
-            assert_int_equal(control_counter_find(control, domain, &index), SLOTSHARE_OK);
+            assert_int_equal(control_counter_find_or_create(control, domain, &index), SLOTSHARE_OK);
             assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
             assert_int_equal(counter.limit, 14);
             assert_int_equal(counter.reserve, 1); /* 25% of 14, in three parts */
@@ -66,7 +66,7 @@ PLACE_TEST(the_opening_allocation_adds_up, clustered) {
         uint32_t none;
         const char *never[] = {"host:edge", "binding:b", "domain:", "", "domain:a b", "edge"};
         for (size_t i = 0; i < sizeof never / sizeof never[0]; i++) {
-            const int result = control_counter_find(control, never[i], &none);
+            const int result = control_counter_find_or_create(control, never[i], &none);
             /* a host outside the limits cannot have a counter of its own */
             assert_int_equal(result, SLOTSHARE_ENAME);
         }

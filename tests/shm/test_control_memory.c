@@ -31,7 +31,7 @@ static void serve(struct place *place, struct control *control, const struct con
     uint32_t index = 0;
     int sum = 0;
     session_until(control, control_now() + 600000);
-    assert_int_equal(control_counter_find(control, "host:a", &index), SLOTSHARE_OK);
+    assert_int_equal(control_counter_find_or_create(control, "host:a", &index), SLOTSHARE_OK);
     assert_true(control_pin(control, index, "host:a"));
     assert_int_equal(control_share_set(control, index, 5, 1), 2);
     control_each_busy(control, add, &sum);

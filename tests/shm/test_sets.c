@@ -528,7 +528,7 @@ static unsigned wanted_now(struct control *control) {
 
 static uint32_t index_of(struct control *control, const char *name) {
     uint32_t index = UINT32_MAX;
-    assert_int_equal(control_counter_look(control, name, &index), SLOTSHARE_OK);
+    assert_int_equal(control_counter_lookup(control, name, &index), SLOTSHARE_OK);
     return index;
 }
 
@@ -600,8 +600,9 @@ PLACE_TEST(the_bridge_sees_no_limit_of_this_node,
     assert_non_null(strstr(why.reason, "all 2 slots of the limit are in use on this host"));
     assert_int_equal(why.counter[0].share, 2);
     assert_int_equal(why.counter[0].reserve, 2);
-    assert_int_equal(control_counter_find(control, "host:h0,node", &index), SLOTSHARE_ENAME);
-    assert_int_equal(control_counter_look(control, "host:h0,node", &index), SLOTSHARE_OK);
+    assert_int_equal(control_counter_find_or_create(control, "host:h0,node", &index),
+                     SLOTSHARE_ENAME);
+    assert_int_equal(control_counter_lookup(control, "host:h0,node", &index), SLOTSHARE_OK);
     struct control_counter counter;
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_EINVAL);
     static void (*const walks[])(struct control *, control_visitor, void *) = {

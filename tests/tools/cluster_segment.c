@@ -20,7 +20,7 @@ static int store(struct control *control, const char *counter) {
     memory.session.number = 1;
     memory.session_end = now + SESSION_MS;
     control_persistent_store(control, &memory);
-    if (control_counter_find(control, counter, &index) != SLOTSHARE_OK ||
+    if (control_counter_find_or_create(control, counter, &index) != SLOTSHARE_OK ||
         control_share_set(control, index, SHARE, GRANT) < 0) {
         fprintf(stderr, "cluster_segment: cannot set the share of '%s'\n", counter);
         return EXIT_FAILURE;

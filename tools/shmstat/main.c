@@ -102,7 +102,7 @@ static int show(struct snapshot *snapshot, const struct settings *settings) {
 }
 
 /* Print readings until the end. If the segment disappears, print that once, and retry. */
-static int print_run(struct source *source, const struct settings *settings) {
+static int print_run(struct segment_reader *source, const struct settings *settings) {
     struct snapshot_choice choice = {.idle = settings->idle || settings->from != NULL,
                                      .counter = settings->counter};
     struct snapshot snapshot = {0};
@@ -142,7 +142,7 @@ static int print_run(struct source *source, const struct settings *settings) {
     return status;
 }
 
-static int print_metrics(struct source *source, enum metrics_format format) {
+static int print_metrics(struct segment_reader *source, enum metrics_format format) {
     const struct snapshot_choice choice = {.idle = true, .most = METRICS_COUNTERS};
     struct snapshot snapshot = {0};
     const int result = snapshot_read(source, &choice, &snapshot);
@@ -157,9 +157,9 @@ static int print_metrics(struct source *source, enum metrics_format format) {
 }
 
 static int run(const struct settings *settings) {
-    struct source source = {.name = settings->name, .directory = settings->directory};
+    struct segment_reader source = {.name = settings->name, .directory = settings->directory};
     struct slotshare_segment_stat stat;
-    const int result = source_stat(&source, &stat);
+    const int result = segment_reader_stat(&source, &stat);
     int status;
 
     if (result != SLOTSHARE_OK) {
@@ -172,7 +172,7 @@ static int run(const struct settings *settings) {
     } else {
         status = print_run(&source, settings);
     }
-    source_close(&source);
+    segment_reader_close(&source);
     return status;
 }
 

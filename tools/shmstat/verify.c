@@ -15,8 +15,8 @@ static const char program[] = "shmstat verify";
 enum { READINGS = 8, PAUSE_MS = 150, DIFFERENT = 1 };
 
 static const struct option_row option_rows[] = {
-    OPTION_ROW_NAME(offsetof(struct source, name)),
-    OPTION_ROW_DIRECTORY(offsetof(struct source, directory)),
+    OPTION_ROW_NAME(offsetof(struct segment_reader, name)),
+    OPTION_ROW_DIRECTORY(offsetof(struct segment_reader, directory)),
     OPTION_ROW_HELP,
 };
 
@@ -81,7 +81,7 @@ static int report(const struct snapshot *snapshot, json_t *suspects) {
     return DIFFERENT;
 }
 
-static int run(struct source *source) {
+static int run(struct segment_reader *source) {
     static const struct snapshot_choice all = {.idle = true};
     struct snapshot snapshot = {0};
     json_t *suspects = NULL;
@@ -104,12 +104,12 @@ static int run(struct source *source) {
                                               : command_fail(program, result, source->error);
     json_decref(suspects);
     snapshot_free(&snapshot);
-    source_close(source);
+    segment_reader_close(source);
     return status;
 }
 
 static int run_command(const struct command *self, int argc, char **argv) {
-    struct source source = {0};
+    struct segment_reader source = {0};
     const int status = command_parse(self, argc, argv, &source, NULL);
     return status >= 0 ? status : command_flush(program, run(&source));
 }

@@ -63,9 +63,9 @@ int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
 
 /* Read the statistics of a segment. @return false: there is none, or it cannot be read */
 static bool read_stat(const char *name, const char *directory, struct slotshare_segment_stat *out) {
-    struct source source = {.name = name, .directory = directory};
-    const int result = source_stat(&source, out);
-    source_close(&source);
+    struct segment_reader source = {.name = name, .directory = directory};
+    const int result = segment_reader_stat(&source, out);
+    segment_reader_close(&source);
     return result == SLOTSHARE_OK;
 }
 
@@ -157,14 +157,14 @@ int limits_open(const struct command *self, const char *config, const struct ask
         return load_rules(self->program, config, &out->rules);
     }
     struct slotshare_segment_stat stat;
-    out->source = (struct source){.name = ask->name, .directory = ask->directory};
-    const int result = source_stat(&out->source, &stat);
+    out->source = (struct segment_reader){.name = ask->name, .directory = ask->directory};
+    const int result = segment_reader_stat(&out->source, &stat);
     return result == SLOTSHARE_OK ? EX_OK : command_fail(self->program, result, out->source.error);
 }
 
 void limits_close(struct limits *limits) {
     unload_rules(&limits->rules);
-    source_close(&limits->source);
+    segment_reader_close(&limits->source);
 }
 
 int limits_explain(const struct limits *limits, const struct slotshare_connection *connection,
@@ -201,13 +201,13 @@ void limits_detail(const struct limits *limits, const char *counter, const char 
 }
 
 void find_file_in_force(const struct ask *ask, char *path, size_t size) {
-    struct source source = {.name = ask->name, .directory = ask->directory};
+    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
     struct slotshare_segment_stat stat;
     path[0] = '\0';
-    if (source_stat(&source, &stat) == SLOTSHARE_OK) {
+    if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
         (void)slotshare_file(source.handle, path, size);
     }
-    source_close(&source);
+    segment_reader_close(&source);
     if (path[0] != '/') { /* there is no segment yet */
         json_t *status = ask_status(ask);
         (void)snprintf(path, size, "%s", field_text(status, "file"));

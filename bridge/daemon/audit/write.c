@@ -510,7 +510,7 @@ static void record_segment(struct daemon *daemon, const struct attribution *attr
 static void look_if_settled(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
-    if (source_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
+    if (segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
         return;
     }
     if (auditor->looked == 0 || (stat.rules == auditor->rules && stat.rules != auditor->looked)) {

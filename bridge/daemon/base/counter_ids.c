@@ -145,7 +145,8 @@ bool keys_index(struct keys *keys, uint32_t key, uint32_t *index) {
     struct key *entry = &keys->entry[key];
     /* The counter may be retired between find and pin. Then find it again. */
     for (int tries = 0; tries < 3 && !entry->bound; tries++) {
-        if (control_counter_find(keys->control, entry->name, &entry->index) != SLOTSHARE_OK) {
+        if (control_counter_find_or_create(keys->control, entry->name, &entry->index) !=
+            SLOTSHARE_OK) {
             return false;
         }
         entry->bound = control_pin(keys->control, entry->index, entry->name);

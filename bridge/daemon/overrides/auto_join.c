@@ -150,7 +150,7 @@ void daemon_joins_tick(struct daemon *daemon) {
 
 static bool holds_slots(struct daemon *daemon) {
     struct slotshare_segment_stat stat;
-    return source_stat(&daemon->own, &stat) != SLOTSHARE_OK || stat.slots_used > 0;
+    return segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK || stat.slots_used > 0;
 }
 
 /* Return whether all members have committed a configuration without this node. */

@@ -18,7 +18,7 @@ enum {
 struct sampler {
     struct sampler_options of;
     struct repeat repeat;
-    struct source source;
+    struct segment_reader source;
     struct snapshot snapshot;
     struct problem_list found;
     int64_t history_due;
@@ -34,7 +34,7 @@ static void add_to_history(const struct slotshare_counter_stat *stat, void *hist
 static int scan(struct sampler *sampler, struct history *history) {
     struct snapshot_choice choice = {.problem = true, .most = COUNTERS_MAX};
     struct slotshare_segment_stat stat;
-    if (history == NULL || source_stat(&sampler->source, &stat) != SLOTSHARE_OK) {
+    if (history == NULL || segment_reader_stat(&sampler->source, &stat) != SLOTSHARE_OK) {
         return snapshot_read(&sampler->source, &choice, &sampler->snapshot);
     }
     choice.visit = add_to_history;
@@ -77,7 +77,8 @@ struct sampler *sampler_start(const struct sampler_options *options) {
         return NULL;
     }
     sampler->of = *options;
-    sampler->source = (struct source){.name = options->name, .directory = options->directory};
+    sampler->source =
+        (struct segment_reader){.name = options->name, .directory = options->directory};
     (void)pthread_mutex_init(&sampler->lock, NULL);
     if (!repeat_start(&sampler->repeat, sample, sampler, PAUSE_MS)) {
         free(sampler);

@@ -31,7 +31,7 @@ enum {
 };
 
 struct bypass_detector {
-    struct source own; /* the segment that the caller named; its path tells the directory */
+    struct segment_reader own; /* the segment that the caller named; its path tells the directory */
     struct connections connections, later;
     struct ignored now;   /* for both */
     struct ports further; /* the same */
@@ -55,7 +55,7 @@ static struct bypass_detector *create(const char *name, const char *directory,
     struct bypass_detector *detector = calloc(1, sizeof *detector);
     if (detector != NULL) {
         (void)pthread_mutex_init(&detector->lock, NULL);
-        detector->own = (struct source){.name = name, .directory = directory};
+        detector->own = (struct segment_reader){.name = name, .directory = directory};
         detector->holders = json_array();
         detector->connections.ignored = detector->later.ignored = &detector->now;
         detector->connections.further = detector->later.further = &detector->further;
@@ -81,7 +81,7 @@ static void destroy(struct bypass_detector *detector) {
     json_decref(detector->holders);
     json_decref(detector->idle);
     json_decref(detector->latest);
-    source_close(&detector->own);
+    segment_reader_close(&detector->own);
     (void)pthread_mutex_destroy(&detector->lock);
     free(detector);
 }
@@ -91,9 +91,9 @@ static void destroy(struct bypass_detector *detector) {
 /* Add up the slots in use of a segment. One that cannot be read may have any number. */
 static bool read_segment(struct bypass_detector *detector, const char *name, const char *directory,
                          struct holders *owners) {
-    struct source source = {.name = name, .directory = directory};
+    struct segment_reader source = {.name = name, .directory = directory};
     struct slotshare_segment_stat stat;
-    const int code = source_stat(&source, &stat);
+    const int code = segment_reader_stat(&source, &stat);
     if (code == SLOTSHARE_OK) {
         detector->slots += stat.slots_used;
         if (owners != NULL) {
@@ -104,7 +104,7 @@ static bool read_segment(struct bypass_detector *detector, const char *name, con
                        "the slots of segment %s are not known: %.*s", name,
                        (int)strcspn(source.error, "\n"), source.error);
     }
-    source_close(&source);
+    segment_reader_close(&source);
     return code == SLOTSHARE_OK || code == SLOTSHARE_ENOSEGMENT;
 }
 
@@ -114,7 +114,7 @@ static bool read_segment(struct bypass_detector *detector, const char *name, con
 static bool read_segments(struct bypass_detector *detector, struct holders *owners) {
     static const char end[] = ".seg";
     struct slotshare_segment_stat stat;
-    if (source_stat(&detector->own, &stat) != SLOTSHARE_OK) {
+    if (segment_reader_stat(&detector->own, &stat) != SLOTSHARE_OK) {
         (void)snprintf(detector->reason, sizeof detector->reason, "%.*s",
                        (int)strcspn(detector->own.error, "\n"), detector->own.error);
         return false;

@@ -182,7 +182,7 @@ static void find_without_slot(const struct settings *settings, json_t *status) {
 
 /* Without a bridge, nobody else notices that the file has changed, or was cut off when it was
  * loaded. */
-static void compare_file(const struct settings *settings, const struct source *source,
+static void compare_file(const struct settings *settings, const struct segment_reader *source,
                          struct problem_list *out) {
     char path[PATH_MAX];
     char changes[PROBLEM_PART_MAX] = "";
@@ -244,7 +244,7 @@ static void print_status(const json_t *status, const struct problem_list *proble
 }
 
 /* snapshot: of the segment; known: false: there is none, or it cannot be read */
-static int show(const struct settings *settings, const struct source *source,
+static int show(const struct settings *settings, const struct segment_reader *source,
                 struct snapshot *snapshot, bool known) {
     const struct ask *ask = &settings->ask;
     const bool single = known && ask->single;
@@ -299,11 +299,11 @@ static int run(const struct command *self, int argc, char **argv) {
         return result == EX_OK || !settings.check ? result : EXIT_UNKNOWN;
     }
     ask_init(&settings.ask, self);
-    struct source source = {.name = settings.ask.name, .directory = settings.ask.directory};
+    struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
     const bool known = snapshot_read(&source, &busy, &snapshot) == SLOTSHARE_OK;
     result = show(&settings, &source, &snapshot, known);
     snapshot_free(&snapshot);
-    source_close(&source);
+    segment_reader_close(&source);
     return result;
 }
 
