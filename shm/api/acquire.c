@@ -81,7 +81,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     /* before the take, because another processor can have the cache line after it */
     uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
     uint32_t record = self->stash[self->stashed - 1];
-    earlier_note(&handle->segment, counters, record);
+    recount_store_names(&handle->segment, counters, record);
     int result = slot_try(&handle->segment, self->owner, counters->counter[0].index,
                           counters->counter[0].generation, record, self->known, &taken);
     if (LIKELY(result == SLOTSHARE_OK)) {

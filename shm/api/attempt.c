@@ -16,7 +16,7 @@ uint32_t take_find_first(const slotshare *handle, const slotshare_counters *coun
     uint32_t first = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
-        first |= (uint32_t)first_lists(&handle->segment, index, earlier_binding(counters)) << i;
+        first |= (uint32_t)first_lists(&handle->segment, index, recount_binding(counters)) << i;
     }
     return first;
 }

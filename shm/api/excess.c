@@ -118,13 +118,13 @@ static int excess_of(const struct segment *segment, uint32_t slot, struct excess
  * @return as excess_of() */
 static int excess_elsewhere(slotshare *handle, const struct slot *record, uint64_t *deadline) {
     uint32_t index;
-    if (!earlier_excess(record, &index)) {
+    if (!recount_is_excess(record, &index)) {
         return SLOTSHARE_OK;
     }
     /* Connections may have ended since the last pass. */
     (void)handle_reap(handle, REAP_EVERY_MS);
     const struct counter *counter = counter_at(&handle->segment, index);
-    if (!earlier_excess(record, &index) || counter == NULL) {
+    if (!recount_is_excess(record, &index) || counter == NULL) {
         return SLOTSHARE_OK;
     }
     *deadline = excess_deadline(&handle->segment, counter);

@@ -112,7 +112,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     if (counters->rules == LIMITS_GEN_NONE) {
         return SLOTSHARE_EGONE;
     }
-    const bool whole = earlier_describe(connection, counters);
+    const bool whole = recount_pack_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
     slotshare_counters *known = place_of(self, counters->key);
     if (whole && is_known(&handle->segment, known, counters)) {

@@ -101,7 +101,8 @@ bool holders_justify_rate(const struct segment *segment, uint32_t awaited, uint3
     struct holder holder;
     uint32_t left = counter_name(segment, rate, name) > 0 ? RESOLVED_MAX : 0;
     for (uint32_t next = 0; left > 0 && next_holder(segment, &next, &holder);) {
-        if (holds(&holder, awaited) && earlier_names(segment, holder.slot, text, &connection)) {
+        if (holds(&holder, awaited) &&
+            recount_read_names(segment, holder.slot, text, &connection)) {
             if (!is_counted(segment, &connection, name)) {
                 return true;
             }

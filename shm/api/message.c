@@ -58,7 +58,7 @@ static int count_mail(slotshare *handle, slotshare_slot slot, unsigned recipient
     if (handle == NULL || !rate_is_count(recipients)) {
         return SLOTSHARE_EINVAL;
     }
-    if (!earlier_names(&handle->segment, slot, text, &connection)) {
+    if (!recount_read_names(&handle->segment, slot, text, &connection)) {
         return SLOTSHARE_ESTALE;
     }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < TAKE_TRIES; i++) {

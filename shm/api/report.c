@@ -247,7 +247,7 @@ int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) 
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    return earlier_names(&handle->segment, slot, text, &connection)
+    return recount_read_names(&handle->segment, slot, text, &connection)
                ? report(handle, &connection, slot.tag, reply)
                : SLOTSHARE_ESTALE;
 }

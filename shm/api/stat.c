@@ -166,7 +166,7 @@ static bool fill_counter(const struct readonly_view *view, uint32_t index,
     out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_limit(cap_reserve(cap));
     out->in_use = counter_in_use(segment, counter);
-    out->earlier = (int)counter_earlier(counter);
+    out->earlier = (int)counter_carried_over(counter);
     out->peak = counter_is_rate(segment, counter) ? 0 : (int)(READ(counter->peak) & 0xfffff);
     out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
     out->contended = READ(counter->contended) != 0;

@@ -170,7 +170,7 @@ static int take_one(const struct segment *segment, struct thread *self,
     uint32_t record = self->stash[self->stashed - 1];
     struct taken taken;
     if (at + 1 == slots_of(counters)) {
-        earlier_note(segment, counters, record);
+        recount_store_names(segment, counters, record);
     } else {
         atomic_store_explicit(&segment->slots[record].limits_gen, LIMITS_GEN_NONE,
                               memory_order_relaxed);

@@ -136,7 +136,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     int result;
     waiter->at = waiter->refused;
     self->pass.owner = owner;
-    const uint32_t binding = turns_binding(earlier_binding(counters));
+    const uint32_t binding = turns_binding(recount_binding(counters));
     /* relaxed: for the bridge, which counts waiters, for displays, and for a reaper */
     const uint64_t since = clock_boot();
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);

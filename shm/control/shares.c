@@ -380,8 +380,9 @@ static void find_used(struct control *control) {
             note_used(control, index, now > since ? now - since : 1);
         }
     }
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->earlier, i)) != UINT32_MAX; i++) {
-        if (counter_earlier(&segment->counters[i]) > 0) {
+    for (uint32_t i = 0; (i = counter_set_next(segment, segment->carried_over, i)) != UINT32_MAX;
+         i++) {
+        if (counter_carried_over(&segment->counters[i]) > 0) {
             note_used(control, i, 0);
         }
     }

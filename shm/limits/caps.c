@@ -477,7 +477,7 @@ static void advance_limits_gen(const struct segment *segment, bool needs) {
         if (needs) {
             /* relaxed: followed by the limits generation */
             atomic_store_explicit(&header->needs, next, memory_order_relaxed);
-            earlier_expect(header);
+            recount_schedule(header);
         }
         /* seq_cst: a take that does not see the new limits generation is in the count already. This
          * fails if the segment was closed, or if caps_invalidate() has advanced the limits
@@ -542,7 +542,7 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);
     advance_limits_gen(segment, changes_needs(segment, segment_rules_at(segment, next)));
-    (void)earlier_pass(segment, me);
+    (void)recount_run_if_due(segment, me);
 }
 
 void caps_restore_active(const struct segment *segment, bool died) {
@@ -567,7 +567,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
         atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
         advance_limits_gen(segment, changes_needs(segment, ceiling_rules(segment)));
     }
-    (void)earlier_pass(segment, me);
+    (void)recount_run_if_due(segment, me);
 }
 
 void caps_withdraw_pending(const struct segment *segment) {

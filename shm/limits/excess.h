@@ -37,7 +37,7 @@ uint32_t excess_under(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t co
 /** Return how many slots of this counter are in use above what the host can hold now. */
 uint32_t excess_count(const struct segment *segment, const struct counter *counter);
 
-/** Connections of earlier limits end first. Return how many slots are in excess after them. */
+/** Carried-over connections end first. Return how many slots are in excess after them. */
 uint32_t excess_slots(const struct segment *segment, const struct counter *counter);
 
 /** Return the time (CLOCK_BOOTTIME, ms) by which the first of the slots in excess must be released;

@@ -19,7 +19,8 @@
 
 /* Host, domain and binding, each with a NUL. Omit a name that does not fit, as if the caller had
  * not set it. */
-bool earlier_describe(const struct slotshare_connection *connection, slotshare_counters *counters) {
+bool recount_pack_names(const struct slotshare_connection *connection,
+                        slotshare_counters *counters) {
     bool whole = true;
     const char *const names[] = {connection->host, connection->domain, connection->binding};
     size_t used = 0;
@@ -38,7 +39,7 @@ bool earlier_describe(const struct slotshare_connection *connection, slotshare_c
     return whole;
 }
 
-const char *earlier_binding(const slotshare_counters *counters) {
+const char *recount_binding(const slotshare_counters *counters) {
     const size_t length = counters->length;
     if (length == 0 || length > sizeof counters->names || counters->names[length - 1] != '\0') {
         return "";
@@ -47,7 +48,7 @@ const char *earlier_binding(const slotshare_counters *counters) {
     return before != NULL ? before + 1 : "";
 }
 
-void earlier_write(struct slot_names *names, const slotshare_counters *counters) {
+void recount_write_names(struct slot_names *names, const slotshare_counters *counters) {
     const size_t most = sizeof counters->names;
     const size_t length = counters->length < most ? counters->length : most;
     /* If the process dies in here, there is no key, and the next user of the record writes the
@@ -77,8 +78,8 @@ static bool read_names(const struct segment *segment, uint32_t slot, char *text,
     return end <= text + SLOTSHARE_NAMES_MAX && XXH3_64bits(text, (size_t)(end - text)) == key;
 }
 
-bool earlier_names(const struct segment *segment, slotshare_slot slot, char *text,
-                   struct slotshare_connection *connection) {
+bool recount_read_names(const struct segment *segment, slotshare_slot slot, char *text,
+                        struct slotshare_connection *connection) {
     return slot_is_held(segment, slot) &&
            read_names(segment, (uint32_t)slot.record, text, connection) &&
            slot_is_held(segment, slot);
@@ -193,7 +194,7 @@ static bool add_misses(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
         miss->since = atomic_load_explicit(&record->since, memory_order_relaxed);
         miss->counter = needs->counter[i];
         miss->slot = slot;
-        counter_set_add(segment->earlier, miss->counter); /* it stays in the set */
+        counter_set_add(segment->carried_over, miss->counter); /* it stays in the set */
     }
     /* Compare-and-swap, because the record can have another connection now, under the current
      * limits generation. */
@@ -240,7 +241,7 @@ static bool is_outdated(const struct pass *pass) {
 /* Store the result in the counter. @return true: it counts fewer connections than before */
 static bool store(const struct pass *pass, uint32_t index, uint32_t count) {
     struct counter *counter = &pass->segment->counters[index];
-    uint32_t before = atomic_load_explicit(&counter->earlier, memory_order_relaxed);
+    uint32_t before = atomic_load_explicit(&counter->carried_over, memory_order_relaxed);
     if (before == 0 && count == 0) {
         return false;
     }
@@ -250,14 +251,14 @@ static bool store(const struct pass *pass, uint32_t index, uint32_t count) {
         if (is_later(before >> 20, pass->number)) {
             return false;
         }
-    } while (!atomic_compare_exchange_weak_explicit(&counter->earlier, &before,
-                                                    earlier_make(pass->number, count),
+    } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &before,
+                                                    carried_over_make(pass->number, count),
                                                     memory_order_release, memory_order_relaxed));
-    if (count > earlier_count(before)) {
+    if (count > carried_over_count(before)) {
         uint32_t held = slot_touch(pass->segment, pass->me, counter);
-        excess_grown(counter, held + earlier_count(before), held + count);
+        excess_grown(counter, held + carried_over_count(before), held + count);
     }
-    return count < earlier_count(before);
+    return count < carried_over_count(before);
 }
 
 /* Mark the oldest connections, as many as are above what this host can hold. */
@@ -294,7 +295,8 @@ static bool update_all(const struct pass *pass) {
     const struct segment *segment = pass->segment;
     bool fewer = false;
     size_t at = 0;
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->earlier, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = 0; (i = counter_set_next(segment, segment->carried_over, i)) != UINT32_MAX;
+         i++) {
         const size_t first = at;
         while (at < pass->misses && pass->miss[at].counter == i) {
             at++;
@@ -318,16 +320,16 @@ static bool make_pass(const struct segment *segment, uint32_t me, uint32_t left)
     bool fewer = false;
     if (find_misses(&pass)) {
         fewer = update_all(&pass);
-        uint32_t next = pass.misses > 0 ? EARLIER_PASSES : left - 1;
+        uint32_t next = pass.misses > 0 ? RECOUNT_PASSES : left - 1;
         /* If this fails, limits have changed or another pass has ended. */
-        atomic_compare_exchange_strong_explicit(&header->earlier, &left, next, memory_order_relaxed,
-                                                memory_order_relaxed);
+        atomic_compare_exchange_strong_explicit(&header->carried_over, &left, next,
+                                                memory_order_relaxed, memory_order_relaxed);
     }
     free(pass.miss);
     return fewer;
 }
 
-bool earlier_pass(const struct segment *segment, uint32_t me) {
-    uint32_t left = atomic_load_explicit(&segment->header->earlier, memory_order_relaxed);
+bool recount_run_if_due(const struct segment *segment, uint32_t me) {
+    uint32_t left = atomic_load_explicit(&segment->header->carried_over, memory_order_relaxed);
     return left != 0 && make_pass(segment, me, left);
 }

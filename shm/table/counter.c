@@ -240,7 +240,7 @@ static void fill(struct counter *counter, const struct words *name) {
     atomic_store_explicit(&counter->wait, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->expected, 0, memory_order_relaxed);
-    atomic_store_explicit(&counter->earlier, 0, memory_order_relaxed);
+    atomic_store_explicit(&counter->carried_over, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->takes, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->refusals, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->would_refuse, 0, memory_order_relaxed);
@@ -361,7 +361,7 @@ int counter_in_use(const struct segment *segment, const struct counter *counter)
         return (int)in_use;
     }
     uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
-    return count == COUNT_RETIRED ? 0 : (int)(count + counter_earlier(counter));
+    return count == COUNT_RETIRED ? 0 : (int)(count + counter_carried_over(counter));
 }
 
 int counter_name(const struct segment *segment, uint32_t index, char *out) {

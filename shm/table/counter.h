@@ -77,8 +77,8 @@ static inline uint32_t counter_enforced_share(const struct counter *counter, uin
 
 /** Return how many connections it counts in addition to its slots (recount.h). acquire: as for the
  * cap (slot.h, rule 7) */
-static inline uint32_t counter_earlier(const struct counter *counter) {
-    return earlier_count(atomic_load_explicit(&counter->earlier, memory_order_acquire));
+static inline uint32_t counter_carried_over(const struct counter *counter) {
+    return carried_over_count(atomic_load_explicit(&counter->carried_over, memory_order_acquire));
 }
 
 /** Return how many connections the counter counts: its slots in use, and those of earlier limits.

@@ -124,7 +124,7 @@ bool slot_has_room(const struct segment *segment, uint32_t index, uint32_t gener
     enum slot_cover cover;
     return refused(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
-           admits(segment, counter, cap, word_count(word) + counter_earlier(counter), known,
+           admits(segment, counter, cap, word_count(word) + counter_carried_over(counter), known,
                   &cover);
 }
 
@@ -143,7 +143,8 @@ int slot_try(const struct segment *segment, uint32_t me, uint32_t index, uint32_
         }
         uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
         uint32_t count = word_count(word);
-        if (!admits(segment, counter, cap, count + counter_earlier(counter), known, &out->cover)) {
+        if (!admits(segment, counter, cap, count + counter_carried_over(counter), known,
+                    &out->cover)) {
             return refused(word);
         }
         keep_proof(segment, me, word, index);

@@ -30,9 +30,9 @@
  *     of the recovering process is recovered in the same way.
  *  6. Never reset seq, even when a record gets a new owner. So a tag repeats only after SEQ_MAX
  *     operations.
- *  7. After lowering a share or raising counter.earlier, replace the tag (slot_touch). So a take
- *     that has read the old value fails. (Changed limits advance the limits generation instead:
- *     caps.h.)
+ *  7. After lowering a share or raising counter.carried_over, replace the tag (slot_touch). So a
+ *     take that has read the old value fails. (Changed limits advance the limits generation
+ *     instead: caps.h.)
  */
 #include "shm/segment/segment.h"
 

@@ -20,7 +20,7 @@ static struct rules rule_sets[3];
 /* ---- the segment ----------------------------------------------------------------------------- */
 
 slotshare *world_open(uint32_t me) {
-    static _Atomic uint64_t chunks[PROCESSES], bucket, wanted[2], known, earlier, rated;
+    static _Atomic uint64_t chunks[PROCESSES], bucket, wanted[2], known, carried_over, rated;
     static struct slot_names slot_names[PROCESSES * SLOTS_PER_CHUNK];
     struct segment *segment = &process[me].segment;
     segment->header = &header;
@@ -33,7 +33,7 @@ slotshare *world_open(uint32_t me) {
     segment->rates = rates;
     segment->wanted = wanted;
     segment->known = &known;
-    segment->earlier = &earlier;
+    segment->carried_over = &carried_over;
     segment->rated = &rated;
     for (unsigned i = 0; i < 3; i++) {
         segment->rules[i] = (char *)&rule_sets[i];

@@ -254,8 +254,8 @@ static void count_point(struct world *world, const struct op *op, int place, int
         mistake(world, "a connection has %u counters", world->under_all.count);
     }
     struct counter *all = &world->segment->counters[world->under_all.counter[0].index];
-    all->earlier = 0;
-    world->segment->header->earlier = EARLIER_PASSES;
+    all->carried_over = 0;
+    world->segment->header->carried_over = RECOUNT_PASSES;
     walk(world, op, place);
     world_reap(world);
     const int counted = counter_in_use(world->segment, all);
