@@ -160,7 +160,7 @@ int main(int argc, char **argv) {
     struct log_limits limits = {0};
     struct arguments arguments = {
         .log = {.fd = STDERR_FILENO, .level = LOG_LEVEL_INFO, .limits = &limits}};
-    standard_open();
+    stdio_guard_open();
     /* Block signals first, so that an early SIGHUP does not end the process. */
     if (block_signals() != 0) {
         (void)fprintf(stderr, "slotshare-bridge: cannot block signals: %s\n", strerror(errno));

@@ -76,7 +76,7 @@ void daemon_receive(struct daemon *daemon, struct member *member) {
             continue;
         }
         if (daemon->serving && member->position >= 0) {
-            control_member_contact(daemon->control, (uint32_t)member->position, daemon->now);
+            control_set_member_contact(daemon->control, (uint32_t)member->position, daemon->now);
         }
         if (result == WIRE_OK && !daemon->broken) {
             handle_message(daemon, member, &message);

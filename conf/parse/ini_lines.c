@@ -95,7 +95,7 @@ static void read_line(struct parse *parse, char *text, bool whole) {
     }
 }
 
-/* Return whether a line says where the segment is: see conf_load_place(). */
+/* Return whether a line says where the segment is: see conf_load_location(). */
 static bool sets_place(const struct parse *parse, const char *line) {
     line += strspn(line, " \t");
     const size_t length = strcspn(line, " \t=");
@@ -108,7 +108,7 @@ static bool sets_place(const struct parse *parse, const char *line) {
 void read_lines(struct parse *parse, const char *text, size_t size) {
     const char *const end = text + size;
     for (parse->line = 1; text < end; parse->line++) {
-        if (parse->source == SOURCE_PLACE && parse->once[SECTION_NODE] != 0 &&
+        if (parse->source == SOURCE_LOCATION && parse->once[SECTION_NODE] != 0 &&
             parse->section.kind != SECTION_NODE) {
             return;
         }
@@ -127,7 +127,7 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         if (copied > strlen(FILES_MARK) && memcmp(copy, FILES_MARK, strlen(FILES_MARK)) == 0) {
             file_begin(parse, copy + strlen(FILES_MARK));
         }
-        parse->errors.quiet = parse->source == SOURCE_PLACE && !sets_place(parse, copy);
+        parse->errors.quiet = parse->source == SOURCE_LOCATION && !sets_place(parse, copy);
         if (is_plain(parse, copy, copied)) {
             read_line(parse, copy, whole);
         }

@@ -70,8 +70,8 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         return SLOTSHARE_EINVAL;
     }
     struct thread *self;
-    if (UNLIKELY(!handle_mine(handle, &self) || self->stashed == 0 || counters->count != 1 ||
-                 !limits_are_current(handle, counters) ||
+    if (UNLIKELY(!handle_cached_thread(handle, &self) || self->stashed == 0 ||
+                 counters->count != 1 || !limits_are_current(handle, counters) ||
                  (wait_yields(entry_of(handle, counters, 0)) |
                   first_word(entry_of(handle, counters, 0))))) {
         return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);

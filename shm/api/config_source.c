@@ -33,7 +33,7 @@ static int fail(const char *path, const struct conf_errors *errors,
     return SLOTSHARE_ECONFIG;
 }
 
-int origin_load(const char *path, struct conf **conf, const struct error_text *error) {
+int config_source_load(const char *path, struct conf **conf, const struct error_text *error) {
     struct conf_errors errors = {0};
     int result = SLOTSHARE_OK;
     if (conf_load(path, conf, &errors) != 0) {
@@ -51,9 +51,9 @@ int origin_load(const char *path, struct conf **conf, const struct error_text *e
 
 #define INCOMPLETE "is empty, so it may just be being saved. If you want no limits, remove it"
 
-/* As origin_load(), for a new segment. */
+/* As config_source_load(), for a new segment. */
 static int load_whole(const char *path, struct conf **conf, const struct error_text *error) {
-    const int result = origin_load(path, conf, error);
+    const int result = config_source_load(path, conf, error);
     if (result != SLOTSHARE_OK || !conf_is_empty(*conf, path)) {
         return result;
     }
@@ -63,16 +63,16 @@ static int load_whole(const char *path, struct conf **conf, const struct error_t
 
 /* ---- only its place -------------------------------------------------------------------------- */
 
-int origin_find_place(const char *path, struct conf **place, bool *whole,
-                      const struct error_text *error) {
+int config_source_locate(const char *path, struct conf **place, bool *whole,
+                         const struct error_text *error) {
     struct conf_errors errors = {0};
     struct stat status;
     *whole = stat(path, &status) == 0 && !S_ISREG(status.st_mode);
     if (*whole) {
-        return origin_load(path, place, error);
+        return config_source_load(path, place, error);
     }
     const int result =
-        conf_load_place(path, place, &errors) == 0 ? SLOTSHARE_OK : fail(path, &errors, error);
+        conf_load_location(path, place, &errors) == 0 ? SLOTSHARE_OK : fail(path, &errors, error);
     conf_errors_free(&errors);
     return result;
 }
@@ -120,7 +120,7 @@ static int fail_missing(const struct segment *segment, const char *config, bool 
     char what[1024] = "In a cluster, start slotshare-bridge; on a single host, name the config "
                       "file to create it from";
     char waits[256];
-    if (segment_waits(segment, waits, sizeof waits)) {
+    if (segment_read_wait_reason(segment, waits, sizeof waits)) {
         error_set(error,
                   "%s: there is no such segment yet: slotshare-bridge waits until all members of "
                   "the cluster have started with the same file; now for %s",
@@ -157,14 +157,14 @@ static bool serves(const struct segment *segment, const struct conf *conf) {
 
 /* Map what is there, and find out whether a new segment must replace it.
  * @return as segment_map(); with USABLE, it cannot be replaced */
-static int map(struct segment *segment, const struct origin *origin, bool read_only,
+static int map(struct segment *segment, const struct config_source *source, bool read_only,
                enum state *state, const struct error_text *error) {
     const int result = segment_map(segment, read_only, error);
     *state = result == SLOTSHARE_ENOSEGMENT                           ? MISSING
              : result == SLOTSHARE_ELAYOUT && segment->header != NULL ? OTHER_LAYOUT
              : result != SLOTSHARE_OK                                 ? USABLE
              : segment_from_other_boot(segment)                       ? STALE
-             : origin->replaces && !serves(segment, origin->conf)     ? OTHER_CONF
+             : source->replaces && !serves(segment, source->conf)     ? OTHER_CONF
                                                                       : USABLE;
     return result;
 }
@@ -175,16 +175,16 @@ static int map(struct segment *segment, const struct origin *origin, bool read_o
 static int find_conf(const struct segment *segment, const struct segment *old, enum state state,
                      const char *config, struct conf **out, const struct error_text *error) {
     char waits[256];
-    if (state == OTHER_LAYOUT && old_conf(old, true, out)) {
+    if (state == OTHER_LAYOUT && incompatible_restore_conf(old, true, out)) {
         return SLOTSHARE_OK;
     }
     if (config != NULL) {
         const int result = load_whole(config, out, error);
-        return result == SLOTSHARE_ECONFIG && segment_waits(segment, waits, sizeof waits)
+        return result == SLOTSHARE_ECONFIG && segment_read_wait_reason(segment, waits, sizeof waits)
                    ? fail_missing(segment, NULL, false, error) /* the bridge will create it */
                    : result;
     }
-    if (state == STALE && old_conf(old, false, out)) {
+    if (state == STALE && incompatible_restore_conf(old, false, out)) {
         return SLOTSHARE_OK;
     }
     if (state == OTHER_LAYOUT) {
@@ -223,31 +223,31 @@ static int fail_busy(const struct segment *old, enum state state, const struct c
 
 /* Create the segment, unless another process has done so meanwhile. The caller holds LOCK_CREATE.
  * *conf: the configuration, or NULL if it is not loaded yet */
-static int create(struct segment *segment, const struct origin *origin, struct conf **conf,
+static int create(struct segment *segment, const struct config_source *source, struct conf **conf,
                   int lock, const struct error_text *error) {
     enum state state;
-    int result = map(segment, origin, false, &state, error);
+    int result = map(segment, source, false, &state, error);
     if (state == USABLE) {
         return result;
     }
     struct segment old = *segment;
     segment->header = NULL;
     segment->ask = (struct lock_descriptor){0};
-    const uint32_t users = state == MISSING ? 0 : old_close(&old, lock);
-    result = users > 0 ? fail_busy(&old, state, origin->conf, users, error) : SLOTSHARE_OK;
-    if (result == SLOTSHARE_OK && origin->conf == NULL && *conf == NULL) {
-        result = find_conf(segment, &old, state, origin->config, conf, error);
+    const uint32_t users = state == MISSING ? 0 : incompatible_close_if_unused(&old, lock);
+    result = users > 0 ? fail_busy(&old, state, source->conf, users, error) : SLOTSHARE_OK;
+    if (result == SLOTSHARE_OK && source->conf == NULL && *conf == NULL) {
+        result = find_conf(segment, &old, state, source->config, conf, error);
     }
     if (result == SLOTSHARE_OK) {
-        result = segment_create(segment, *conf != NULL ? *conf : origin->conf, origin->pending,
+        result = segment_create(segment, *conf != NULL ? *conf : source->conf, source->pending,
                                 lock, error);
     }
     segment_unmap(&old);
     return result;
 }
 
-static int lock_and_create(struct segment *segment, const struct origin *origin, struct conf **conf,
-                           const struct error_text *error) {
+static int lock_and_create(struct segment *segment, const struct config_source *source,
+                           struct conf **conf, const struct error_text *error) {
     const int fd = lock_file_open(segment->lock_path, true);
     int result;
     if (fd < 0) {
@@ -257,30 +257,30 @@ static int lock_and_create(struct segment *segment, const struct origin *origin,
     } else if (lock_wait(fd, LOCK_CREATE) != 0) {
         result = segment_error(segment->lock_path, "lock", error);
     } else {
-        result = create(segment, origin, conf, fd, error);
+        result = create(segment, source, conf, fd, error);
     }
     host_close(fd);
     return result;
 }
 
-int origin_open(struct segment *segment, const struct origin *origin, bool read_only,
-                const struct error_text *error) {
+int config_source_open_segment(struct segment *segment, const struct config_source *source,
+                               bool read_only, const struct error_text *error) {
     struct conf *conf = NULL;
     enum state state;
-    int result = map(segment, origin, read_only, &state, error);
+    int result = map(segment, source, read_only, &state, error);
     if (state == USABLE || (read_only && state == OTHER_LAYOUT)) {
         return result;
     }
     segment_unmap(segment);
     if (read_only) {
-        return fail_missing(segment, origin->config, state == STALE, error);
+        return fail_missing(segment, source->config, state == STALE, error);
     }
     result = SLOTSHARE_OK;
-    if (state == MISSING && origin->conf == NULL) { /* before anything is created */
-        result = find_conf(segment, NULL, MISSING, origin->config, &conf, error);
+    if (state == MISSING && source->conf == NULL) { /* before anything is created */
+        result = find_conf(segment, NULL, MISSING, source->config, &conf, error);
     }
     if (result == SLOTSHARE_OK) {
-        result = lock_and_create(segment, origin, &conf, error);
+        result = lock_and_create(segment, source, &conf, error);
     }
     conf_free(conf);
     return result;

@@ -9,7 +9,7 @@
 /** Load the config file of a single host.
  * @param conf  free it with conf_free() in any case
  * @return SLOTSHARE_OK; SLOTSHARE_ECONFIG: it has errors, or a [cluster] section. */
-int origin_load(const char *path, struct conf **conf, const struct error_text *error);
+int config_source_load(const char *path, struct conf **conf, const struct error_text *error);
 
 /**
  * Read segment and directory in [node], and nothing else. So the file can be large, and the rest of
@@ -19,11 +19,11 @@ int origin_load(const char *path, struct conf **conf, const struct error_text *e
  *               once
  * @return SLOTSHARE_OK; SLOTSHARE_ECONFIG: one of these two has errors.
  */
-int origin_find_place(const char *path, struct conf **place, bool *whole,
-                      const struct error_text *error);
+int config_source_locate(const char *path, struct conf **place, bool *whole,
+                         const struct error_text *error);
 
 /** From what to create a segment. */
-struct origin {
+struct config_source {
     const struct conf *conf;    /**< its rule set will be in force; NULL: read config */
     const struct conf *pending; /**< NULL; or its rule set is pending from the start */
     const char *config; /**< a config file, which is read only if it is needed; NULL: none */
@@ -37,5 +37,5 @@ struct origin {
  * @return as slotshare_open(); SLOTSHARE_EBUSY: processes use the one that must be replaced. Call
  *         segment_unmap() in any case.
  */
-int origin_open(struct segment *segment, const struct origin *origin, bool read_only,
-                const struct error_text *error);
+int config_source_open_segment(struct segment *segment, const struct config_source *source,
+                               bool read_only, const struct error_text *error);

@@ -8,7 +8,7 @@
 #include "shm/wait/wait.h"
 
 COLD void take_request_slots(const struct segment *segment, uint32_t index) {
-    counter_want(segment, index);
+    counter_mark_wanted(segment, index);
     atomic_thread_fence(memory_order_seq_cst); /* see doorbell_sleep() */
     if (atomic_load_explicit(&segment->header->doorbell, memory_order_relaxed) == 0) {
         doorbell_ring(segment->header);

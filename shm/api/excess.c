@@ -138,7 +138,7 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
     const struct segment *segment = &handle->segment;
     struct thread *self;
     struct excess_known unknown = {0};
-    struct excess_known *known = handle_mine(handle, &self) ? &self->excess : &unknown;
+    struct excess_known *known = handle_cached_thread(handle, &self) ? &self->excess : &unknown;
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     uint64_t deadline = UINT64_MAX;
     if (reload_is_due(segment)) { /* otherwise, all that is lent would be in excess */

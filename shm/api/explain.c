@@ -25,7 +25,7 @@ static bool is_chunk_free(const struct segment *segment, uint32_t chunk) {
     if (state == 0 || leader >= owner_count(segment)) {
         return state == 0;
     }
-    bool found = life_seems_over(segment, leader);
+    bool found = liveness_seems_dead(segment, leader);
     const bool own = (pid_t)READ(segment->owners[leader].pid) == getpid();
     for (uint32_t i = 0; own && !found && i < SLOTS_PER_CHUNK; i++) {
         found = slot_state(READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word)) == SLOT_FREE;

@@ -68,7 +68,7 @@ static int insert(slotshare *handle, struct thread *self, const struct ruleset_m
     if (self->inserted++ % SWEEP_EVERY == 0 && capacity_is_short(segment)) {
         (void)capacity_retire(handle, self->owner, SWEEP_VISITS);
     }
-    capacity_why = 0;
+    capacity_errno = 0;
     for (int tries = 0; tries < MAKE_ROOM_TRIES; tries++) {
         const uint32_t count = counter_count(segment);
         result = counter_insert(segment, self->owner, match->counter, match->length,

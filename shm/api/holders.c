@@ -51,8 +51,8 @@ static bool holds(const struct holder *holder, uint32_t index) {
     return false;
 }
 
-bool holders_justify_slots(const struct segment *segment, const slotshare_counters *counters,
-                           uint32_t at, uint32_t kept) {
+bool should_reserve_slots(const struct segment *segment, const slotshare_counters *counters,
+                          uint32_t at, uint32_t kept) {
     uint32_t open[SLOTSHARE_COUNTERS_MAX] = {0};
     uint32_t outside = 0; /* bit i: a holder of the awaited counter has no slot of number i */
     bool held = false;
@@ -94,7 +94,7 @@ static bool is_counted(const struct segment *segment, const struct slotshare_con
     return false;
 }
 
-bool holders_justify_rate(const struct segment *segment, uint32_t awaited, uint32_t rate) {
+bool should_reserve_rate(const struct segment *segment, uint32_t awaited, uint32_t rate) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection connection;

@@ -18,9 +18,9 @@
  * Also false if other waiters keep enough already: one slot of a counter, or a twentieth.
  * @param kept  of how many leading counters the caller has a slot already
  */
-bool holders_justify_slots(const struct segment *segment, const slotshare_counters *counters,
-                           uint32_t at, uint32_t kept);
+bool should_reserve_slots(const struct segment *segment, const slotshare_counters *counters,
+                          uint32_t at, uint32_t kept);
 
 /** Return whether to claim room of the rate limit `rate` while waiting for a slot of `awaited`.
  * Both are indexes of the table. */
-bool holders_justify_rate(const struct segment *segment, uint32_t awaited, uint32_t rate);
+bool should_reserve_rate(const struct segment *segment, uint32_t awaited, uint32_t rate);

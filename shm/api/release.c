@@ -62,7 +62,7 @@ HOT int slotshare_release(slotshare *handle, slotshare_slot slot) {
     struct thread *self;
     /* A slot that is HELD by this thread's record belongs to this process, because all slots of a
      * record are released before another process gets it. */
-    if (UNLIKELY(!handle_mine(handle, &self) || self->stashed == STASH ||
+    if (UNLIKELY(!handle_cached_thread(handle, &self) || self->stashed == STASH ||
                  (uint32_t)slot.tag != self->held || slot.record >= slot_count(&handle->segment))) {
         return release_slowly(handle, slot);
     }

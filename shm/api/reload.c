@@ -175,8 +175,8 @@ static bool begin_change(slotshare *handle, int timeout_ms) {
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= timeout_ms; waited++) {
         if (pthread_mutex_trylock(&handle->mutex) == 0) {
-            if (life_claim(segment, segment_ask(segment), &segment->header->changing,
-                           handle->leader)) {
+            if (liveness_try_lock(segment, segment_probe_fd(segment), &segment->header->changing,
+                                  handle->leader)) {
                 return true;
             }
             pthread_mutex_unlock(&handle->mutex);
@@ -206,7 +206,7 @@ static int make_change(struct change *change, int timeout_ms) {
         result = put_in_force(segment, self->owner, change->conf, change->error);
     }
     conf_free(change->conf);
-    life_unclaim(&segment->header->changing);
+    liveness_unlock(&segment->header->changing);
     pthread_mutex_unlock(&handle->mutex);
     if (result == SLOTSHARE_OK) {
         struct throttle_entry found;
@@ -448,7 +448,7 @@ static int load(slotshare *handle, const char *config, unsigned flags,
                             .difference = difference};
     void *rules = NULL;
     size_t size;
-    int result = origin_load(config, &change.file, error);
+    int result = config_source_load(config, &change.file, error);
     if (result == SLOTSHARE_OK && segment_is_clustered(&handle->segment)) {
         error_set(error,
                   "%s: a [cluster] section cannot come or go while workers run: end them, then "

@@ -42,7 +42,7 @@ static bool is_refused(const struct segment *segment, uint64_t counter, uint64_t
     uint32_t tags = 0;
     for (uint32_t i = 0; i < REPORTS; i++) {
         struct report note;
-        if (words_load_row(&note, segment->reports[i].word, sizeof note) == 0 ||
+        if (atomic_copy_load_row(&note, segment->reports[i].word, sizeof note) == 0 ||
             note.counter != counter || note.at < since) {
             continue;
         }
@@ -103,7 +103,7 @@ static void judge(const struct segment *segment, const struct ruleset_match *mat
      * REPORTS others came in between. At worst, a connection counts for another counter then. */
     const uint64_t number =
         atomic_fetch_add_explicit(&segment->header->reports, 1, memory_order_relaxed) + 1;
-    words_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
+    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
     doorbell_ring(segment->header);
     if (!is_refused(segment, note->counter,
                     now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end, &open)) {
@@ -273,7 +273,7 @@ void back_off_each_report(const struct segment *segment, uint64_t *seen, back_of
     for (uint32_t i = 0; last != *seen && i < REPORTS; i++) {
         struct report note;
         char name[SLOTSHARE_COUNTER_MAX + 1];
-        const uint64_t number = words_load_row(&note, segment->reports[i].word, sizeof note);
+        const uint64_t number = atomic_copy_load_row(&note, segment->reports[i].word, sizeof note);
         const uint32_t index = (uint32_t)note.counter - 1;
         note.reply[CONF_REPLY_MAX] = '\0';
         if (number > *seen && number <= last && note.node == 0 &&

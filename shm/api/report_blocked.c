@@ -45,7 +45,7 @@ void blocked_add(const struct segment *segment, const struct slotshare_connectio
     const uint64_t now = clock_boot();
     for (int i = 0; i < BLOCKED && row.key != key; i++) {
         struct blocked other;
-        words_load(&other, rows[i].word, sizeof other);
+        atomic_copy_load(&other, rows[i].word, sizeof other);
         if (place == NULL || other.key == key || other.last < row.last) {
             place = &rows[i];
             row = other;
@@ -65,7 +65,7 @@ void blocked_add(const struct segment *segment, const struct slotshare_connectio
     (void)snprintf(row.name + used, sizeof row.name - used, "%s", rest);
     row.last = now;
     row.replies++;
-    words_store(place->word, &row, sizeof row);
+    atomic_copy_store(place->word, &row, sizeof row);
 }
 
 int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, void *arg) {
@@ -75,7 +75,7 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
     const uint64_t now = clock_boot();
     for (int i = 0; i < BLOCKED; i++) {
         struct blocked row;
-        words_load(&row, segment_blocked(&handle->segment)[i].word, sizeof row);
+        atomic_copy_load(&row, segment_blocked(&handle->segment)[i].word, sizeof row);
         if (row.key == 0 || row.last > now || row.since > row.last || now - row.last > FORGET_MS) {
             continue;
         }
@@ -86,8 +86,8 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
         memcpy(stat.receiver, row.name, length);
         (void)snprintf(stat.reply, sizeof stat.reply, "%.*s%.*s", CONF_REPLY_MAX, row.reply,
                        (int)(sizeof row.name - length - 1), row.name + length + 1);
-        host_clean(stat.receiver);
-        host_clean(stat.reply);
+        text_sanitize_ascii(stat.receiver);
+        text_sanitize_ascii(stat.reply);
         if (visit(&stat, arg)) {
             break;
         }

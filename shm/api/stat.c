@@ -239,7 +239,7 @@ static void fill_owner(const struct segment *segment, uint32_t index, uint64_t s
     *out = (struct slotshare_owner_stat){.index = index,
                                          .leader = leader,
                                          .pid = (int32_t)READ(owner->pid),
-                                         .alive = life_shows(segment, fd, leader),
+                                         .alive = liveness_is_alive(segment, fd, leader),
                                          .bridge = owner_kind(state) == OWNER_BRIDGE,
                                          .age_ms = age(clock_boot(), READ(owner->attached))};
     out->held = leader == index ? count_held(segment, state) : 0;
@@ -247,7 +247,7 @@ static void fill_owner(const struct segment *segment, uint32_t index, uint64_t s
     out->waiting = waiting != NONE;
     out->waiting_on = waiting != NONE ? waiting - 1 : 0;
     out->waiting_ms = waiting != NONE ? waits_ms(owner) : -1;
-    words_load(out->command, owner->command, sizeof out->command);
+    atomic_copy_load(out->command, owner->command, sizeof out->command);
     out->command[sizeof out->command - 1] = '\0';
 }
 
@@ -336,7 +336,7 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
  * machine do not share theirs. The nodes of a cluster need not. Only for monitors. */
 static bool is_one_of_many(const struct segment *segment) {
     return segment->read_only && !segment_is_clustered(segment) &&
-           lock_is_marked(life_place(segment), true);
+           lock_is_marked(liveness_mark_location(segment), true);
 }
 
 int slotshare_trouble(slotshare *handle, char *text, size_t size) {
@@ -345,7 +345,8 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
     }
     const struct segment *segment = &handle->segment;
     const struct error_text out = {.text = text, .size = size};
-    const int why = segment_is_unwanted(segment) ? SLOTSHARE_EBUSY : readonly_grow_errno(segment);
+    const int why =
+        segment_awaits_replacement(segment) ? SLOTSHARE_EBUSY : readonly_grow_errno(segment);
     error_set(&out, "%s", "");
     if (why == SLOTSHARE_EBUSY) {
         error_set(

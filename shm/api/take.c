@@ -274,7 +274,7 @@ bool take_have_records(slotshare *handle, struct thread *self, uint32_t count) {
         if (slot != UINT32_MAX) {
             handle_slot_free(handle, self, slot);
         } else if (!reaped) {
-            capacity_why = 0;
+            capacity_errno = 0;
             (void)handle_reap(handle, 0);
             reaped = true;
         } else if (!capacity_add_chunks(&handle->segment, chunks)) {

@@ -2,7 +2,7 @@
 /* slotshare_take_over(): continue as the owner whose slots a descriptor keeps.
  *
  * No slot moves. The handle gives up its own owner record and becomes the leader of the
- * predecessor's (handle_succeed()), so counts and slot identifiers do not change, and the
+ * predecessor's (handle_take_over_leader()), so counts and slot identifiers do not change, and the
  * descriptor goes on keeping the slots. If the successor dies halfway, the next one starts over. */
 #include <errno.h>
 #include <stdlib.h>
@@ -88,7 +88,7 @@ static void release_rest(slotshare *handle, const bool *is_wanted, uint32_t reco
         if (slot_give(segment, handle->leader, i, word, &counter) == SLOTSHARE_OK) {
             wait_wake_one(segment, counter);
         }
-        handle_slot_share(handle, i);
+        handle_slot_free_shared(handle, i);
     }
 }
 
@@ -102,8 +102,8 @@ static int succeed(slotshare *handle, uint32_t leader, int lock) {
     if (own < 0) {
         return errno == ESTALE ? SLOTSHARE_EGONE : SLOTSHARE_ESYSTEM;
     }
-    const int result =
-        is_same_file(own, lock) ? handle_succeed(handle, leader, lock, own) : SLOTSHARE_ESTALE;
+    const int result = is_same_file(own, lock) ? handle_take_over_leader(handle, leader, lock, own)
+                                               : SLOTSHARE_ESTALE;
     const int why = errno;
     (void)close(own);
     errno = why;

@@ -56,7 +56,7 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
         waiter->keeps_until != 0 && waiter->at >= slots_of(counters) &&
         waiter->refused < slots_of(counters) &&
         take_shortage(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
-        (claims || holders_justify_rate(segment, counters->counter[waiter->refused].index, from));
+        (claims || should_reserve_rate(segment, counters->counter[waiter->refused].index, from));
     if (claims && !keeps_rate) {
         rate_claim_withdraw(waiter->claim);
     }
@@ -92,7 +92,7 @@ static void review_reserved(slotshare *handle, struct thread *self,
     }
     const bool keeps =
         waiter->keeps_until != 0 && waiter->at > 0 && waiter->at < slots_of(counters) &&
-        holders_justify_slots(&handle->segment, counters, waiter->at, waiter->taking.count);
+        should_reserve_slots(&handle->segment, counters, waiter->at, waiter->taking.count);
     waiter->keeps = keeps ? waiter->at : 0;
     take_give_back(handle, self, &waiter->taking, waiter->keeps);
 }
@@ -124,8 +124,8 @@ uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
 static bool called_off(const slotshare *handle, int fd, uint64_t since) {
     enum { END_MS = 2000 };
     struct pollfd look = {.fd = fd, .events = POLLIN | POLLRDHUP};
-    return fd >= 0 && (poll(&look, 1, 0) > 0 ||
-                       (segment_is_unwanted(&handle->segment) && clock_boot() - since >= END_MS));
+    return fd >= 0 && (poll(&look, 1, 0) > 0 || (segment_awaits_replacement(&handle->segment) &&
+                                                 clock_boot() - since >= END_MS));
 }
 
 COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_counters *counters,

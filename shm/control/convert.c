@@ -32,7 +32,8 @@ static bool claim_limits(slotshare *handle) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
-        if (life_claim(segment, segment_ask(segment), &segment->header->changing, handle->leader)) {
+        if (liveness_try_lock(segment, segment_probe_fd(segment), &segment->header->changing,
+                              handle->leader)) {
             return true;
         }
         (void)nanosleep(&pause, NULL);
@@ -42,7 +43,7 @@ static bool claim_limits(slotshare *handle) {
 
 static void copy_changes(const struct segment *segment, struct conf_changes *out) {
     struct conf *conf = NULL;
-    if (old_conf(segment, true, &conf)) {
+    if (incompatible_restore_conf(segment, true, &conf)) {
         *out = conf->changes;
         conf->changes = (struct conf_changes){0};
     }
@@ -83,14 +84,14 @@ int control_convert(struct control *control, const struct conf *conf, struct con
     if (!control_is_single(control)) {
         return SLOTSHARE_OK;
     }
-    int result = handle_open(&handle, &control->paths, &(struct origin){.conf = conf}, false,
+    int result = handle_open(&handle, &control->paths, &(struct config_source){.conf = conf}, false,
                              OWNER_BRIDGE, &error);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     if (claim_limits(handle)) {
         result = convert(handle, conf, changes, &error);
-        life_unclaim(&handle->segment.header->changing);
+        liveness_unlock(&handle->segment.header->changing);
     } else {
         errno = ETIMEDOUT;
         result = segment_error(handle->segment.lock_path, "change limits", &error);

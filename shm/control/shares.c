@@ -334,14 +334,14 @@ int32_t control_limit(const struct control *control, const char *name) {
     return setup.now.limit;
 }
 
-void control_cluster_in_use(struct control *control, uint32_t index, int32_t in_use) {
+void control_set_cluster_in_use(struct control *control, uint32_t index, int32_t in_use) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {
         atomic_store_explicit(&counter->cluster_in_use, in_use, memory_order_relaxed);
     }
 }
 
-void control_contended(struct control *control, uint32_t index, bool contended) {
+void control_set_contended(struct control *control, uint32_t index, bool contended) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {
         atomic_store_explicit(&counter->contended, contended, memory_order_relaxed);

@@ -68,7 +68,7 @@ static bool read_names(const struct segment *segment, uint32_t slot, char *text,
                        struct slotshare_connection *connection) {
     const struct slot_names *names = &segment->names[slot];
     const uint64_t key = atomic_load_explicit(&names->key, memory_order_acquire);
-    words_load(text, names->text, SLOTSHARE_NAMES_MAX);
+    atomic_copy_load(text, names->text, SLOTSHARE_NAMES_MAX);
     text[SLOTSHARE_NAMES_MAX] = text[SLOTSHARE_NAMES_MAX + 1] = text[SLOTSHARE_NAMES_MAX + 2] =
         '\0';
     connection->host = text;

@@ -14,13 +14,13 @@ static uint32_t count_users(const struct segment *old, int fd) {
         old->owner_max == 0 && lock_probe(fd, LOCK_OWNERS, LOCK_FAMILIES - LOCK_OWNERS) != 0;
     for (uint32_t i = 1; i < old->owner_max && users < USERS_MAX; i++) {
         const uint64_t state = atomic_load_explicit(&old->owners[i].state, memory_order_acquire);
-        users +=
-            owner_kind(state) != OWNER_FREE && owner_leader(state) == i && life_shows(old, fd, i);
+        users += owner_kind(state) != OWNER_FREE && owner_leader(state) == i &&
+                 liveness_is_alive(old, fd, i);
     }
     return users;
 }
 
-uint32_t old_close(const struct segment *old, int fd) {
+uint32_t incompatible_close_if_unused(const struct segment *old, int fd) {
     uint32_t users = count_users(old, fd);
     if (users == 0 && old->owner_max > 0) {
         segment_mark_closed(old);
@@ -30,7 +30,7 @@ uint32_t old_close(const struct segment *old, int fd) {
     return users;
 }
 
-bool old_conf(const struct segment *old, bool changes, struct conf **out) {
+bool incompatible_restore_conf(const struct segment *old, bool changes, struct conf **out) {
     *out = NULL;
     if (old->rules[0] == NULL) {
         return false;

@@ -86,7 +86,7 @@ bool host_split(char *line, char **word, int count) {
     return word[count - 1] != NULL;
 }
 
-void host_clean(char *text) {
+void text_sanitize_ascii(char *text) {
     for (; *text != '\0'; text++) {
         if (*text < ' ' || *text > '~') {
             *text = '?';
@@ -125,7 +125,7 @@ uint32_t host_namespace(const char *kind) {
 /* Return the number of the pid namespace. A process cannot change its own, so remember it for the
  * time after a change of the root directory. */
 static _Atomic uint32_t known_pids;
-uint32_t host_pids(void) {
+uint32_t host_pid_namespace(void) {
     uint32_t now = atomic_load_explicit(&known_pids, memory_order_relaxed);
     if (now == 0) {
         now = host_namespace("pid");

@@ -34,7 +34,7 @@ ssize_t host_read_file(const char *path, char *out, size_t size);
 bool host_split(char *line, char **word, int count);
 
 /** Replace control characters, and all that are not ASCII, by '?', for terminals. */
-void host_clean(char *text);
+void text_sanitize_ascii(char *text);
 
 /** Read the kernel's boot id. It is remembered, because a process that changes its root directory
  * cannot read it again. @return false: unknown, and then it is zeros */
@@ -43,6 +43,6 @@ bool host_boot_id(uint8_t out[16]);
 /** Return the number of a namespace of this process, e.g. "time"; 0: unknown. */
 uint32_t host_namespace(const char *kind);
 /** Return the number of the pid namespace of this process; 0: unknown. */
-uint32_t host_pids(void);
+uint32_t host_pid_namespace(void);
 /** In the child of a fork: it can be in another pid namespace. */
 void host_after_fork(void);

@@ -19,7 +19,7 @@ static uint32_t buckets_for(uint32_t counters) {
 }
 
 /* Compute the offsets from the numbers, both to create and to check a segment. */
-static void place(struct parts *parts) {
+static void place(struct segment_parts *parts) {
     uint64_t at = HEADER_BYTES + REPORTS * sizeof(struct report);
     parts->owners_offset = at;
     at += (uint64_t)parts->owners * sizeof(struct owner);
@@ -46,9 +46,9 @@ uint32_t layout_round_counters(uint32_t counters) {
     return (uint32_t)round_up(counters, 64);
 }
 
-void layout_plan(struct parts *parts, uint32_t owners, uint32_t slots, uint32_t counters,
+void layout_plan(struct segment_parts *parts, uint32_t owners, uint32_t slots, uint32_t counters,
                  size_t rules_bytes) {
-    *parts = (struct parts){0};
+    *parts = (struct segment_parts){0};
     parts->owners = 1 + OWNERS_BRIDGE + owners; /* record 0 means no owner */
     /* Each process has at least one chunk to itself. */
     uint32_t least = owners * SLOTS_PER_CHUNK;
@@ -63,7 +63,7 @@ void layout_plan(struct parts *parts, uint32_t owners, uint32_t slots, uint32_t 
     place(parts);
 }
 
-static int numbers_sane(const struct parts *parts) {
+static int numbers_sane(const struct segment_parts *parts) {
     return parts->owners > 1 + OWNERS_BRIDGE && parts->owners <= OWNERS_MAX && parts->slots > 0 &&
            parts->slots <= UINT32_C(1) << 27 && parts->slots % SLOTS_PER_CHUNK == 0 &&
            parts->chunks == parts->slots / SLOTS_PER_CHUNK && parts->counters > 0 &&
@@ -72,7 +72,8 @@ static int numbers_sane(const struct parts *parts) {
            parts->rules_bytes <= UINT32_C(1) << 30 && parts->rules_bytes % CACHE_LINE == 0;
 }
 
-int layout_check(const struct header *header, size_t size, struct parts *out, const char **wrong) {
+int layout_check(const struct header *header, size_t size, struct segment_parts *out,
+                 const char **wrong) {
     if (header->magic != LAYOUT_MAGIC) {
         *wrong = "not a slotshare segment";
         return SLOTSHARE_ELAYOUT;
@@ -83,7 +84,7 @@ int layout_check(const struct header *header, size_t size, struct parts *out, co
         return SLOTSHARE_ELAYOUT;
     }
     /* Copy before checking, because a hostile process can change them meanwhile. */
-    const struct parts stored = header->parts;
+    const struct segment_parts stored = header->parts;
     *out = stored;
     if (!numbers_sane(out)) {
         *wrong = "damaged: the sizes in its header make no sense";

@@ -15,7 +15,7 @@
 
 /* ---- processes without a lock ---------------------------------------------------------------- */
 
-uint64_t life_process(const struct segment *segment) {
+uint64_t liveness_process_id(const struct segment *segment) {
     return segment->pid_namespace == 0
                ? 0
                : (uint64_t)segment->pid_namespace << 32 | (uint32_t)getpid();
@@ -80,7 +80,7 @@ static bool read_description(const struct owner *owner, struct description *out)
     return atomic_load_explicit(&owner->seal, memory_order_relaxed) == seal_of(out);
 }
 
-void life_describe(const struct segment *segment, struct owner *owner, bool family) {
+void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family) {
     struct description mine;
     atomic_store_explicit(&owner->started, ticks_now(), memory_order_relaxed);
     atomic_store_explicit(&owner->family, family ? segment->family : 0, memory_order_relaxed);
@@ -94,7 +94,7 @@ static uint64_t family_byte(uint64_t family) {
     return LOCK_FAMILIES + (family >> 3);
 }
 
-int life_join(const struct segment *segment, int fd, struct lock_held *held) {
+int liveness_join_family(const struct segment *segment, int fd, struct lock_held *held) {
     return lock_share(fd, family_byte(segment->family)) == 0 ? lock_hold(fd, held) : -1;
 }
 
@@ -111,7 +111,7 @@ static bool lives_elsewhere(const struct segment *segment, int fd,
            lock_probe(fd, family_byte(description->family), 1) != 0;
 }
 
-bool life_of_process(const struct segment *segment, int fd, const struct owner *owner) {
+bool liveness_check_pid(const struct segment *segment, int fd, const struct owner *owner) {
     struct description description;
     const bool sealed = read_description(owner, &description);
     const pid_t pid = (pid_t)(uint32_t)description.process;
@@ -137,21 +137,21 @@ bool life_of_process(const struct segment *segment, int fd, const struct owner *
     return !sealed || description.started == 0 || start <= description.started;
 }
 
-bool life_shows(const struct segment *segment, int fd, uint32_t leader) {
+bool liveness_is_alive(const struct segment *segment, int fd, uint32_t leader) {
     const struct owner *owner = owner_at(segment, leader);
-    if (fd < 0 || lock_probe(fd, life_byte(segment, leader), 1) != 0) {
+    if (fd < 0 || lock_probe(fd, liveness_byte(segment, leader), 1) != 0) {
         return true;
     }
-    return owner != NULL && life_of_process(segment, fd, owner);
+    return owner != NULL && liveness_check_pid(segment, fd, owner);
 }
 
-bool life_seems_over(const struct segment *segment, uint32_t leader) {
+bool liveness_seems_dead(const struct segment *segment, uint32_t leader) {
     const struct owner *owner = &segment->owners[leader];
     /* relaxed: only a hint */
     const uint32_t pids = atomic_load_explicit(&owner->pid_namespace, memory_order_relaxed);
     const pid_t pid = (pid_t)atomic_load_explicit(&owner->pid, memory_order_relaxed);
     /* Not kill(), because security modules log each refusal. */
-    return pids == LIFE_LEFT ||
+    return pids == LIVENESS_DETACHED ||
            (pids != 0 && pids == segment->pid_namespace && getpgid(pid) < 0 && errno == ESRCH);
 }
 
@@ -177,10 +177,11 @@ static bool claimant_lives(const struct segment *segment, int fd, uint64_t claim
     }
     uint64_t state = atomic_load_explicit(&owner->state, memory_order_acquire);
     return owner_kind(state) != OWNER_FREE && owner_generation(state) == claim >> 32 &&
-           life_shows(segment, fd, (uint32_t)claim);
+           liveness_is_alive(segment, fd, (uint32_t)claim);
 }
 
-bool life_claim(const struct segment *segment, int fd, _Atomic uint64_t *claim, uint32_t me) {
+bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *claim,
+                       uint32_t me) {
     /* acquire: the changes of the last claimant are visible */
     uint64_t now = atomic_load_explicit(claim, memory_order_acquire);
     if (now != 0 && claimant_lives(segment, fd, now)) {
@@ -190,6 +191,6 @@ bool life_claim(const struct segment *segment, int fd, _Atomic uint64_t *claim, 
                                                    memory_order_acq_rel, memory_order_relaxed);
 }
 
-void life_unclaim(_Atomic uint64_t *claim) {
+void liveness_unlock(_Atomic uint64_t *claim) {
     atomic_store_explicit(claim, 0, memory_order_release);
 }

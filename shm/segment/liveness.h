@@ -24,29 +24,29 @@
  * Return the byte of an owner record. Segments at different paths use different bytes. So the
  * kernel's list of locks shows the owners of a segment even after its files were removed.
  */
-static inline uint64_t life_byte(const struct segment *segment, uint32_t owner) {
-    return segment->header->life_bytes + owner;
+static inline uint64_t liveness_byte(const struct segment *segment, uint32_t owner) {
+    return segment->header->liveness_offset + owner;
 }
 
 /** Return where the marks of a segment are: see lock_mark(). */
-static inline struct lock_place life_place(const struct segment *segment) {
-    return (struct lock_place){segment->header->life_bytes, segment->device};
+static inline struct lock_place liveness_mark_location(const struct segment *segment) {
+    return (struct lock_place){segment->header->liveness_offset, segment->device};
 }
 
 /** Return whether the process with this leader's record is alive; true also if that is unknown.
  * fd: a descriptor of the lock file that has no locks. */
-bool life_shows(const struct segment *segment, int fd, uint32_t leader);
+bool liveness_is_alive(const struct segment *segment, int fd, uint32_t leader);
 
 /** Instead of a pid namespace: the slots belong to a descriptor (slotshare_leave()). */
-enum { LIFE_LEFT = 1 };
+enum { LIVENESS_DETACHED = 1 };
 
 /**
  * Return whether this leader's pid no longer exists, or proves nothing. This is a hint, and takes
  * the same time with any number of processes, while the kernel reads all locks of the file to find
- * one. Only life_shows() proves a death. It also finds zombies, and dead processes whose pid is
- * used again or is in another namespace.
+ * one. Only liveness_is_alive() proves a death. It also finds zombies, and dead processes whose pid
+ * is used again or is in another namespace.
  */
-bool life_seems_over(const struct segment *segment, uint32_t leader);
+bool liveness_seems_dead(const struct segment *segment, uint32_t leader);
 
 /**
  * Claim a task for this process.
@@ -54,24 +54,24 @@ bool life_seems_over(const struct segment *segment, uint32_t leader);
  *            has LOCK_GUEST
  * @return false: another living process has the claim.
  */
-bool life_claim(const struct segment *segment, int fd, _Atomic uint64_t *claim, uint32_t me);
-void life_unclaim(_Atomic uint64_t *claim);
+bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *claim, uint32_t me);
+void liveness_unlock(_Atomic uint64_t *claim);
 
 /** Return the value of owner.process for this process; 0: /proc does not show its namespace. */
-uint64_t life_process(const struct segment *segment);
+uint64_t liveness_process_id(const struct segment *segment);
 
 /**
  * Write into the record of this process what distinguishes it from later ones with its pid. Set
  * owner.process and owner.attached before.
- * @param family  has locked the byte of its family (life_join()); otherwise it has a lock of its
- *                own, and other namespaces ask only for that
+ * @param family  has locked the byte of its family (liveness_join_family()); otherwise it has a
+ *                lock of its own, and other namespaces ask only for that
  */
-void life_describe(const struct segment *segment, struct owner *owner, bool family);
+void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family);
 
 /** Lock the byte of this process's family through an inherited descriptor.
  * @param held  keeps it; free it with lock_release()
  * @return 0; -1 and errno. */
-int life_join(const struct segment *segment, int fd, struct lock_held *held);
+int liveness_join_family(const struct segment *segment, int fd, struct lock_held *held);
 
-/** Return whether the process of owner.process is alive. fd: as for life_shows(). */
-bool life_of_process(const struct segment *segment, int fd, const struct owner *owner);
+/** Return whether the process of owner.process is alive. fd: as for liveness_is_alive(). */
+bool liveness_check_pid(const struct segment *segment, int fd, const struct owner *owner);

@@ -4,17 +4,17 @@
 #include <string.h>
 #include <sys/socket.h>
 
-enum { RIGHTS_MAX = 3 };
+enum { FD_PASSING_MAX = 3 };
 
 /** Room for the descriptors of a message. */
-union rights {
-    char bytes[CMSG_SPACE(RIGHTS_MAX * sizeof(int))];
+union fd_passing_buffer {
+    char bytes[CMSG_SPACE(FD_PASSING_MAX * sizeof(int))];
     size_t align; /**< as struct cmsghdr */
 };
 
-/** Add 1 to RIGHTS_MAX descriptors to a message, which needs `room` until it is sent. */
-static inline void rights_attach(struct msghdr *message, union rights *room, const int *fds,
-                                 size_t count) {
+/** Add 1 to FD_PASSING_MAX descriptors to a message, which needs `room` until it is sent. */
+static inline void fd_passing_attach(struct msghdr *message, union fd_passing_buffer *room,
+                                     const int *fds, size_t count) {
     const size_t size = count * sizeof *fds;
     const struct cmsghdr head = {
         .cmsg_len = CMSG_LEN(size), .cmsg_level = SOL_SOCKET, .cmsg_type = SCM_RIGHTS};
@@ -26,10 +26,10 @@ static inline void rights_attach(struct msghdr *message, union rights *room, con
 }
 
 /** Send data with one descriptor. @return as sendmsg() */
-static inline ssize_t rights_send(int to, void *data, size_t size, int fd, int flags) {
+static inline ssize_t fd_passing_send(int to, void *data, size_t size, int fd, int flags) {
     struct iovec part = {data, size};
     struct msghdr message = {.msg_iov = &part, .msg_iovlen = 1};
-    union rights room;
-    rights_attach(&message, &room, &fd, 1);
+    union fd_passing_buffer room;
+    fd_passing_attach(&message, &room, &fd, 1);
     return sendmsg(to, &message, flags);
 }

@@ -84,13 +84,13 @@ static bool ask(struct question *question, bool all,
     return more == 0;
 }
 
-bool diag_ask(const struct inet_diag_req_v2 *wanted, bool all,
-              bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
+bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
+                     bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
     return ask(&(struct question){.body = *wanted}, all, take, arg);
 }
 
-bool diag_ask_mail(const struct inet_diag_req_v2 *wanted, const struct ports *further,
-                   bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
+bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
+                          bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
     enum { STEP = sizeof(struct inet_diag_bc_op), TEST = sizeof(struct port_test) };
     const size_t count = MAIL_PORTS + further->count;
     struct question question = {
@@ -105,7 +105,7 @@ bool diag_ask_mail(const struct inet_diag_req_v2 *wanted, const struct ports *fu
     return ask(&question, true, take, arg);
 }
 
-bool diag_use(const struct inet_diag_msg *found, struct diag_use *out) {
+bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {
     /* read_reply() has found the message behind its head. */
     const struct nlmsghdr *head = (const void *)((const char *)found - NLMSG_HDRLEN);
     const size_t needed = offsetof(struct tcp_info, tcpi_bytes_received) + sizeof(uint64_t);
@@ -115,9 +115,9 @@ bool diag_use(const struct inet_diag_msg *found, struct diag_use *out) {
         if (part->rta_type == INET_DIAG_INFO && part->rta_len >= RTA_LENGTH(needed)) {
             struct tcp_info info;
             memcpy(&info, RTA_DATA(part), needed);
-            *out = (struct diag_use){info.tcpi_bytes_acked,    info.tcpi_bytes_received,
-                                     info.tcpi_last_data_sent, info.tcpi_last_data_recv,
-                                     info.tcpi_last_ack_recv,  info.tcpi_snd_mss};
+            *out = (struct sock_diag_traffic){info.tcpi_bytes_acked,    info.tcpi_bytes_received,
+                                              info.tcpi_last_data_sent, info.tcpi_last_data_recv,
+                                              info.tcpi_last_ack_recv,  info.tcpi_snd_mss};
             return true;
         }
         at += RTA_ALIGN(part->rta_len) + (part->rta_len == 0);

@@ -17,16 +17,16 @@
  * @param take    called for each; false: end, with errno
  * @return false, and errno. ENOENT: there is no such socket, or the kernel's module is missing
  */
-bool diag_ask(const struct inet_diag_req_v2 *wanted, bool all,
-              bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg);
+bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
+                     bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg);
 
-/** As diag_ask() for all sockets, but only those that lead to `mail_ports` or to `further` ones.
- * The kernel skips the others, which is much faster if there are many. */
-bool diag_ask_mail(const struct inet_diag_req_v2 *wanted, const struct ports *further,
-                   bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg);
+/** As sock_diag_query() for all sockets, but only those that lead to `mail_ports` or to `further`
+ * ones. The kernel skips the others, which is much faster if there are many. */
+bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
+                          bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg);
 
 /** What a connection has done. */
-struct diag_use {
+struct sock_diag_traffic {
     uint64_t acked;             /**< bytes that the other end has received */
     uint64_t received;          /**< bytes from the other end */
     uint32_t sent_ms, heard_ms; /**< since the last data in each direction */
@@ -36,4 +36,4 @@ struct diag_use {
 
 /** Read this of a socket in take(), if `wanted` had 1 << (INET_DIAG_INFO - 1) in idiag_ext.
  * @return false: the kernel does not say it */
-bool diag_use(const struct inet_diag_msg *found, struct diag_use *out);
+bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out);

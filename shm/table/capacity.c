@@ -83,8 +83,8 @@ uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits) {
     }
     uint32_t retired = 0;
     /* One process at a time retires counters. */
-    if (life_claim(segment, segment_ask(&handle->segment), &segment->header->resizing,
-                   handle->leader)) {
+    if (liveness_try_lock(segment, segment_probe_fd(&handle->segment), &segment->header->resizing,
+                          handle->leader)) {
         uint32_t count = counter_count(segment);
         count = count ? count : 1; /* damaged: avoid a division by 0 */
         uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
@@ -92,7 +92,7 @@ uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits) {
             retired += retire_one(segment, me, (at + i) % count);
         }
         atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
-        life_unclaim(&segment->header->resizing);
+        liveness_unlock(&segment->header->resizing);
     }
     pthread_mutex_unlock(&handle->mutex);
     return retired;
@@ -107,7 +107,7 @@ bool capacity_is_short(const struct segment *segment) {
 
 /* ---- growing --------------------------------------------------------------------------------- */
 
-_Thread_local int capacity_why;
+_Thread_local int capacity_errno;
 
 #ifndef MADV_POPULATE_WRITE /* in Linux since 5.14, in glibc's headers since 2.34 */
 #define MADV_POPULATE_WRITE 23
@@ -146,7 +146,7 @@ bool capacity_allocate(const struct segment *segment, void *from, void *to) {
     if (atomic_load_explicit(&segment->header->grow_errno, memory_order_relaxed) != (uint32_t)why) {
         atomic_store_explicit(&segment->header->grow_errno, (uint32_t)why, memory_order_relaxed);
     }
-    capacity_why = why;
+    capacity_errno = why;
     return why == 0;
 }
 

@@ -40,9 +40,9 @@ bool capacity_add_owners(const struct segment *segment, uint32_t before);
 bool capacity_add_chunks(const struct segment *segment, uint32_t before);
 
 /** Allocate disk space for a part of the mapping. @return false: there is no space or no memory;
- * header.problem and capacity_why say which */
+ * header.problem and capacity_errno say which */
 bool capacity_allocate(const struct segment *segment, void *from, void *to);
 
 /** Why a table could not grow for this thread: an errno. 0: it has its largest size. Set it to 0
  * before you make room. */
-extern _Thread_local int capacity_why __attribute__((tls_model("initial-exec")));
+extern _Thread_local int capacity_errno __attribute__((tls_model("initial-exec")));

@@ -387,7 +387,7 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     return generation_is(counter, generation) && strlen(out) == length ? (int)length : -1;
 }
 
-void counter_want(const struct segment *segment, uint32_t index) {
+void counter_mark_wanted(const struct segment *segment, uint32_t index) {
     _Atomic uint64_t *word = &segment->wanted[index / 64];
     _Atomic uint64_t *summary = &segment->wanted[segment->wanted_words + index / 4096];
     uint64_t bit = UINT64_C(1) << (index % 64);

@@ -97,7 +97,7 @@ static inline bool counter_is_rate(const struct segment *segment, const struct c
 void counter_recover(const struct segment *segment, uint32_t victim);
 
 /** Mark a counter as wanted, for the bridge. */
-void counter_want(const struct segment *segment, uint32_t index);
+void counter_mark_wanted(const struct segment *segment, uint32_t index);
 
 /** Sets of counters in the segment: add one; find the first from `from` on, UINT32_MAX: none.
  * seq_cst: ordered with the reason why it is in the set */

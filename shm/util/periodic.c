@@ -12,7 +12,7 @@ enum {
 };
 
 _Noreturn static void *run_thread(void *arg) {
-    const struct repeat *repeat = arg;
+    const struct periodic_task *repeat = arg;
     for (;;) {
         const int64_t begin = clock_of(CLOCK_THREAD_CPUTIME_ID);
         repeat->task(repeat->arg);
@@ -22,8 +22,9 @@ _Noreturn static void *run_thread(void *arg) {
     }
 }
 
-bool repeat_start(struct repeat *repeat, void (*task)(void *arg), void *arg, int64_t pause_ms) {
+bool periodic_start(struct periodic_task *repeat, void (*task)(void *arg), void *arg,
+                    int64_t pause_ms) {
     pthread_t thread;
-    *repeat = (struct repeat){.task = task, .arg = arg, .pause_ms = pause_ms};
+    *repeat = (struct periodic_task){.task = task, .arg = arg, .pause_ms = pause_ms};
     return pthread_create(&thread, NULL, run_thread, repeat) == 0 && pthread_detach(thread) == 0;
 }

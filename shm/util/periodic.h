@@ -5,14 +5,15 @@
 #include <stdbool.h>
 #include <stdint.h>
 
-struct repeat {
+struct periodic_task {
     void (*task)(void *arg);
     void *arg;
     int64_t pause_ms;
 };
 
 /** Start the thread. The first call of the task is at once.
- * @param repeat    must exist from then on
+ * @param periodic_task    must exist from then on
  * @param pause_ms  shortest pause between two calls
  * @return false: no thread */
-bool repeat_start(struct repeat *repeat, void (*task)(void *arg), void *arg, int64_t pause_ms);
+bool periodic_start(struct periodic_task *repeat, void (*task)(void *arg), void *arg,
+                    int64_t pause_ms);

@@ -20,7 +20,7 @@ static void send_state(const char *state, int fd, int flags) {
     if (path[0] == '@') {
         address.sun_path[0] = '\0'; /* an abstract name */
     }
-    union rights rights;
+    union fd_passing_buffer rights;
     struct iovec part = {(void *)state, strlen(state)};
     struct msghdr message = {.msg_name = &address,
                              .msg_namelen =
@@ -28,7 +28,7 @@ static void send_state(const char *state, int fd, int flags) {
                              .msg_iov = &part,
                              .msg_iovlen = 1};
     if (fd >= 0) {
-        rights_attach(&message, &rights, &fd, 1);
+        fd_passing_attach(&message, &rights, &fd, 1);
     }
     const int manager = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     (void)sendmsg(manager, &message, MSG_NOSIGNAL | flags);

@@ -4,7 +4,7 @@
 #include <fcntl.h>
 #include <unistd.h>
 
-void standard_open(void) {
+void stdio_guard_open(void) {
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
         if (fcntl(fd, F_GETFD) < 0) {
             /* Open standard output for reading, so that writing to it still fails. */

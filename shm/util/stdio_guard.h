@@ -6,4 +6,4 @@
  * Otherwise the next file that the program opens could become standard error. All messages would go
  * into that file, possibly the lock file of a segment.
  */
-void standard_open(void);
+void stdio_guard_open(void);

@@ -209,7 +209,7 @@ static void wake_others(const struct segment *segment, const struct counter *cou
         queues_ring(segment->header);
     }
     if (bits & WAIT_BRIDGE) {
-        counter_want(segment, (uint32_t)(counter - segment->counters));
+        counter_mark_wanted(segment, (uint32_t)(counter - segment->counters));
         doorbell_ring(segment->header);
     }
 }

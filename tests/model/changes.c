@@ -80,7 +80,7 @@ CHECK(rules_overwritten) {
 
 static void replace_segment(uint32_t me) {
     (void)me;
-    seen = old_close(SEGMENT, 0);
+    seen = incompatible_close_if_unused(SEGMENT, 0);
 }
 
 /* A worker attaches and takes a slot while a process of another version replaces the segment.

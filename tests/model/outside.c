@@ -141,7 +141,7 @@ int segment_lock_open(const struct segment *segment) {
     return 0;
 }
 
-int segment_ask(struct segment *segment) {
+int segment_probe_fd(struct segment *segment) {
     return segment_lock_open(segment);
 }
 

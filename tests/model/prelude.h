@@ -27,7 +27,7 @@
 
 /* The command of an owner is only displayed. */
 #define strcspn(text, ends) 0
-#define words_store(to, from, size) ((void)0)
+#define atomic_copy_store(to, from, size) ((void)0)
 
 #define syscall(number, word, operation, value, ...) world_futex(word, operation, value)
 

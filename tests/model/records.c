@@ -14,7 +14,7 @@ static void pop(uint32_t me) {
 static void pop_two_push_one(uint32_t me) {
     const uint32_t first = handle_slot_slow(&process[1], world_thread(me));
     pop(me);
-    handle_slot_share(&process[1], first);
+    handle_slot_free_shared(&process[1], first);
 }
 
 /* Two threads use a list of three records. Each record ends with one thread, or in the list. */
@@ -22,7 +22,7 @@ CHECK(free_list) {
     world_create(1, 0);
     (void)world_attach(1);
     for (uint32_t slot = 3; slot-- > 0;) {
-        handle_slot_share(&process[1], slot);
+        handle_slot_free_shared(&process[1], slot);
     }
     world_run(pop, pop_two_push_one, NULL);
     pop(3);

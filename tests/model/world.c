@@ -163,7 +163,7 @@ void world_run_and_kill(actor victim, actor other) {
     assert(owner_kind(READ(owners[1].state)) == OWNER_FREE);
 }
 
-bool life_shows(const struct segment *segment, int fd, uint32_t leader) {
+bool liveness_is_alive(const struct segment *segment, int fd, uint32_t leader) {
     (void)segment, (void)fd;
     return leader != 1 || !kills;
 }

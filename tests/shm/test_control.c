@@ -126,9 +126,9 @@ PLACE_TEST(a_lent_reserve_comes_back, clustered) {
     assert_int_equal(slotshare_explain(handle, &edge, &explanation), SLOTSHARE_OK);
     assert_non_null(
         strstr(explanation.reason, "others may still have 1 slots of its reserve of 2"));
-    control_regain(control, 600000);
+    control_set_regain_ms(control, 600000);
     assert_int_equal(take_all(handle, slot + 1), 0);
-    control_regain(control, 500);
+    control_set_regain_ms(control, 500);
     assert_int_equal(take_all(handle, slot + 1), 1);
     /* In a new session, its shares apply. */
     assert_int_equal(slotshare_release(handle, slot[1]), SLOTSHARE_OK);

@@ -40,7 +40,7 @@ static void serve(struct place *place, struct control *control, const struct con
     if (went_well(control_reload(control, next, place->error, sizeof place->error), place->error)) {
         assert_true(control_fits(control, &(bool){false}));
         control_withdraw(control);
-        control_relax(control);
+        control_restore_caps(control);
     }
     (void)control_reap(control);
     (void)control_retire(control);

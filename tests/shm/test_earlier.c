@@ -185,7 +185,7 @@ PLACE_TEST(more_than_fit, CLUSTER) {
     assert_true(control_fits(control, &(bool){false}));
     /* The pending limit is withdrawn. */
     control_withdraw(control);
-    control_relax(control);
+    control_restore_caps(control);
     assert_int_equal(take(handle, "d", "mx", &slot[0]), SLOTSHARE_OK);
     assert_int_equal(stat_of(handle, "domain:d").in_use, 3);
 }

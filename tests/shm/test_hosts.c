@@ -356,8 +356,8 @@ PLACE_TEST(a_mark_is_no_owner, limits) {
     slotshare *handle = place_open(place);
     const int fd = open("/proc/self/ns/time", O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
-        assert_true(lock_is_marked(life_place(&handle->segment), false));
-        assert_int_equal(lock_probe(fd, life_byte(&handle->segment, 0), OWNERS_MAX), 0);
+        assert_true(lock_is_marked(liveness_mark_location(&handle->segment), false));
+        assert_int_equal(lock_probe(fd, liveness_byte(&handle->segment, 0), OWNERS_MAX), 0);
         (void)close(fd);
     }
     place_close(handle);
@@ -484,14 +484,14 @@ PLACE_TEST(a_pid_that_is_used_again, limits) {
     struct segment *segment = &inherited->segment;
     struct owner *owner = &segment->owners[9];
     atomic_store(&owner->attached, clock_boot());
-    atomic_store(&owner->process, life_process(segment));
-    life_describe(segment, owner, false);
-    assert_true(life_of_process(segment, segment_ask(segment), owner));
+    atomic_store(&owner->process, liveness_process_id(segment));
+    liveness_record_identity(segment, owner, false);
+    assert_true(liveness_check_pid(segment, segment_probe_fd(segment), owner));
     /* The process that was described attached before this one started. */
     atomic_store(&owner->started, 1);
     atomic_store(&owner->seal, hash_pair(hash_pair(owner->process, owner->attached),
                                          hash_pair(owner->started, owner->family)));
-    assert_false(life_of_process(segment, segment_ask(segment), owner));
+    assert_false(liveness_check_pid(segment, segment_probe_fd(segment), owner));
     atomic_store(&owner->process, 0);
     place_close(inherited);
     inherited = NULL;

@@ -238,7 +238,7 @@ PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX 
     for (int32_t sum = 12; sum <= 20; sum += 8) {
         uint32_t next = 0;
         assert_true(control_next_throttle(control, &next, &found));
-        control_cluster_in_use(control, found.index, sum);
+        control_set_cluster_in_use(control, found.index, sum);
         assert_int_equal(control_review_throttle(control, &found), sum == 12);
         assert_lowered(handle, "host:mx=6 ");
         clock_offset += 700;

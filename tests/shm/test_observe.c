@@ -363,7 +363,7 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
     assert_int_equal(stat_of(handle, "host:one").excess, 2); /* base share 2 */
     assert_false(control_fits(control, &(bool){false}));
     control_withdraw(control);
-    control_relax(control);
+    control_restore_caps(control);
     assert_true(stat_of(handle, "host:one").observed); /* the one with the record, too */
     assert_int_equal(take(handle, &slot[4]), SLOTSHARE_OK);
     bridge_propose(place, control, enforced);

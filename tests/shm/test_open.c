@@ -219,9 +219,9 @@ PLACE_TEST(a_clustered_file_is_for_the_bridge, limits) {
     /* The bridge runs, and waits for others. */
     struct control *control = NULL;
     assert_int_equal(
-        control_claim(&control, NULL, place->directory, place->error, sizeof place->error),
+        control_lock(&control, NULL, place->directory, place->error, sizeof place->error),
         SLOTSHARE_OK);
-    control_explain(control, "mta2");
+    control_set_wait_reason(control, "mta2");
     assert_int_equal(try_at(place, NULL, place->directory, true), SLOTSHARE_EGONE);
     assert_says(place, "now for mta2");
     control_close(control);

@@ -261,13 +261,13 @@ static bool bequeath(struct place *place, int argument) {
     CHECK(pthread_create(&thread, NULL, take_second, &bequest) == 0);
     CHECK(pthread_join(thread, &taken) == 0 && taken != NULL);
     const int fd = slotshare_keep_fd(bequest.handle);
-    CHECK(rights_send(line[1], bequest.slots, sizeof bequest.slots, fd, 0) > 0);
+    CHECK(fd_passing_send(line[1], bequest.slots, sizeof bequest.slots, fd, 0) > 0);
     board_await(place, 1, 1);
     return true;
 }
 
 static int receive_bequest(slotshare_slot slots[2]) {
-    union rights room;
+    union fd_passing_buffer room;
     struct iovec part = {slots, 2 * sizeof *slots};
     struct msghdr message = {
         .msg_iov = &part, .msg_iovlen = 1, .msg_control = &room, .msg_controllen = sizeof room};

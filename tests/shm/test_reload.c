@@ -285,7 +285,7 @@ PLACE_TEST(pending_without_absent_members, NULL) {
     assert_int_equal(control_share_set(control, index, 7, 9), 0);
     assert_int_equal(stat_of(watch, "host:one").share, 6);
     control_withdraw(control);
-    control_relax(control);
+    control_restore_caps(control);
     conf->member[1].absent = true;
     bridge_propose(place, control, conf);
     assert_int_equal(control_share_set(control, index, 2, 10), 0);
@@ -367,7 +367,7 @@ PLACE_TEST(pending_from_the_first_moment, NULL) {
     struct conf *lower = place_conf(place, CLUSTER(4));
     struct control *control = NULL;
     assert_int_equal(
-        control_claim(&control, conf->segment, place->directory, place->error, sizeof place->error),
+        control_lock(&control, conf->segment, place->directory, place->error, sizeof place->error),
         SLOTSHARE_OK);
     assert_int_equal(control_start(control, conf, lower, place->error, sizeof place->error),
                      SLOTSHARE_OK);
@@ -380,7 +380,7 @@ PLACE_TEST(pending_from_the_first_moment, NULL) {
     assert_int_equal(stat_of(watch, "host:one").share, 2);
     /* The same as if it had been published later. */
     control_withdraw(control);
-    control_relax(control);
+    control_restore_caps(control);
     assert_int_equal(stat_of(watch, "host:one").share, 4);
     bridge_propose(place, control, lower);
     assert_int_equal(stat_of(watch, "host:one").share, 2);
@@ -410,7 +410,7 @@ PLACE_TEST(pending_then_replaced, NULL) {
     assert_int_equal(control_pending_digest(control), 0);
     assert_true(digest_in_force(control) == conf_digest(eight));
     control_withdraw(control); /* has no effect */
-    control_relax(control);
+    control_restore_caps(control);
     for (int i = 0; i < 3; i++) {
         bridge_propose(place, control, four);
         assert_int_equal(share_of(watch, "host:one"), 2);
@@ -419,17 +419,17 @@ PLACE_TEST(pending_then_replaced, NULL) {
         assert_int_equal(share_of(watch, "host:one"), 1);
         bridge_propose(place, control, four);
         assert_int_equal(share_of(watch, "host:one"), 1);
-        control_relax(control);
+        control_restore_caps(control);
         assert_int_equal(share_of(watch, "host:one"), 2);
         control_withdraw(control);
         assert_int_equal(share_of(watch, "host:one"), 2);
-        control_relax(control);
+        control_restore_caps(control);
         assert_int_equal(share_of(watch, "host:one"), 4);
     }
     assert_int_equal(control_share_set(control, index, 6, 9), 0);
     bridge_propose(place, control, two);
     control_withdraw(control);
-    control_relax(control);
+    control_restore_caps(control);
     assert_int_equal(share_of(watch, "host:one"), 1);
     control_record_drop(control, index);
     /* If a bridge died while it withdrew a set, the next one completes that. */

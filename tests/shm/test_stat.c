@@ -234,13 +234,13 @@ PLACE_TEST(a_cluster, clustered) {
     assert_string_equal(stat.coordinator, "");
     assert_int_equal(stat.session_left_ms, 0);
     session_until(control, control_now() + 600000);
-    control_coordinator(control, 2);
-    control_member_contact(control, 2, control_now());
-    control_member_contact(control, 0, 1);
-    control_member_contact(control, 4000000, 1);
+    control_set_coordinator(control, 2);
+    control_set_member_contact(control, 2, control_now());
+    control_set_member_contact(control, 0, 1);
+    control_set_member_contact(control, 4000000, 1);
     const uint32_t index = find_counter(control, "host:two");
-    control_cluster_in_use(control, index, 17);
-    control_contended(control, index, true);
+    control_set_cluster_in_use(control, index, 17);
+    control_set_contended(control, index, true);
     stat = segment_of(watch);
     assert_true(stat.session);
     assert_true(stat.session_left_ms > 500000 && stat.session_left_ms <= 600000);
@@ -274,7 +274,7 @@ PLACE_TEST(a_cluster, clustered) {
     assert_int_equal(slotshare_stat_owners(watch, see_owner, &seen), SLOTSHARE_OK);
     assert_int_equal(seen.count, 1);
     assert_int_equal(seen.owner.bridge, 1);
-    control_coordinator(control, -1);
+    control_set_coordinator(control, -1);
     session_until(control, control_now() - 5000);
     bridge_close(control);
     stat = segment_of(watch);

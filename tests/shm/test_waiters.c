@@ -329,7 +329,7 @@ PLACE_TEST(a_full_limit_takes_nothing_from_other_nodes_until_the_waiter_loses, T
     slotshare *handle;
     struct control *control = open_member(place, &handle);
     set_share(control, "limit:tx", 0);
-    control_cluster_in_use(control, find_counter(control, "limit:tx"), 9);
+    control_set_cluster_in_use(control, find_counter(control, "limit:tx"), 9);
     slotshare_queue *queue = wait_in_queue(handle, &tx, 1);
     await_tries(handle, "limit:tx");
     assert_int_equal(wants_of(control, "limit:all"), 0);

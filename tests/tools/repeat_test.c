@@ -26,10 +26,10 @@ static void count(void *arg) {
 }
 
 TEST(it_goes_on) {
-    static struct repeat repeat;
+    static struct periodic_task repeat;
     static sem_t calls;
     assert_int_equal(sem_init(&calls, 0, 0), 0);
-    assert_true(repeat_start(&repeat, count, &calls, 1));
+    assert_true(periodic_start(&repeat, count, &calls, 1));
     for (int i = 0; i < 2; i++) {
         assert_int_equal(sem_wait(&calls), 0);
     }

@@ -64,8 +64,9 @@ enum connection_state connection_state(const struct connection_ends *ends) {
     struct search search = {ends, CONNECTION_GONE};
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    return diag_ask(&wanted, false, note_state, &search) || errno == ENOENT ? search.state
-                                                                            : CONNECTION_UNKNOWN;
+    return sock_diag_query(&wanted, false, note_state, &search) || errno == ENOENT
+               ? search.state
+               : CONNECTION_UNKNOWN;
 }
 
 bool connection_mine(const char *remote) {

@@ -222,7 +222,7 @@ static const struct command command_show = {
 };
 
 int main(int argc, char **argv) {
-    standard_open();
+    stdio_guard_open();
     const char *word = argc > 1 ? argv[1] : "";
     const struct command *command = strcmp(word, "check") == 0    ? &command_check
                                     : strcmp(word, "verify") == 0 ? &command_verify

@@ -163,13 +163,13 @@ static bool ignore_socket(const struct inet_diag_msg *found, void *arg) {
 void flows_start(void) {
     const struct inet_diag_req_v2 none = {.sdiag_family = AF_INET,
                                           .idiag_states = 1U << TCP_LISTEN};
-    sees_sockets = diag_ask(&none, true, ignore_socket, NULL);
+    sees_sockets = sock_diag_query(&none, true, ignore_socket, NULL);
 }
 
 static bool note_socket(const struct inet_diag_msg *found, void *arg) {
-    struct diag_use use = {0};
+    struct sock_diag_traffic use = {0};
     if (found->idiag_state != TCP_LISTEN) { /* the kernel offers a listener if there is no other */
-        (void)diag_use(found, &use);
+        (void)sock_diag_traffic(found, &use);
         *(struct local_socket *)arg =
             (struct local_socket){found->idiag_state,  found->idiag_expires, found->idiag_retrans,
                                   found->idiag_wqueue, use.sent_ms,          use.heard_ms};
@@ -192,7 +192,7 @@ bool flow_socket(const struct flow_state *state, struct local_socket *out) {
     memcpy(wanted.id.idiag_dst, ip_bytes(&tuple->to.any), ip_size(family));
     *out = (struct local_socket){0};
     return sees_sockets && state->is_local &&
-           (diag_ask(&wanted, false, note_socket, out) || errno == ENOENT);
+           (sock_diag_query(&wanted, false, note_socket, out) || errno == ENOENT);
 }
 
 bool flow_is_alive(const struct flow_state *state) {

@@ -84,7 +84,7 @@ static bool hand_over(void) {
     char byte = 0;
     const int fd = accept(LISTENER_FD, NULL, NULL);
     const bool is_done = fd >= 0 && is_same_user(fd) &&
-                         rights_send(fd, &byte, 1, KEPT_FD, MSG_NOSIGNAL) > 0 &&
+                         fd_passing_send(fd, &byte, 1, KEPT_FD, MSG_NOSIGNAL) > 0 &&
                          read(fd, &byte, 1) == 1;
     (void)close(fd);
     return is_done;
@@ -135,7 +135,7 @@ static bool is_stored; /* systemd has the descriptor that is inherited or kept *
 
 static int receive_descriptor(int from) {
     char byte;
-    union rights room;
+    union fd_passing_buffer room;
     struct iovec part = {&byte, 1};
     struct msghdr message = {.msg_iov = &part,
                              .msg_iovlen = 1,

@@ -391,7 +391,7 @@ static enum gate_mode choose_mode(const struct gate_report *previous) {
 
 int main(int argc, char **argv) {
     struct gate_report previous;
-    standard_open();
+    stdio_guard_open();
     int status = read_settings(argc, argv);
     gate_report_read(segment, &previous);
     const bool was_holding = previous.state == GATE_ENDED_WAITS && !settings.off;

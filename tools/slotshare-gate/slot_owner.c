@@ -191,7 +191,7 @@ static void find_socket(struct search *search) {
                .idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}}};
     memcpy(wanted.id.idiag_src, ip_bytes(&search->tuple->from.any), size);
     memcpy(wanted.id.idiag_dst, ip_bytes(&search->tuple->to.any), size);
-    (void)diag_ask(&wanted, false, note_socket, search);
+    (void)sock_diag_query(&wanted, false, note_socket, search);
     search->is_asked = true;
 }
 

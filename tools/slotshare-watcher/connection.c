@@ -173,7 +173,7 @@ static int tcp_state(const struct connection_ends *ends) {
     struct search search = {&ends->id, STATE_GONE};
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    return ends->family == AF_UNSPEC || diag_ask(&wanted, false, note_state, &search) ||
+    return ends->family == AF_UNSPEC || sock_diag_query(&wanted, false, note_state, &search) ||
                    errno == ENOENT
                ? search.state
                : STATE_UNKNOWN;

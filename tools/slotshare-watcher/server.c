@@ -47,7 +47,7 @@ static void drop(struct client *client) {
 
 /* copy: set to the attached descriptor; -1: none. The buffer has room for no second one. */
 static ssize_t receive(int fd, char packet[PACKET_BYTES], int *copy) {
-    union rights control;
+    union fd_passing_buffer control;
     struct iovec part = {packet, PACKET_BYTES - 1};
     struct msghdr message = {.msg_iov = &part,
                              .msg_iovlen = 1,

@@ -42,7 +42,7 @@ static bool clear_if_same(const struct inet_diag_msg *found, void *arg) {
 static bool listens(uint32_t inode, uint8_t family) {
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = family, .sdiag_protocol = IPPROTO_TCP, .idiag_states = 1U << TCP_LISTEN};
-    (void)diag_ask(&wanted, true, clear_if_same, &inode);
+    (void)sock_diag_query(&wanted, true, clear_if_same, &inode);
     return inode == 0;
 }
 

@@ -161,7 +161,7 @@ void keys_show_contended(struct keys *keys, uint32_t key, bool contended) {
         !keys_index(keys, key, &index)) {
         return;
     }
-    control_contended(keys->control, index, contended);
+    control_set_contended(keys->control, index, contended);
     keys->entry[key].contended = contended;
 }
 

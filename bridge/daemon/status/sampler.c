@@ -17,7 +17,7 @@ enum {
 
 struct sampler {
     struct sampler_options of;
-    struct repeat repeat;
+    struct periodic_task repeat;
     struct segment_reader source;
     struct snapshot snapshot;
     struct problem_list found;
@@ -80,7 +80,7 @@ struct sampler *sampler_start(const struct sampler_options *options) {
     sampler->source =
         (struct segment_reader){.name = options->name, .directory = options->directory};
     (void)pthread_mutex_init(&sampler->lock, NULL);
-    if (!repeat_start(&sampler->repeat, sample, sampler, PAUSE_MS)) {
+    if (!periodic_start(&sampler->repeat, sample, sampler, PAUSE_MS)) {
         free(sampler);
         return NULL;
     }

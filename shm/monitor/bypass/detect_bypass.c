@@ -43,7 +43,7 @@ struct bypass_detector {
     int64_t was_idle;  /* slots, at the search before */
     uint32_t slots;    /* in use at the last look */
     char reason[1024]; /* why that is unknown */
-    struct repeat repeat;
+    struct periodic_task repeat;
     pthread_mutex_t lock; /* guards what follows. What is above is of the thread */
     json_t *latest;
     struct ignored ignored;
@@ -253,7 +253,7 @@ struct bypass_detector *bypass_detector_start(const char *name, const char *dire
         return NULL;
     }
     look(detector); /* the result is known from now on */
-    if (!repeat_start(&detector->repeat, look, detector, LOOK_MS)) {
+    if (!periodic_start(&detector->repeat, look, detector, LOOK_MS)) {
         destroy(detector);
         return NULL;
     }

@@ -49,9 +49,10 @@ static bool is_ignored(const struct ignored *ignored, const struct in6_addr *add
 
 /* For the kernel, such a connection leads to the receiver. But only that of the gate does. */
 static bool ends_at_gate(const struct inet_diag_msg *found) {
-    struct diag_use use;
-    return diag_use(found, &use) && (use.segment == GATE_SEGMENT_BYTES ||
-                                     use.segment == GATE_SEGMENT_BYTES - TCPOLEN_TSTAMP_APPA);
+    struct sock_diag_traffic use;
+    return sock_diag_traffic(found, &use) &&
+           (use.segment == GATE_SEGMENT_BYTES ||
+            use.segment == GATE_SEGMENT_BYTES - TCPOLEN_TSTAMP_APPA);
 }
 
 static bool add_row(const struct inet_diag_msg *found, void *arg) {
@@ -81,7 +82,7 @@ static bool read_family(struct connections *out, uint8_t family) {
                                             .idiag_states =
                                                 (out->omits_connecting ? 0 : 1U << TCP_SYN_SENT) |
                                                 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT};
-    return diag_ask_mail(&wanted, out->further, add_row, out);
+    return sock_diag_query_smtp(&wanted, out->further, add_row, out);
 }
 
 static int by_cookie(const void *one, const void *other) {

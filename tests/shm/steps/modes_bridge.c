@@ -77,7 +77,7 @@ static void settle(struct world *world, int ending) {
         control_commit(world->control);
     } else if (world->control != NULL && ending == 1) {
         control_withdraw(world->control);
-        control_relax(world->control);
+        control_restore_caps(world->control);
     }
 }
 

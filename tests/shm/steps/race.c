@@ -56,9 +56,9 @@ static bool conflict(struct access a, struct access b) {
 
 static const struct op *real_op;
 static unsigned my_role;
-static char *mapping;      /* NULL: this is no actor of a race */
-static struct parts parts; /* a copy, because the header is protected */
-static char *open_page[2]; /* one instruction can use two */
+static char *mapping;              /* NULL: this is no actor of a race */
+static struct segment_parts parts; /* a copy, because the header is protected */
+static char *open_page[2];         /* one instruction can use two */
 
 /* Stop the clocks in actors, so that the same order gives the same way. */
 enum { CLOCKS = CLOCK_BOOTTIME + 1 };

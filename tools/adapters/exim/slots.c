@@ -189,7 +189,7 @@ void slots_prepare_child(void) {
 static void box_put(int keep) {
     char byte = 0;
     if (box_maker != getpid()) {
-        (void)rights_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
+        (void)fd_passing_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
 }
 

@@ -80,8 +80,9 @@ bool watcher_tell(int fd, const char *format, ...) {
     (void)vsnprintf(text, sizeof text, format, arguments);
     va_end(arguments);
     while (watcher >= 0) {
-        const ssize_t sent = fd >= 0 ? rights_send(watcher, text, strlen(text), fd, MSG_NOSIGNAL)
-                                     : send(watcher, text, strlen(text), MSG_NOSIGNAL);
+        const ssize_t sent = fd >= 0
+                                 ? fd_passing_send(watcher, text, strlen(text), fd, MSG_NOSIGNAL)
+                                 : send(watcher, text, strlen(text), MSG_NOSIGNAL);
         if (sent > 0) {
             return true;
         }

@@ -61,12 +61,12 @@ void postfix_load_shim(char **argv) {
  * the two. One of them had the slot. While tlsproxy has a connection, the sender keeps a copy of
  * that; a cached connection would have none, so it ends here. */
 ssize_t postfix_receive(int from, struct msghdr *message, int flags) {
-    int fds[RIGHTS_MAX];
+    int fds[FD_PASSING_MAX];
     if (message->msg_control == NULL || message->msg_controllen < CMSG_LEN(sizeof *fds) ||
         message->msg_controllen > CMSG_SPACE(sizeof *fds)) {
         return NEXT(recvmsg)(from, message, flags); /* it expects another kind of message */
     }
-    union rights control = {{0}};
+    union fd_passing_buffer control = {{0}};
     struct msghdr more = *message;
     more.msg_control = control.bytes;
     more.msg_controllen = CMSG_LEN(sizeof fds);

@@ -32,7 +32,7 @@ static struct outgoing *find(const struct outgoings *all, uint64_t cookie) {
 /* Does an open connection wait for the greeting, or for a reply? A sender often follows a reply
  * within the same step of the kernel's times. But a reply acknowledges all that was sent. So that
  * data is newer if its acknowledgement is missing, or came later. */
-static bool awaits_reply(const struct inet_diag_msg *found, const struct diag_use *use) {
+static bool awaits_reply(const struct inet_diag_msg *found, const struct sock_diag_traffic *use) {
     enum { SYN_BYTES = 1 };
     return use->acked <= SYN_BYTES || use->sent_ms < use->heard_ms ||
            (use->sent_ms == use->heard_ms &&
@@ -47,7 +47,7 @@ struct reading {
 static bool add(const struct inet_diag_msg *found, void *arg) {
     const struct reading *reading = arg;
     struct outgoings *now = reading->now;
-    struct diag_use use = {0};
+    struct sock_diag_traffic use = {0};
     const uint16_t here = ntohs(found->id.idiag_sport), there = ntohs(found->id.idiag_dport);
     if (here <= there && here < CLIENT_PORTS) { /* an incoming one */
         return true;
@@ -73,7 +73,7 @@ static bool add(const struct inet_diag_msg *found, void *arg) {
         row->idle_ms = UINT32_MAX;
     } else if (found->idiag_state != TCP_ESTABLISHED) {
         row->closing = before != NULL && before->closing != 0 ? before->closing : now->at;
-    } else if (diag_use(found, &use)) {
+    } else if (sock_diag_traffic(found, &use)) {
         row->sent = use.acked + found->idiag_wqueue;
         row->heard = use.received;
         row->idle_ms = awaits_reply(found, &use) ? UINT32_MAX : use.heard_ms;
@@ -98,9 +98,9 @@ static bool read_all(struct outgoings *all, int64_t now, int64_t ahead_ms) {
     }
     const int64_t began = clock_of(CLOCK_THREAD_CPUTIME_ID);
     wanted.sdiag_family = AF_INET;
-    fresh.known = diag_ask(&wanted, true, add, &reading);
+    fresh.known = sock_diag_query(&wanted, true, add, &reading);
     wanted.sdiag_family = AF_INET6;
-    fresh.known = fresh.known && diag_ask(&wanted, true, add, &reading);
+    fresh.known = fresh.known && sock_diag_query(&wanted, true, add, &reading);
     fresh.next =
         (all->next > now ? all->next : now) + PART * (clock_of(CLOCK_THREAD_CPUTIME_ID) - began);
     if (fresh.count > 0) {
