@@ -45,11 +45,11 @@ __attribute__((noinline)) static int acquire_slowly(slotshare *handle,
     if (result != SLOTSHARE_FULL) {
         return result;
     }
-    take_refused(handle, self, counters, &waiter, waiter.refused);
+    take_note_refusal(handle, self, counters, &waiter, waiter.refused);
     if (timeout_ms != 0) {
         return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
     }
-    wait_expect(entry_of(handle, counters, waiter.refused), &self->pass);
+    wait_announce_retry(entry_of(handle, counters, waiter.refused), &self->pass);
     return result;
 }
 
@@ -77,13 +77,13 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);
     }
     struct counter *entry = entry_of(handle, counters, 0);
-    struct taken taken;
+    struct acquire_result taken;
     /* before the take, because another processor can have the cache line after it */
     uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
     uint32_t record = self->stash[self->stashed - 1];
     recount_store_names(&handle->segment, counters, record);
-    int result = slot_try(&handle->segment, self->owner, counters->counter[0].index,
-                          counters->counter[0].generation, record, self->known, &taken);
+    int result = slot_try_acquire(&handle->segment, self->owner, counters->counter[0].index,
+                                  counters->counter[0].generation, record, self->known, &taken);
     if (LIKELY(result == SLOTSHARE_OK)) {
         uint64_t tick = clock_tick();
         self->stashed--;
@@ -101,13 +101,13 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
                 count_later(handle, self, counters->counter[0].index, tick);
             }
             return LIKELY(limits_are_current(handle, counters)) ? SLOTSHARE_OK
-                                                                : take_withdraw(handle, *slot);
+                                                                : take_undo(handle, *slot);
         }
-        (void)take_withdraw(handle, *slot);
+        (void)take_undo(handle, *slot);
     } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
                refusal_stands(handle, self, counters)) {
         static const struct waiter once;
-        take_refused(handle, self, counters, &once, 0);
+        take_note_refusal(handle, self, counters, &once, 0);
         return SLOTSHARE_FULL;
     }
     return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);

@@ -12,7 +12,7 @@
 #include "shm/wait/priority.h"
 #include "shm/wait/wait.h"
 
-uint32_t take_find_first(const slotshare *handle, const slotshare_counters *counters) {
+uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *counters) {
     uint32_t first = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
@@ -21,10 +21,10 @@ uint32_t take_find_first(const slotshare *handle, const slotshare_counters *coun
     return first;
 }
 
-bool waiter_goes_first(const slotshare *handle, const slotshare_counters *counters,
-                       struct waiter *waiter, uint32_t at) {
+bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
+                         struct waiter *waiter, uint32_t at) {
     if (!waiter->knows_first) {
-        waiter->first = take_find_first(handle, counters);
+        waiter->first = take_find_priority(handle, counters);
         waiter->knows_first = true;
     }
     return (waiter->first >> at & 1) != 0;
@@ -35,12 +35,12 @@ bool waiter_goes_first(const slotshare *handle, const slotshare_counters *counte
 static bool is_behind(const slotshare *handle, const slotshare_counters *counters,
                       struct waiter *waiter, uint32_t at) {
     struct counter *entry = entry_of(handle, counters, at);
-    if (first_word(entry) == 0 || at < waiter->taking.count ||
-        !first_yields(first_turn(entry), waiter_goes_first(handle, counters, waiter, at))) {
+    if (first_word(entry) == 0 || at < waiter->acquired.count ||
+        !first_yields(first_turn(entry), waiter_has_priority(handle, counters, waiter, at))) {
         return false;
     }
     if (waiter->woken && at == waiter->at && at < slots_of(counters) && wait_is_claimed(entry)) {
-        wait_leave(&handle->segment, entry, waiter->seen, take_may_have_room(handle, entry));
+        wait_leave(&handle->segment, entry, waiter->seen, take_may_admit(handle, entry));
     }
     waiter->woken = false;
     return true;
@@ -59,10 +59,10 @@ static void note_served(const slotshare *handle, const slotshare_counters *count
             continue;
         }
         const enum first_turn turn = first_turn(entry);
-        const bool listed = waiter_goes_first(handle, counters, waiter, i);
+        const bool listed = waiter_has_priority(handle, counters, waiter, i);
         first_served(entry, listed,
                      listed && turns_count_first(&handle->segment, counters->counter[i].index) > 0);
-        if (turn != first_turn(entry) && take_may_have_room(handle, entry)) {
+        if (turn != first_turn(entry) && take_may_admit(handle, entry)) {
             wait_wake_one(&handle->segment, entry);
         }
     }
@@ -75,8 +75,7 @@ static bool must_yield(const slotshare *handle, struct thread *self, const struc
     /* relaxed: affects only the order of callers, not how many slots they take */
     return !waiter->woken && wait_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
-           (waiter->patient || !take_may_have_room(handle, entry) ||
-            !wait_pass(entry, &self->pass));
+           (waiter->patient || !take_may_admit(handle, entry) || !wait_pass(entry, &self->pass));
 }
 
 /* Try under the limits that are in the segment. */
@@ -89,14 +88,14 @@ static int try_as_it_is(slotshare *handle, struct thread *self, const slotshare_
     for (uint32_t i = 0; i < counters->count; i++) {
         if (is_behind(handle, counters, waiter, i) ||
             (i < slots_of(counters)
-                 ? i >= waiter->taking.count &&
+                 ? i >= waiter->acquired.count &&
                        must_yield(handle, self, waiter, entry_of(handle, counters, i))
                  : take_claim_pause(handle, self, counters, waiter, i) > 0)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
     }
-    if (!take_have_records(handle, self, slots_of(counters) - waiter->taking.count)) {
+    if (!take_have_records(handle, self, slots_of(counters) - waiter->acquired.count)) {
         return SLOTSHARE_ESLOTS;
     }
     result = take_each(handle, self, counters, waiter, out);
@@ -136,13 +135,13 @@ static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
     if (counters->rates > 0) {
         take_read_clock(self, clock_tick());
     }
-    for (uint32_t i = waiter->taking.count; i < counters->count; i++) {
+    for (uint32_t i = waiter->acquired.count; i < counters->count; i++) {
         if (is_closed(handle, counters, i, waiter->recipients)) {
             return i;
         }
     }
-    if (waiter->slept && waiter->at >= waiter->taking.count &&
-        !take_has_room(handle, self, counters, waiter->at, waiter->recipients)) {
+    if (waiter->slept && waiter->at >= waiter->acquired.count &&
+        !take_counter_admits(handle, self, counters, waiter->at, waiter->recipients)) {
         return waiter->at;
     }
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
@@ -150,9 +149,9 @@ static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
         found = pause > longest ? i : found;
         longest = pause > longest ? pause : longest;
     }
-    for (uint32_t i = waiter->taking.count; found == counters->count && i < slots_of(counters);
+    for (uint32_t i = waiter->acquired.count; found == counters->count && i < slots_of(counters);
          i++) {
-        found = take_has_room(handle, self, counters, i, waiter->recipients) ? found : i;
+        found = take_counter_admits(handle, self, counters, i, waiter->recipients) ? found : i;
     }
     return found < counters->count ? found : waiter->refused;
 }
@@ -162,8 +161,8 @@ static void note_first(const slotshare *handle, const struct thread *self,
                        const slotshare_counters *counters, uint32_t at, uint32_t recipients,
                        bool listed) {
     if (at < slots_of(counters) || recipients <= 1 ||
-        take_has_room(handle, self, counters, at, recipients) ||
-        !take_has_room(handle, self, counters, at, 1)) {
+        take_counter_admits(handle, self, counters, at, recipients) ||
+        !take_counter_admits(handle, self, counters, at, 1)) {
         first_refused(entry_of(handle, counters, at), listed);
     } else {
         first_withdraw(entry_of(handle, counters, at), listed, false);
@@ -181,8 +180,8 @@ void waiter_note_first(const slotshare *handle, const struct thread *self,
 static bool is_stuck_elsewhere(const slotshare *handle, const struct thread *self,
                                const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; !waiter->patient && i < counters->count; i++) {
-        if (i != waiter->refused && !waiter_goes_first(handle, counters, waiter, i) &&
-            !take_has_room(handle, self, counters, i, waiter->recipients)) {
+        if (i != waiter->refused && !waiter_has_priority(handle, counters, waiter, i) &&
+            !take_counter_admits(handle, self, counters, i, waiter->recipients)) {
             return true;
         }
     }
@@ -196,7 +195,7 @@ static uint64_t count_turnover(const slotshare *handle, const struct thread *sel
     uint64_t sum = 0;
     for (uint32_t i = 0; i < slots_of(counters); i++) {
         const struct counter *entry = entry_of(handle, counters, i);
-        if (!take_has_room(handle, self, counters, i, 1) &&
+        if (!take_counter_admits(handle, self, counters, i, 1) &&
             counter_in_use(&handle->segment, entry) > 0) {
             /* relaxed: affects only the order of callers */
             sum += 1 + atomic_load_explicit(&entry->takes, memory_order_relaxed);
@@ -251,7 +250,7 @@ static void note_refusal(const slotshare *handle, struct thread *self,
     }
     note_large(handle, self, counters, waiter);
     take_note_demand(handle, counters, waiter);
-    const bool listed = waiter_goes_first(handle, counters, waiter, waiter->refused);
+    const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_stuck_elsewhere(handle, self, counters, waiter)
                : first_word(entry_of(handle, counters, waiter->refused)) != 0) {
         note_first(handle, self, counters, waiter->refused, waiter->recipients, listed);
@@ -280,9 +279,8 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
         result = take_stale_limits_result(handle, counters);
     }
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
-        take_give_back(handle, self, &waiter->taking, 0);
+        take_release(handle, self, &waiter->acquired, 0);
     }
-    return result == SLOTSHARE_OK && !limits_are_current(handle, counters)
-               ? take_withdraw(handle, *out)
-               : result;
+    return result == SLOTSHARE_OK && !limits_are_current(handle, counters) ? take_undo(handle, *out)
+                                                                           : result;
 }

@@ -8,8 +8,8 @@
 #include "shm/api/take.h"
 
 /** Return whether `first` lists the binding of the waiter for counter number `at`. */
-bool waiter_goes_first(const slotshare *handle, const slotshare_counters *counters,
-                       struct waiter *waiter, uint32_t at);
+bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
+                         struct waiter *waiter, uint32_t at);
 
 /** Try to acquire, and try again if something has changed that can admit the caller.
  * @return as slotshare_counters_acquire(); on SLOTSHARE_FULL, waiter->refused is the counter that
@@ -18,7 +18,7 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
              struct waiter *waiter, slotshare_slot *out);
 
 /** Return the counters for which `first` lists the binding of a connection, as waiter.first. */
-uint32_t take_find_first(const slotshare *handle, const slotshare_counters *counters);
+uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *counters);
 
 /** Note that the waiter wants the next slot of the counter where it waits (priority.h). */
 void waiter_note_first(const slotshare *handle, const struct thread *self,

@@ -7,7 +7,7 @@
 #include "shm/table/rate_window.h"
 #include "shm/wait/wait.h"
 
-COLD void take_request_slots(const struct segment *segment, uint32_t index) {
+COLD void take_request_share(const struct segment *segment, uint32_t index) {
     counter_mark_wanted(segment, index);
     atomic_thread_fence(memory_order_seq_cst); /* see doorbell_sleep() */
     if (atomic_load_explicit(&segment->header->doorbell, memory_order_relaxed) == 0) {
@@ -58,10 +58,10 @@ void take_request_needed(const slotshare *handle, const slotshare_counters *coun
             continue;
         }
         if (i < refused) {
-            /* relaxed: take_request_slots() publishes it */
+            /* relaxed: take_request_share() publishes it */
             atomic_store_explicit(&entry->needed, now + (now == 0), memory_order_relaxed);
         }
-        take_request_slots(&handle->segment, counters->counter[i].index);
+        take_request_share(&handle->segment, counters->counter[i].index);
     }
 }
 
@@ -77,8 +77,8 @@ void take_note_demand(const slotshare *handle, const slotshare_counters *counter
     }
 }
 
-void take_refused(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                  const struct waiter *waiter, uint32_t at) {
+void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                       const struct waiter *waiter, uint32_t at) {
     self->full_recipients = waiter->recipients;
     self->full = counters->counter[at].index + 1;
     self->full_generation = counters->counter[at].generation;

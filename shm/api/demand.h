@@ -15,11 +15,11 @@ enum shortage take_shortage(const slotshare *handle, const slotshare_counters *c
                             uint32_t at, uint32_t recipients);
 
 /** Request slots of a counter from the bridge. */
-void take_request_slots(const struct segment *segment, uint32_t index);
+void take_request_share(const struct segment *segment, uint32_t index);
 
 /** After a refusal by counter number `at`: count it, and request slots from the bridge. */
-void take_refused(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                  const struct waiter *waiter, uint32_t at);
+void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                       const struct waiter *waiter, uint32_t at);
 
 /** Request from the bridge what a connection needs that counter number `refused` has refused. When
  * this counter has a free slot, the connection also needs one of each counter before it, so this

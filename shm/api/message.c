@@ -39,7 +39,7 @@ static int send_one(slotshare *handle, const struct slotshare_connection *connec
     waiter.claim = &self->claim;
     result = take_try(handle, self, &counters, &waiter, &none);
     if (result == SLOTSHARE_FULL) {
-        take_refused(handle, self, &counters, &waiter, waiter.refused);
+        take_note_refusal(handle, self, &counters, &waiter, waiter.refused);
         *retry_ms = take_own_pause(handle, self, &counters, &waiter, waiter.refused);
         if (self->claim.word != 0 && self->claim.count == recipients &&
             *retry_ms > RATE_CLAIM_MS / 2) {

@@ -17,7 +17,8 @@ static bool is_own(const slotshare *handle, uint64_t record) {
 /* Find the other slots of a connection that has several, before releasing the first one. While its
  * word has the tag, the others are held, too. If two threads release the connection, only the one
  * that releases the first slot releases the others. */
-static int find_others(const slotshare *handle, slotshare_slot slot, struct taking *others) {
+static int find_others(const slotshare *handle, slotshare_slot slot,
+                       struct acquired_slots *others) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     int result = slot_find_all(&handle->segment, slot, record);
     for (uint32_t i = 1; result == SLOTSHARE_OK && i <= slot_more(slot.tag); i++) {
@@ -40,17 +41,17 @@ __attribute__((noinline)) static int release_slowly(slotshare *handle, slotshare
     if (!is_own(handle, slot.record)) {
         return SLOTSHARE_ESTALE;
     }
-    struct taking others = {.count = 0};
+    struct acquired_slots others = {.count = 0};
     struct counter *counter;
     result = find_others(handle, slot, &others);
     if (result == SLOTSHARE_OK) {
         result =
-            slot_give(&handle->segment, self->owner, (uint32_t)slot.record, slot.tag, &counter);
+            slot_release(&handle->segment, self->owner, (uint32_t)slot.record, slot.tag, &counter);
     }
     if (result == SLOTSHARE_OK) {
         handle_slot_free(handle, self, (uint32_t)slot.record);
         wait_wake_one(&handle->segment, counter);
-        take_give_back(handle, self, &others, 0);
+        take_release(handle, self, &others, 0);
     }
     return result;
 }
@@ -68,7 +69,7 @@ HOT int slotshare_release(slotshare *handle, slotshare_slot slot) {
     }
     struct counter *counter;
     int result =
-        slot_give(&handle->segment, self->owner, (uint32_t)slot.record, slot.tag, &counter);
+        slot_release(&handle->segment, self->owner, (uint32_t)slot.record, slot.tag, &counter);
     if (LIKELY(result == SLOTSHARE_OK)) {
         self->stash[self->stashed++] = (uint32_t)slot.record;
         wait_wake_one(&handle->segment, counter);

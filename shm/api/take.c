@@ -46,26 +46,28 @@ COLD static void observe(slotshare *handle, uint32_t index) {
     /* Request slots as if it had been refused. */
     if (segment_is_clustered(segment) &&
         !(atomic_load_explicit(&counter->cap, memory_order_relaxed) & CAP_NODE)) {
-        take_request_slots(segment, index);
+        take_request_share(segment, index);
     }
 }
 
-void take_give_back(slotshare *handle, struct thread *self, struct taking *taking, uint32_t keep) {
-    while (taking->count > keep) {
-        uint32_t i = --taking->count;
+void take_release(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
+                  uint32_t keep) {
+    while (acquired->count > keep) {
+        uint32_t i = --acquired->count;
         struct counter *counter;
-        int result =
-            slot_give(&handle->segment, self->owner, taking->record[i], taking->tag[i], &counter);
+        int result = slot_release(&handle->segment, self->owner, acquired->record[i],
+                                  acquired->tag[i], &counter);
         if (result == SLOTSHARE_OK) {
             wait_wake_one(&handle->segment, counter); /* a caller may have been refused meanwhile */
         }
         if (result != SLOTSHARE_ESTALE) { /* in a damaged segment, another owner can have it */
-            handle_slot_free(handle, self, taking->record[i]);
+            handle_slot_free(handle, self, acquired->record[i]);
         }
     }
 }
 
-/* Does the take of counter number `at` stay valid? Call it after the take, see slot_try(). */
+/* Does the take of counter number `at` stay valid? Call it after the take, see
+ * slot_try_acquire(). */
 static bool stays_covered(const slotshare *handle, struct thread *self,
                           const slotshare_counters *counters, uint32_t at, uint64_t tick,
                           enum slot_cover *cover) {
@@ -78,8 +80,8 @@ static bool stays_covered(const slotshare *handle, struct thread *self,
         session_valid(handle, self, tick) == (*cover == COVER_LENT)) {
         return true;
     }
-    /* acquire: as in slot_try(). The cap can be newer than the take. If it refuses, the slot can
-     * always be released. If it only observes, the slot can always be kept. */
+    /* acquire: as in slot_try_acquire(). The cap can be newer than the take. If it refuses, the
+     * slot can always be released. If it only observes, the slot can always be kept. */
     *cover = COVER_NOTHING;
     return atomic_load_explicit(&entry_of(handle, counters, at)->cap, memory_order_acquire) &
            CAP_OBSERVE;
@@ -87,16 +89,16 @@ static bool stays_covered(const slotshare *handle, struct thread *self,
 
 /* After all takes: link the slots. The caller gets the last one. Its word has the number of the
  * others. */
-static void link_slots(const struct segment *segment, const struct taking *taking,
+static void link_slots(const struct segment *segment, const struct acquired_slots *acquired,
                        slotshare_slot *out) {
-    uint32_t last = taking->count - 1;
+    uint32_t last = acquired->count - 1;
     for (uint32_t i = 1; i <= last; i++) {
         /* relaxed: read by the thread that releases the slot, which has the tag from here */
-        atomic_store_explicit(&segment->slots[taking->record[i]].link, taking->record[i - 1] + 1,
-                              memory_order_relaxed);
+        atomic_store_explicit(&segment->slots[acquired->record[i]].link,
+                              acquired->record[i - 1] + 1, memory_order_relaxed);
     }
-    out->record = taking->record[last];
-    out->tag = taking->tag[last] | (uint64_t)last << SLOT_MORE_SHIFT;
+    out->record = acquired->record[last];
+    out->tag = acquired->tag[last] | (uint64_t)last << SLOT_MORE_SHIFT;
     /* release: after the links. Only this thread writes here, because the record is held and its
      * tag is unknown to others. */
     atomic_store_explicit(&segment->slots[out->record].word, out->tag, memory_order_release);
@@ -104,7 +106,7 @@ static void link_slots(const struct segment *segment, const struct taking *takin
 
 /* Count the takes for displays. */
 static void count_takes(slotshare *handle, const slotshare_counters *counters,
-                        const struct taking *taking) {
+                        const struct acquired_slots *acquired) {
     for (uint32_t i = 0; i < counters->count; i++) {
         struct counter *entry = entry_of(handle, counters, i);
         uint32_t count = word_count(atomic_load_explicit(&entry->word, memory_order_relaxed));
@@ -113,7 +115,7 @@ static void count_takes(slotshare *handle, const slotshare_counters *counters,
             atomic_store_explicit(&entry->peak, count, memory_order_relaxed);
         }
         count_one(&entry->takes);
-        if (UNLIKELY(taking->cover[i] == COVER_NOTHING)) {
+        if (UNLIKELY(acquired->cover[i] == COVER_NOTHING)) {
             observe(handle, counters->counter[i].index);
         }
     }
@@ -125,11 +127,12 @@ uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
                         take_weight(handle, counters, at, recipients), self->known);
 }
 
-bool take_has_room(const slotshare *handle, const struct thread *self,
-                   const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
-    return at < slots_of(counters) ? slot_has_room(&handle->segment, counters->counter[at].index,
-                                                   counters->counter[at].generation, self->known)
-                                   : take_rate_pause(handle, self, counters, at, recipients) == 0;
+bool take_counter_admits(const slotshare *handle, const struct thread *self,
+                         const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
+    return at < slots_of(counters)
+               ? slot_is_available(&handle->segment, counters->counter[at].index,
+                                   counters->counter[at].generation, self->known)
+               : take_rate_pause(handle, self, counters, at, recipients) == 0;
 }
 
 uint64_t take_claim_pause(const slotshare *handle, const struct thread *self,
@@ -159,29 +162,31 @@ uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
 /* Take a slot of counter number `at`. If it is a rate, count `weight` starts. */
 static int take_one(const struct segment *segment, struct thread *self,
                     const slotshare_counters *counters, uint32_t at, uint32_t weight, uint64_t now,
-                    struct taking *taking, struct rate_start *start) {
+                    struct acquired_slots *acquired, struct rate_start *start) {
     const uint32_t index = counters->counter[at].index;
     const uint32_t generation = counters->counter[at].generation;
     if (at >= slots_of(counters)) {
-        const int result = rate_take(segment, self->owner, index, generation, weight, now, start);
-        taking->cover[at] = start->cover;
+        const int result =
+            rate_try_acquire(segment, self->owner, index, generation, weight, now, start);
+        acquired->cover[at] = start->cover;
         return result;
     }
     uint32_t record = self->stash[self->stashed - 1];
-    struct taken taken;
+    struct acquire_result taken;
     if (at + 1 == slots_of(counters)) {
         recount_store_names(segment, counters, record);
     } else {
         atomic_store_explicit(&segment->slots[record].limits_gen, LIMITS_GEN_NONE,
                               memory_order_relaxed);
     }
-    int result = slot_try(segment, self->owner, index, generation, record, self->known, &taken);
+    int result =
+        slot_try_acquire(segment, self->owner, index, generation, record, self->known, &taken);
     if (result == SLOTSHARE_OK) {
         self->stashed--;
-        taking->record[at] = record;
-        taking->tag[at] = taken.tag;
-        taking->cover[at] = taken.cover;
-        taking->count++;
+        acquired->record[at] = record;
+        acquired->tag[at] = taken.tag;
+        acquired->cover[at] = taken.cover;
+        acquired->count++;
     }
     return result;
 }
@@ -189,18 +194,18 @@ static int take_one(const struct segment *segment, struct thread *self,
 int take_each(slotshare *handle, struct thread *self, const slotshare_counters *counters,
               struct waiter *waiter, slotshare_slot *out) {
     const struct segment *segment = &handle->segment;
-    struct taking *taking = &waiter->taking;
+    struct acquired_slots *acquired = &waiter->acquired;
     struct rate_start start[SLOTSHARE_LIMITS_MAX];
     const uint32_t slots = slots_of(counters);
     const bool keeps = waiter->keeps > 0;
-    const uint32_t first = taking->count;
+    const uint32_t first = acquired->count;
     if (counters->rates > 0) {
         take_read_clock(self, clock_tick());
     }
     const uint64_t asked = self->known;
     /* Check all counters first, so that a refused caller rarely takes slots that others need. */
     for (uint32_t i = first; !keeps && i < counters->count; i++) {
-        if (!take_has_room(handle, self, counters, i, waiter->recipients)) {
+        if (!take_counter_admits(handle, self, counters, i, waiter->recipients)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
@@ -209,15 +214,15 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
     uint32_t taken = first;
     while (result == SLOTSHARE_OK && taken < counters->count) {
         const uint32_t weight = take_weight(handle, counters, taken, waiter->recipients);
-        result = take_one(segment, self, counters, taken, weight, asked, taking, &start[taken]);
+        result = take_one(segment, self, counters, taken, weight, asked, acquired, &start[taken]);
         taken += result == SLOTSHARE_OK;
     }
     const uint64_t tick = clock_tick();
     uint32_t good = first;
     while (good < taken &&
-           stays_covered(handle, self, counters, good, tick, &taking->cover[good])) {
+           stays_covered(handle, self, counters, good, tick, &acquired->cover[good])) {
         if (good < slots) {
-            atomic_store_explicit(&segment->slots[taking->record[good]].since, tick,
+            atomic_store_explicit(&segment->slots[acquired->record[good]].since, tick,
                                   memory_order_relaxed);
         }
         good++;
@@ -234,10 +239,10 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
             }
         }
         if (slots > 0) {
-            link_slots(segment, taking, out);
+            link_slots(segment, acquired, out);
         }
-        count_takes(handle, counters, taking);
-        taking->count = 0;
+        count_takes(handle, counters, acquired);
+        acquired->count = 0;
         return SLOTSHARE_OK;
     }
     while (taken > slots) {
@@ -245,7 +250,7 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
         rate_undo(segment, self->owner, counters->counter[taken].index, &start[taken]);
     }
     if (result == SLOTSHARE_OK || result == SLOTSHARE_FULL) { /* take_try() undoes the rest */
-        take_give_back(handle, self, taking, good < waiter->keeps ? good : waiter->keeps);
+        take_release(handle, self, acquired, good < waiter->keeps ? good : waiter->keeps);
     }
     return result == SLOTSHARE_OK ? take_each(handle, self, counters, waiter, out) : result;
 }
@@ -262,7 +267,7 @@ int take_stale_limits_result(const slotshare *handle, const slotshare_counters *
     return limits_are_current(handle, counters) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
 }
 
-COLD int take_withdraw(slotshare *handle, slotshare_slot slot) {
+COLD int take_undo(slotshare *handle, slotshare_slot slot) {
     int result = slotshare_release(handle, slot);
     return result == SLOTSHARE_OK ? SLOTSHARE_ESTALE : result;
 }
@@ -284,7 +289,7 @@ bool take_have_records(slotshare *handle, struct thread *self, uint32_t count) {
     return true;
 }
 
-bool take_may_have_room(const slotshare *handle, const struct counter *counter) {
+bool take_may_admit(const slotshare *handle, const struct counter *counter) {
     if (counter_is_rate(&handle->segment, counter)) {
         return false;
     }

@@ -16,7 +16,7 @@ enum { TAKE_TRIES = 1000 };   /* to find counters that do not change meanwhile *
 enum { REAP_EVERY_MS = 100 }; /* for all processes of the host together */
 
 /** Slots taken of the first `count` counters of a connection. */
-struct taking {
+struct acquired_slots {
     uint32_t count;
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     uint64_t tag[SLOTSHARE_COUNTERS_MAX];
@@ -32,7 +32,7 @@ struct waiter {
     bool patient;             /* it will wait if it is refused */
     bool woken;               /* a free slot is claimed for it */
     bool slept;               /* at this counter */
-    uint32_t seen;            /* there, from wait_ask() */
+    uint32_t seen;            /* there, from wait_register() */
     struct wait_turn turn;    /* there */
     uint32_t in_vain;         /* moves after a sleep, since its last reservation */
     bool has_lost;            /* there have been enough of those for a reservation */
@@ -43,7 +43,7 @@ struct waiter {
     uint32_t keeps_rate;      /* the rate limit whose room it claims until then, + 1; 0: none */
     uint32_t lapsed;          /* reservations that have run out */
     struct rate_claim *claim; /* of its thread, or of its requests in a queue */
-    struct taking taking;
+    struct acquired_slots acquired;
 };
 
 /** Return how many of the counters have slots. The others, at the end, are rates. */
@@ -67,11 +67,11 @@ static inline struct counter *entry_of(const slotshare *handle, const slotshare_
 /** Read CLOCK_BOOTTIME into self->known, at this tick of the coarse clock. */
 COLD void take_read_clock(struct thread *self, uint64_t tick);
 
-/** Is this host's session valid? Call it after the take, see slot_try(). It reads CLOCK_BOOTTIME
- * only when the coarse clock, which is five times cheaper, has changed. So it notices within a tick
- * that the host was suspended. */
+/** Is this host's session valid? Call it after the take, see slot_try_acquire(). It reads
+ * CLOCK_BOOTTIME only when the coarse clock, which is five times cheaper, has changed. So it
+ * notices within a tick that the host was suspended. */
 static inline bool session_valid(const slotshare *handle, struct thread *self, uint64_t tick) {
-    /* acquire: as in slot_try() */
+    /* acquire: as in slot_try_acquire() */
     uint64_t end = atomic_load_explicit(&handle->segment.header->session_end, memory_order_acquire);
     if (UNLIKELY(tick != self->session_tick)) {
         take_read_clock(self, tick);
@@ -96,15 +96,16 @@ uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters
 bool take_reap(slotshare *handle);
 
 /** Release all but the first `keep` slots, the last one first. */
-void take_give_back(slotshare *handle, struct thread *self, struct taking *taking, uint32_t keep);
+void take_release(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
+                  uint32_t keep);
 
 /** Return the milliseconds until a rate has room, as seen from the last try: rate_wait_ms(). */
 uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
                          const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
 /** Return whether the counter has room for one more connection or message. */
-bool take_has_room(const slotshare *handle, const struct thread *self,
-                   const slotshare_counters *counters, uint32_t at, uint32_t recipients);
+bool take_counter_admits(const slotshare *handle, const struct thread *self,
+                         const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
 /** Return the milliseconds for which the caller must leave the room of a rate limit to a message
  * that has claimed it. A claim above this node's share blocks nobody. */
@@ -119,7 +120,7 @@ uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
 
 /** Return a reason to try again, not to take, so its reads are relaxed. No process releases the
  * slots of a rate. */
-bool take_may_have_room(const slotshare *handle, const struct counter *counter);
+bool take_may_admit(const slotshare *handle, const struct counter *counter);
 
 /** Are there this many free slot records on the stash? Otherwise get more. If processes have all,
  * reclaim those of dead ones. If that is not enough, let the table grow. */
@@ -137,4 +138,4 @@ int take_stale_limits_result(const slotshare *handle, const slotshare_counters *
 
 /** Undo a take, because the limits have changed since the check of the limits generation, and other
  * counters may count this connection now. */
-COLD int take_withdraw(slotshare *handle, slotshare_slot slot);
+COLD int take_undo(slotshare *handle, slotshare_slot slot);

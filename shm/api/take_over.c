@@ -85,7 +85,7 @@ static void release_rest(slotshare *handle, const bool *is_wanted, uint32_t reco
         }
         /* acquire: as for a reaper, the slot's counter was stored before its word */
         const uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
-        if (slot_give(segment, handle->leader, i, word, &counter) == SLOTSHARE_OK) {
+        if (slot_release(segment, handle->leader, i, word, &counter) == SLOTSHARE_OK) {
             wait_wake_one(segment, counter);
         }
         handle_slot_free_shared(handle, i);

@@ -21,7 +21,7 @@ static void leave_counter(slotshare *handle, const slotshare_counters *counters,
                           struct waiter *waiter) {
     struct counter *entry = entry_of(handle, counters, waiter->at);
     if (waiter->at < slots_of(counters)) { /* no release wakes the waiters of a rate limit */
-        wait_leave(&handle->segment, entry, waiter->seen, take_may_have_room(handle, entry));
+        wait_leave(&handle->segment, entry, waiter->seen, take_may_admit(handle, entry));
     }
     waiter->turn = (struct wait_turn){0};
     waiter->slept = false;
@@ -30,7 +30,7 @@ static void leave_counter(slotshare *handle, const slotshare_counters *counters,
 void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                   struct waiter *waiter) {
     leave_counter(handle, counters, waiter);
-    take_give_back(handle, self, &waiter->taking, 0);
+    take_release(handle, self, &waiter->acquired, 0);
     if (waiter->patient && counters->rates > 0) {
         rate_claim_withdraw(waiter->claim);
     }
@@ -49,7 +49,7 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
     waiter->has_lost = waiter->has_lost || waiter->in_vain >= IN_VAIN;
     if (waiter->keeps_until == 0 &&
         (waiter->in_vain >= IN_VAIN || claims ||
-         waiter_goes_first(handle, counters, waiter, waiter->refused))) {
+         waiter_has_priority(handle, counters, waiter, waiter->refused))) {
         waiter->keeps_until = clock_boot() + ((uint64_t)KEEP_MS << waiter->lapsed);
     }
     const bool keeps_rate =
@@ -62,15 +62,15 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
     }
     waiter->keeps_rate = keeps_rate ? waiter->at + 1 : 0;
     if (first_word(entry) != 0) {
-        first_withdraw(entry, waiter_goes_first(handle, counters, waiter, waiter->at),
+        first_withdraw(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
                        turns_count_first(segment, from) > 0);
     }
     leave_counter(handle, counters, waiter);
-    if (turn != first_turn(entry) && take_may_have_room(handle, entry)) {
+    if (turn != first_turn(entry) && take_may_admit(handle, entry)) {
         wait_wake_all(segment, entry); /* the others were passed over for this caller */
     }
     waiter->at = waiter->refused;
-    take_refused(handle, self, counters, waiter, waiter->at);
+    take_note_refusal(handle, self, counters, waiter, waiter->at);
 }
 
 /* Decide what the waiter reserves from now on, and release the rest. */
@@ -92,9 +92,9 @@ static void review_reserved(slotshare *handle, struct thread *self,
     }
     const bool keeps =
         waiter->keeps_until != 0 && waiter->at > 0 && waiter->at < slots_of(counters) &&
-        should_reserve_slots(&handle->segment, counters, waiter->at, waiter->taking.count);
+        should_reserve_slots(&handle->segment, counters, waiter->at, waiter->acquired.count);
     waiter->keeps = keeps ? waiter->at : 0;
-    take_give_back(handle, self, &waiter->taking, waiter->keeps);
+    take_release(handle, self, &waiter->acquired, waiter->keeps);
 }
 
 int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
@@ -144,7 +144,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         struct counter *entry = entry_of(handle, counters, waiter->at);
         atomic_store_explicit(&owner->waiting, counters->counter[waiter->at].index + 1,
                               memory_order_relaxed);
-        uint32_t value = wait_ask(entry, WAIT_SLEEPERS);
+        uint32_t value = wait_register(entry, WAIT_SLEEPERS);
         bool woken = waiter->woken && waiter->slept; /* at this counter */
         waiter->seen = woken ? waiter->seen : value;
         bool moved;
@@ -161,7 +161,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         }
         const uint64_t pause = waiter_pause(handle, self, counters, waiter);
         self->pass.binding =
-            binding + (waiter_goes_first(handle, counters, waiter, waiter->at) ? TURNS_FIRST : 0);
+            binding + (waiter_has_priority(handle, counters, waiter, waiter->at) ? TURNS_FIRST : 0);
         waiter->woken =
             wait_sleep(entry, &value, &self->pass, &waiter->turn, left < pause ? left : pause);
         waiter->seen = value;

@@ -91,8 +91,9 @@ bool control_pin(struct control *control, uint32_t index, const char *name) {
     /* seq_cst: before the touch, so that a process that retires it finds another word: capacity.c
      */
     atomic_store_explicit(&counter->pinned, 1, memory_order_seq_cst);
-    if (slot_touch(segment, control->me, counter) == COUNT_RETIRED || !counter_is_live(counter) ||
-        counter_name(segment, index, control->name) < 0 || strcmp(control->name, name) != 0) {
+    if (slot_invalidate_acquires(segment, control->me, counter) == COUNT_RETIRED ||
+        !counter_is_live(counter) || counter_name(segment, index, control->name) < 0 ||
+        strcmp(control->name, name) != 0) {
         control_unpin(control, index);
         return false;
     }
@@ -246,7 +247,7 @@ static int32_t in_use_now(const struct segment *segment, struct counter *counter
     int32_t in_use = counter_in_use(segment, counter);
     if (in_use > 0 && (uint32_t)in_use > counter_enforced_share(counter, cap) &&
         !counter_is_rate(segment, counter)) {
-        wait_ask(counter, WAIT_BRIDGE);
+        wait_register(counter, WAIT_BRIDGE);
         in_use = counter_in_use(segment, counter);
     }
     return in_use;
@@ -307,7 +308,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->cap, &before, after,
                                                     memory_order_release, memory_order_relaxed));
-    uint32_t count = slot_touch(segment, control->me, counter);
+    uint32_t count = slot_invalidate_acquires(segment, control->me, counter);
     atomic_store_explicit(&counter->grant, grant, memory_order_release);
     excess_lowered(segment, counter, counter_enforced_share(counter, before), after);
     if (cap_share(after) > cap_share(before)) {

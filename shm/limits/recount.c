@@ -255,7 +255,7 @@ static bool store(const struct pass *pass, uint32_t index, uint32_t count) {
                                                     carried_over_make(pass->number, count),
                                                     memory_order_release, memory_order_relaxed));
     if (count > carried_over_count(before)) {
-        uint32_t held = slot_touch(pass->segment, pass->me, counter);
+        uint32_t held = slot_invalidate_acquires(pass->segment, pass->me, counter);
         excess_grown(counter, held + carried_over_count(before), held + count);
     }
     return count < carried_over_count(before);

@@ -13,8 +13,9 @@
  *   without the tag sees the proof, or what replaced it (see rule 4 of slot.h).
  * - ack: set (acq_rel) before its proof is replaced (release). A thread that reads, with acquire,
  *   that the proof is gone sees the ack.
- * - cap: stored with release before slot_touch(). A take reads the word (acquire), then the cap. If
- *   it read the word from before the touch, its CAS fails. Otherwise it sees the new cap.
+ * - cap: stored with release before slot_invalidate_acquires(). A take reads the word (acquire),
+ *   then the cap. If it read the word from before the touch, its CAS fails. Otherwise it sees the
+ *   new cap.
  * - the CAS of a take is seq_cst because the limits generation is read after it (caps.h). That of a
  *   release is seq_cst because a waiter's flag is read after it (wait.h).
  * - a slot's word: HELD is stored with release after the CAS. Other processes read it only for
@@ -116,8 +117,8 @@ static inline bool admits(const struct segment *segment, const struct counter *c
     return true;
 }
 
-bool slot_has_room(const struct segment *segment, uint32_t index, uint32_t generation,
-                   uint64_t known) {
+bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t generation,
+                       uint64_t known) {
     const struct counter *counter = &segment->counters[index];
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
@@ -128,8 +129,9 @@ bool slot_has_room(const struct segment *segment, uint32_t index, uint32_t gener
                   &cover);
 }
 
-int slot_try(const struct segment *segment, uint32_t me, uint32_t index, uint32_t generation,
-             uint32_t slot, uint64_t known, struct taken *out) {
+int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
+                     uint32_t generation, uint32_t slot, uint64_t known,
+                     struct acquire_result *out) {
     struct counter *counter = &segment->counters[index];
     struct owner *self = &segment->owners[me];
     struct slot *record = &segment->slots[slot];
@@ -149,7 +151,7 @@ int slot_try(const struct segment *segment, uint32_t me, uint32_t index, uint32_
         }
         keep_proof(segment, me, word, index);
         atomic_store_explicit(&record->counter, index, memory_order_relaxed);
-        uint32_t seq = announce_start(self, slot, ANNOUNCE_TAKE);
+        uint32_t seq = announce_start(self, slot, ANNOUNCE_ACQUIRE);
         uint64_t held = slot_make(me, seq, SLOT_HELD);
         out->before = word;
         if (LIKELY(atomic_compare_exchange_strong_explicit(
@@ -181,10 +183,10 @@ int slot_find_all(const struct segment *segment, slotshare_slot slot,
                                         : SLOTSHARE_EDAMAGED;
 }
 
-/* Lower the count with the tag {me, seq}, and free the slot, which is GIVING.
+/* Lower the count with the tag {me, seq}, and free the slot, which is RELEASING.
  * @return SLOTSHARE_OK; SLOTSHARE_EDAMAGED: the count was not positive. */
-static int finish_give(const struct segment *segment, uint32_t me, uint32_t seq,
-                       struct slot *record, struct counter **out) {
+static int finish_release(const struct segment *segment, uint32_t me, uint32_t seq,
+                          struct slot *record, struct counter **out) {
     struct counter *counter = *out = counter_of(segment, record);
     int result = SLOTSHARE_EDAMAGED;
     uint64_t word =
@@ -202,23 +204,23 @@ static int finish_give(const struct segment *segment, uint32_t me, uint32_t seq,
     return result;
 }
 
-int slot_give(const struct segment *segment, uint32_t me, uint32_t slot, uint64_t tag,
-              struct counter **counter) {
+int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint64_t tag,
+                 struct counter **counter) {
     struct slot *record = &segment->slots[slot];
     if (slot_state(tag) != SLOT_HELD ||
         atomic_load_explicit(&record->word, memory_order_acquire) != tag) {
         return SLOTSHARE_ESTALE;
     }
-    uint32_t seq = announce_start(&segment->owners[me], slot, ANNOUNCE_GIVE);
+    uint32_t seq = announce_start(&segment->owners[me], slot, ANNOUNCE_RELEASE);
     /* acq_rel: the winner sees the counter's index, which the take stored before HELD. Recovery
      * sees the announcement that this word names. */
     if (!atomic_compare_exchange_strong_explicit(&record->word, &tag,
-                                                 slot_make(me, seq, SLOT_GIVING),
+                                                 slot_make(me, seq, SLOT_RELEASING),
                                                  memory_order_acq_rel, memory_order_relaxed)) {
         announce_end(&segment->owners[me], seq);
         return SLOTSHARE_ESTALE;
     }
-    return finish_give(segment, me, seq, record, counter);
+    return finish_release(segment, me, seq, record, counter);
 }
 
 uint64_t slot_replace(const struct segment *segment, uint32_t me, struct counter *counter,
@@ -233,7 +235,8 @@ uint64_t slot_replace(const struct segment *segment, uint32_t me, struct counter
                : 0;
 }
 
-uint32_t slot_touch(const struct segment *segment, uint32_t me, struct counter *counter) {
+uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
+                                  struct counter *counter) {
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);
@@ -264,8 +267,8 @@ static bool happened(const struct segment *segment, uint32_t victim, uint32_t se
     return proven(segment, victim, seq);
 }
 
-static void recover_take(const struct segment *segment, uint32_t victim, uint32_t seq,
-                         struct slot *record) {
+static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,
+                            struct slot *record) {
     struct owner *self = &segment->owners[victim];
     uint64_t held = slot_make(victim, seq, SLOT_HELD);
     struct counter *counter = counter_of(segment, record);
@@ -276,28 +279,28 @@ static void recover_take(const struct segment *segment, uint32_t victim, uint32_
     announce_end(self, seq);
 }
 
-static void recover_give(const struct segment *segment, uint32_t victim, uint32_t seq,
-                         uint32_t slot, struct slot *record) {
+static void recover_release(const struct segment *segment, uint32_t victim, uint32_t seq,
+                            uint32_t slot, struct slot *record) {
     struct owner *self = &segment->owners[victim];
     uint64_t word = atomic_load_explicit(&record->word, memory_order_acquire);
     struct counter *counter = counter_of(segment, record);
-    if (slot_state(word) != SLOT_GIVING || slot_owner(word) != victim) {
+    if (slot_state(word) != SLOT_RELEASING || slot_owner(word) != victim) {
         announce_end(self, seq); /* it had not begun, or was complete */
         return;
     }
-    /* GIVING under an older seq: an earlier recovery found that operation not done, announced the
-     * next one, and died before it could write that into the slot. So the announced one is not done
-     * either. */
+    /* RELEASING under an older seq: an earlier recovery found that operation not done, announced
+     * the next one, and died before it could write that into the slot. So the announced one is not
+     * done either. */
     if (slot_seq(word) == seq && counter != NULL && happened(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, slot_make(victim, seq, SLOT_FREE),
                               memory_order_release);
         announce_end(self, seq);
         return;
     }
-    uint32_t next = announce_start(self, slot, ANNOUNCE_GIVE);
-    atomic_store_explicit(&record->word, slot_make(victim, next, SLOT_GIVING),
+    uint32_t next = announce_start(self, slot, ANNOUNCE_RELEASE);
+    atomic_store_explicit(&record->word, slot_make(victim, next, SLOT_RELEASING),
                           memory_order_release);
-    (void)finish_give(segment, victim, next, record, &counter);
+    (void)finish_release(segment, victim, next, record, &counter);
 }
 
 void slot_recover(const struct segment *segment, uint32_t victim) {
@@ -313,9 +316,9 @@ void slot_recover(const struct segment *segment, uint32_t victim) {
     }
     if (record == NULL) {
         announce_end(self, seq); /* damaged */
-    } else if (announce_what(announce) == ANNOUNCE_TAKE) {
-        recover_take(segment, victim, seq, record);
+    } else if (announce_what(announce) == ANNOUNCE_ACQUIRE) {
+        recover_acquire(segment, victim, seq, record);
     } else {
-        recover_give(segment, victim, seq, announce_slot(announce), record);
+        recover_release(segment, victim, seq, announce_slot(announce), record);
     }
 }

@@ -20,8 +20,8 @@
  *     except the counter's own.)
  *  2. After a take, set the slot's word to HELD {owner, seq}. From then on the slot itself is the
  *     proof. Then set the announcement to IDLE, and only then return the slot. So the slot cannot
- *     be released while the announcement still says TAKE.
- *  3. To release, first change the slot from HELD to GIVING {owner, seq} by compare-and-swap. If
+ *     be released while the announcement still says ACQUIRE.
+ *  3. To release, first change the slot from HELD to RELEASING {owner, seq} by compare-and-swap. If
  *     two threads release the same slot, one of them wins, and the slot names its announcement.
  *  4. Recovery reads the counter's word first, then the proofs, then the announcement's ack. In
  *     another order, the evidence could move from a place that is still to be read to one that was
@@ -30,24 +30,25 @@
  *     of the recovering process is recovered in the same way.
  *  6. Never reset seq, even when a record gets a new owner. So a tag repeats only after SEQ_MAX
  *     operations.
- *  7. After lowering a share or raising counter.carried_over, replace the tag (slot_touch). So a
- *     take that has read the old value fails. (Changed limits advance the limits generation
- *     instead: caps.h.)
+ *  7. After lowering a share or raising counter.carried_over, replace the tag
+ *     (slot_invalidate_acquires). So a take that has read the old value fails. (Changed limits
+ *     advance the limits generation instead: caps.h.)
  */
 #include "shm/segment/segment.h"
 
 /** Why a take was allowed. */
 enum slot_cover {
     COVER_RESERVE = 0,
-    COVER_LENT,     /* valid only in a session: check the clock after the take, see slot_try() */
+    COVER_LENT, /* valid only in a session: check the clock after the take, see slot_try_acquire()
+                 */
     COVER_REGAINED, /* valid only without a session, when the reserve is whole again: check again */
     COVER_NOTHING,  /* above the limit, which is only observed */
 };
 
-/** The result of slot_try(). */
-struct taken {
+/** The result of slot_try_acquire(). */
+struct acquire_result {
     uint64_t before; /* the counter's word before the take */
-    uint64_t tag;    /* the slot's word, for slot_give() */
+    uint64_t tag;    /* the slot's word, for slot_release() */
     enum slot_cover cover;
 };
 
@@ -58,8 +59,8 @@ struct taken {
  * A take up to the share and the reserve, whichever is less, is always allowed. A take above the
  * reserve is valid only while this host has a session, and one above the share only long after the
  * session (segment_sessionless_share()). The caller must check the clock after the take, and undo
- * it (slot_give()) if this condition is not met. A check before the take is not enough, because the
- * thread can sleep between the two. But if `known` is after the end of the session, the take is
+ * it (slot_release()) if this condition is not met. A check before the take is not enough, because
+ * the thread can sleep between the two. But if `known` is after the end of the session, the take is
  * refused at once, so that an expired share does not change the count each time.
  *
  * If the limit is only observed, the take succeeds in any case, with COVER_NOTHING. Records and
@@ -71,13 +72,14 @@ struct taken {
  * @param known       a CLOCK_BOOTTIME in ms that has passed
  * @return SLOTSHARE_OK: *out is set; SLOTSHARE_FULL; SLOTSHARE_ESTALE: the counter was retired.
  */
-int slot_try(const struct segment *segment, uint32_t me, uint32_t index, uint32_t generation,
-             uint32_t slot, uint64_t known, struct taken *out);
+int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
+                     uint32_t generation, uint32_t slot, uint64_t known,
+                     struct acquire_result *out);
 
-/** Return whether slot_try() would succeed now, or fail for another reason than SLOTSHARE_FULL.
- * Changes nothing. */
-bool slot_has_room(const struct segment *segment, uint32_t index, uint32_t generation,
-                   uint64_t known);
+/** Return whether slot_try_acquire() would succeed now, or fail for another reason than
+ * SLOTSHARE_FULL. Changes nothing. */
+bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t generation,
+                       uint64_t known);
 
 /** Return whether the take that returned the slot still holds it. */
 static inline bool slot_is_held(const struct segment *segment, slotshare_slot slot) {
@@ -98,17 +100,18 @@ int slot_find_all(const struct segment *segment, slotshare_slot slot,
 /**
  * Release a slot, and lower the count of its counter by one.
  *
- * @param tag       from slot_try()
+ * @param tag       from slot_try_acquire()
  * @param counter   set to the counter, on SLOTSHARE_OK
  * @return SLOTSHARE_OK; SLOTSHARE_ESTALE: not held under this tag; SLOTSHARE_EDAMAGED.
  */
-int slot_give(const struct segment *segment, uint32_t me, uint32_t slot, uint64_t tag,
-              struct counter **counter);
+int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint64_t tag,
+                 struct counter **counter);
 
 /** Replace the tag of a counter and keep its count, so that takes fail which have read the old
  * word.
  * @return the count at that moment. */
-uint32_t slot_touch(const struct segment *segment, uint32_t me, struct counter *counter);
+uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
+                                  struct counter *counter);
 
 /**
  * Replace the word of a counter, if it is still `word`, by another count and the caller's tag.

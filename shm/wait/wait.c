@@ -38,7 +38,7 @@ static uint32_t round_of(uint32_t value) {
     return value / ROUND % ROUNDS;
 }
 
-bool wait_gave_back(uint32_t before, uint32_t now) {
+bool wait_saw_release(uint32_t before, uint32_t now) {
     return (int32_t)((now | (STEP - 1)) - (before | (STEP - 1))) > 0;
 }
 
@@ -65,7 +65,7 @@ static struct timespec to_timespec(uint64_t quarters) {
                              .tv_nsec = (long)(quarters % SECOND) * 1000000 / QUARTERS};
 }
 
-uint32_t wait_ask(struct counter *counter, uint32_t bit) {
+uint32_t wait_register(struct counter *counter, uint32_t bit) {
     uint32_t value = atomic_fetch_or_explicit(&counter->wait, bit, memory_order_seq_cst) | bit;
     /* The caller now reads the count, with acquire. That load must not come before this fence. */
     atomic_thread_fence(memory_order_seq_cst);
@@ -75,7 +75,7 @@ uint32_t wait_ask(struct counter *counter, uint32_t bit) {
 void wait_clear_next(struct counter *counter, uint32_t since) {
     /* relaxed: only an order among those that wait */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_relaxed);
-    while (!wait_gave_back(since, value) &&
+    while (!wait_saw_release(since, value) &&
            !atomic_compare_exchange_weak_explicit(&counter->wait, &value,
                                                   value & ~(uint32_t)WAIT_NEXT,
                                                   memory_order_relaxed, memory_order_relaxed)) {
@@ -198,7 +198,7 @@ static void wake_waiter(const struct segment *segment, struct counter *counter, 
         value = clear_bits(counter, WAIT_SLEEPERS, 0);
     }
     if (turn != FIRST_ANYBODY) { /* it is for a queue, or for a caller that only tries */
-        (void)wait_ask(counter, WAIT_SLEEPERS); /* for those that sleep on */
+        (void)wait_register(counter, WAIT_SLEEPERS); /* for those that sleep on */
     }
 }
 
@@ -225,7 +225,8 @@ COLD void wait_wake_slow(const struct segment *segment, struct counter *counter)
 }
 
 void wait_wake_all(const struct segment *segment, struct counter *counter) {
-    /* With the fence in wait_ask(): a waiter whose bit is not visible yet sees why it is woken. */
+    /* With the fence in wait_register(): a waiter whose bit is not visible yet sees why it is
+     * woken. */
     atomic_thread_fence(memory_order_seq_cst);
     /* A waiter can sleep while the bit is clear: an earlier waiter was woken and will set the bit
      * again, or was killed. So wake sleepers without reading the bit. */
@@ -236,7 +237,7 @@ void wait_wake_all(const struct segment *segment, struct counter *counter) {
 
 void wait_wake_everybody(const struct segment *segment) {
     queues_ring(segment->header);
-    /* With the fence in wait_ask(): an owner whose `waiting` is not visible yet sees the new
+    /* With the fence in wait_register(): an owner whose `waiting` is not visible yet sees the new
      * caps. */
     atomic_thread_fence(memory_order_seq_cst);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
@@ -263,7 +264,7 @@ void wait_claim(struct counter *counter) {
 void wait_leave(const struct segment *segment, struct counter *counter, uint32_t value, bool room) {
     /* seq_cst: after the take, see wait.h */
     uint32_t now = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
-    if (wait_gave_back(value, now)) {
+    if (wait_saw_release(value, now)) {
         return;
     }
     if (room && now & WAIT_SLEEPERS) {
@@ -304,7 +305,7 @@ bool wait_pass(const struct counter *counter, struct wait_pass *last) {
     return true;
 }
 
-void wait_expect(struct counter *counter, struct wait_pass *last) {
+void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
     enum { LONGEST = 4000 * QUARTERS };
     /* relaxed, here and below: affects only the order of callers */
     if (!(atomic_load_explicit(&counter->wait, memory_order_relaxed) & WAIT_SLEEPERS)) {
@@ -355,7 +356,7 @@ bool doorbell_sleep(struct header *header, int timeout_ms) {
         (void)futex(&header->doorbell, FUTEX_WAIT, 0, timeout_ms < 0 ? NULL : &timeout, 0);
     }
     const bool rang = atomic_exchange_explicit(&header->doorbell, 0, memory_order_acq_rel) == 1;
-    /* With the fence in take_request_slots(): either the bridge sees the bit of a counter that is
+    /* With the fence in take_request_share(): either the bridge sees the bit of a counter that is
      * wanted, or the worker sees that it must ring again. */
     atomic_thread_fence(memory_order_seq_cst);
     return rang;

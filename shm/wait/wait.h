@@ -24,8 +24,8 @@
  *  - A caller that only tries, without waiting, would then never find a free slot. So it can take a
  *    claimed one, once in each round (wait_pass()).
  *  - Such a caller rarely tries at the moment when a slot is free. So it announces when it will try
- *    again (wait_expect()). A waiter that is woken shortly before leaves the slot free until then,
- *    unless another release is expected earlier.
+ *    again (wait_announce_retry()). A waiter that is woken shortly before leaves the slot free
+ *    until then, unless another release is expected earlier.
  *  - The thread of a queue loses most races against a waiter that is woken for the same slot. So
  *    when a request has waited for a whole round, the queue sets WAIT_NEXT. The next release then
  *    wakes no waiter, and claims the slot for the queue.
@@ -39,9 +39,9 @@ enum { WAIT_ALL = WAIT_SLEEPERS | WAIT_QUEUES | WAIT_BRIDGE };
  * Request a wake-up at the next release. Read the counter after it, and then sleep.
  * @param bit  WAIT_SLEEPERS: of this thread, by wait_sleep(); WAIT_QUEUES: of this process's queue;
  *             WAIT_BRIDGE: of the bridge; WAIT_NEXT: also claim the slot for this queue
- * @return the value for wait_sleep(), wait_gave_back() and wait_leave()
+ * @return the value for wait_sleep(), wait_saw_release() and wait_leave()
  */
-uint32_t wait_ask(struct counter *counter, uint32_t bit);
+uint32_t wait_register(struct counter *counter, uint32_t bit);
 
 /** The last turn and the last tries of a thread. */
 struct wait_pass {
@@ -63,7 +63,7 @@ struct wait_turn {
 
 /**
  * Sleep until woken, or for timeout_ms. Return at once if the value has changed.
- * @param value  from wait_ask(); updated when a release has changed it
+ * @param value  from wait_register(); updated when a release has changed it
  * @param last   of this thread
  * @param turn   zero at first; pass the same variable until the wait ends, to keep the turn
  * @return true: a release has woken the caller, and has claimed the slot for it
@@ -74,14 +74,14 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
 /** Record that a thread has waited and has its slot. */
 void wait_served(const struct counter *counter, struct wait_pass *last);
 
-/** Withdraw WAIT_NEXT, unless a slot was released since. since: from wait_ask() */
+/** Withdraw WAIT_NEXT, unless a slot was released since. since: from wait_register() */
 void wait_clear_next(struct counter *counter, uint32_t since);
 
 /** Return the current round of this counter. */
 uint32_t wait_round(const struct counter *counter);
 
-/** Return whether a slot was released between two values of wait_ask(). */
-bool wait_gave_back(uint32_t before, uint32_t now);
+/** Return whether a slot was released between two values of wait_register(). */
+bool wait_saw_release(uint32_t before, uint32_t now);
 
 /** Wake all waiters of this counter. */
 void wait_wake_all(const struct segment *segment, struct counter *counter);
@@ -121,7 +121,7 @@ bool wait_pass(const struct counter *counter, struct wait_pass *last);
 
 /** After a refusal of a thread that only tries: if there are waiters, announce when it will
  * probably try again. */
-void wait_expect(struct counter *counter, struct wait_pass *last);
+void wait_announce_retry(struct counter *counter, struct wait_pass *last);
 
 /** Wake, or sleep on, the futex that the threads of all queues on this host share. */
 void queues_ring(struct header *header);

@@ -37,10 +37,10 @@ static void detach(uint32_t me) {
 }
 
 static void take_in_new_chunk(uint32_t me) {
-    struct taken taken;
+    struct acquire_result taken;
     got[me] = handle_slot_slow(&process[me], world_thread(me));
     second = got[me] != UINT32_MAX &&
-             slot_try(SEGMENT, me, 0, GENERATION, got[me], 0, &taken) == SLOTSHARE_OK;
+             slot_try_acquire(SEGMENT, me, 0, GENERATION, got[me], 0, &taken) == SLOTSHARE_OK;
 }
 
 /* A process closes its handle with a slot in use, and another needs its chunk. The late release

@@ -99,7 +99,7 @@ static void take_both(uint32_t me) {
 /* The victim dies at any point, while another worker overwrites its tag and the proof of it.
  * Exactly the victim's slot comes back. */
 static void kill_during(actor victim) {
-    (void)slot_touch(SEGMENT, 1, &entries[1]);
+    (void)slot_invalidate_acquires(SEGMENT, 1, &entries[1]);
     world_run_and_kill(victim, take_both);
     assert(has[2][0] && has[2][1] && count(0) == 1 && count(1) == 1);
     assert(slot_state(READ(slots[0].word)) == SLOT_FREE);
@@ -124,7 +124,8 @@ static struct rate_start starts[1 + PROCESSES];
 static uint32_t weight = 1;
 
 static void start(uint32_t me) {
-    has[me][0] = rate_take(SEGMENT, me, 0, GENERATION, weight, NOW, &starts[me]) == SLOTSHARE_OK;
+    has[me][0] =
+        rate_try_acquire(SEGMENT, me, 0, GENERATION, weight, NOW, &starts[me]) == SLOTSHARE_OK;
 }
 
 static void start_and_mark(uint32_t me) {

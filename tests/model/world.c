@@ -94,14 +94,16 @@ struct thread *world_thread(uint32_t me) {
 }
 
 uint64_t world_take(uint32_t me, uint32_t index, uint32_t slot) {
-    struct taken taken;
-    const int result = slot_try(SEGMENT, me, index, GENERATION, record_of(me, slot), 0, &taken);
+    struct acquire_result taken;
+    const int result =
+        slot_try_acquire(SEGMENT, me, index, GENERATION, record_of(me, slot), 0, &taken);
     return result == SLOTSHARE_OK ? taken.tag : 0;
 }
 
 bool world_give(uint32_t me, uint32_t slot, uint64_t tag) {
     struct counter *counter;
-    return slot_give(SEGMENT, me, record_of(slot_owner(tag), slot), tag, &counter) == SLOTSHARE_OK;
+    return slot_release(SEGMENT, me, record_of(slot_owner(tag), slot), tag, &counter) ==
+           SLOTSHARE_OK;
 }
 
 int world_acquire(uint32_t me, slotshare_slot *slot, int timeout_ms) {

@@ -209,13 +209,14 @@ PLACE_TEST(threads_of_one_process_wait_apart, limits) {
 /* Waiters try again ten times per second by themselves, but not this one. */
 static void *sleep_long(void *arg) {
     struct counter *counter = arg;
-    uint32_t value = wait_ask(counter, WAIT_SLEEPERS);
+    uint32_t value = wait_register(counter, WAIT_SLEEPERS);
     if (word_count(atomic_load(&counter->word)) == 1) {
         const struct wait_pass last = {0};
         struct wait_turn turn = {0};
         (void)wait_sleep(counter, &value, &last, &turn, 1000000);
     }
-    wait_leave(NULL, counter, wait_ask(counter, WAIT_SLEEPERS), false); /* ends the claim for it */
+    wait_leave(NULL, counter, wait_register(counter, WAIT_SLEEPERS),
+               false); /* ends the claim for it */
     return NULL;
 }
 

@@ -104,7 +104,7 @@ static void taking_point(struct world *world, const struct op *op, int i, int j)
     point_end(world);
 }
 
-static void taking(struct world *world, const char *name) {
+static void acquired(struct world *world, const char *name) {
     const struct op *op = op_find(name);
     taking_point(world, op, -1, -1);
     unsigned count = world->victim_track.count;
@@ -144,8 +144,8 @@ void mode_bridge(struct world *world) {
     for (unsigned k = 0; world->next_conf != NULL && k < sizeof names / sizeof names[0]; k++) {
         every_change(world, names[k], 3, bridge_point);
     }
-    taking(world, "share");
-    taking(world, "publish");
+    acquired(world, "share");
+    acquired(world, "publish");
     conf_free(world->next_conf);
     world->next_conf = NULL;
 }

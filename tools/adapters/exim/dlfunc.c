@@ -107,7 +107,7 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
         const size_t length = strcspn(hosts, blanks);
         if (length < sizeof host) {
             (void)snprintf(host, sizeof host, "%.*s", (int)length, hosts);
-            hold = refuse(&settings, slot_look(&settings, &connection, 1));
+            hold = refuse(&settings, slot_peek(&settings, &connection, 1));
         }
         hosts += length;
     } while (hold && hosts[strspn(hosts, blanks)] != '\0');
@@ -127,8 +127,8 @@ static const char *connecting(const struct settings *settings,
         return "slotshare: mail waits for a slot of another host";
     }
     const struct slotshare_connection to = limited_names(settings, connection);
-    if (refuse(settings,
-               slot_take(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
+    if (refuse(settings, slot_acquire(settings, &to,
+                                      count_recipients(settings, to.domain, local_part), ends))) {
         refused_add(connection->host, recipient);
         return no_slot;
     }

@@ -230,7 +230,7 @@ static bool is_crowded(const struct settings *settings, const struct slotshare_e
                (settings->immediate ? burst_waiters(limit, settings->waiters) : settings->waiters);
 }
 
-int slot_look(const struct settings *settings, const struct slotshare_connection *connection,
+int slot_peek(const struct settings *settings, const struct slotshare_connection *connection,
               unsigned recipients) {
     struct call call = {.connection = *connection, .recipients = recipients};
     const int result = segment_call(settings, &call, call_explain);
@@ -272,7 +272,7 @@ static int call_rates(struct call *call) {
     return result;
 }
 
-/* As call_take(), without counting a message. */
+/* As call_acquire(), without counting a message. */
 static int call_take_connection(struct call *call) {
     struct held *held = &call->held;
     const int result =
@@ -309,7 +309,7 @@ struct slotshare_connection limited_names(const struct settings *settings,
 static void give(const struct settings *settings, struct slot *slot) {
     struct call call = {.held = slot->held};
     box_clear();
-    (void)segment_call(settings, &call, call_give);
+    (void)segment_call(settings, &call, call_release);
     (void)close(call.held.keep);
     slot->held.keep = 0;
     if (slot == attempt.unused) {
@@ -379,7 +379,7 @@ static int acquire(const struct settings *settings, struct attempt_call *take, b
     later = later && !is_counted && key != 0 && take->rates.can_wait;
     call->wait_ms = choose_wait(settings, call, is_counted);
     const int64_t began = clock_ms();
-    int (*function)(struct call *) = later || is_counted ? call_take_connection : call_take;
+    int (*function)(struct call *) = later || is_counted ? call_take_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 && !has_greeted(call->connection.host)) {
         /* Without a wait first, because count_takes() reads the whole table. */
         const int wait_ms = call->wait_ms;
@@ -398,8 +398,8 @@ static int acquire(const struct settings *settings, struct attempt_call *take, b
     return result;
 }
 
-int slot_take(const struct settings *settings, const struct slotshare_connection *connection,
-              unsigned recipients, const char *ends) {
+int slot_acquire(const struct settings *settings, const struct slotshare_connection *connection,
+                 unsigned recipients, const char *ends) {
     const char *host = connection->host != NULL ? connection->host : "";
     struct slot *slot = attempt.unused;
     reported[0] = '\0';

@@ -92,7 +92,7 @@ static bool waits(void) {
 static int take(struct call *call, int wait_ms) {
     call->wait_ms = wait_ms;
     call->until = -1;
-    return at_root(call, call_take);
+    return at_root(call, call_acquire);
 }
 
 /* Has a rate no room within this time? Then it is the reason of the refusal. */
@@ -173,7 +173,7 @@ static void note_address(const struct connection *connection) {
     }
 }
 
-bool segment_take(struct connection *connection, bool known, char why[REASON_BYTES]) {
+bool segment_acquire(struct connection *connection, bool known, char why[REASON_BYTES]) {
     struct call call = {.connection = described(connection)};
     int result;
     if (known || !atomic_load(&is_confined)) {
@@ -218,9 +218,9 @@ void segment_note_port(uint16_t port) {
     (void)at_root(&call, call_note_port);
 }
 
-void segment_give(const struct connection *connection) {
+void segment_release(const struct connection *connection) {
     struct call call = {.held = connection->held};
-    (void)at_root(&call, call_give);
+    (void)at_root(&call, call_release);
     (void)close(call.held.keep);
 }
 

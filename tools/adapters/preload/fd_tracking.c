@@ -143,7 +143,7 @@ void connection_end(struct connection *connection) {
     }
     /* A slot without a descriptor stays if another process may have the connection. */
     if (connection_has_slot(connection) || connection->held.keep >= 0) {
-        segment_give(connection);
+        segment_release(connection);
     }
     (void)close(connection->refusal);
     free(connection);
