@@ -8,7 +8,7 @@ struct demand {
     int32_t base_share, most; /* its base share, and the most that it takes */
     int32_t asks;             /* on the level that is divided, above its target */
     int32_t target;
-    int32_t first; /* part of the target that is for callers that go first */
+    int32_t first; /* part of the target that is for priority callers */
     bool odd;      /* the target has a slot that does not divide */
     bool ends;     /* `first` is above what the others get, so it is the whole target */
     bool bursts;
@@ -196,7 +196,7 @@ static struct demand *find_large_message(const struct account *account, struct t
     return found;
 }
 
-/* Divide the level of callers that go first. If the others want slots, leave them a quarter. Of a
+/* Divide the level of priority callers. If the others want slots, leave them a quarter. Of a
  * small limit, that is one slot after three turns without any. Rule 52. */
 static void fill_first(const struct core *core, uint64_t now, struct account *account,
                        struct table *table) {
@@ -224,7 +224,7 @@ static void fill_first(const struct core *core, uint64_t now, struct account *ac
     }
 }
 
-/* Divide the level of all wants. Slots for callers that go first are a part of a member's equal
+/* Divide the level of all wants. Slots for priority callers are a part of a member's equal
  * share, and no addition. So divide again without each member that has more of these than such a
  * share. @return as fill_level(). Rules 18, 52. */
 static int32_t fill_wanted(struct table *table) {
@@ -467,7 +467,7 @@ static void shrink(struct core *core, struct account *account, struct table *tab
     }
 }
 
-/* If callers that go first need slots that are in use, lower every other target by at least one.
+/* If priority callers need slots that are in use, lower every other target by at least one.
  * Then they get the next slot that is released, on whichever member.
  * @return true: they do. Rule 52. */
 static bool ask_all(struct table *table, int64_t left) {
@@ -499,7 +499,7 @@ static bool grows_before(const struct demand *a, const struct demand *b) {
     return one->share != other->share ? one->share < other->share : one->served < other->served;
 }
 
-/* Raise shares, but only from free slots: for callers that go first, then the smallest.
+/* Raise shares, but only from free slots: for priority callers, then the smallest.
  * `outstanding` rises before the grant is sent. Rules 15, 50. */
 static void grow(struct core *core, struct account *account, struct table *table, int64_t left) {
     struct demand *sorted[CORE_MEMBERS_MAX];

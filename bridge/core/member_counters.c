@@ -332,7 +332,7 @@ void core_counter_restore(struct core *core, uint32_t key, int32_t share, uint64
     local_update_watched(core, 0, counter);
 }
 
-void core_counter_first(struct core *core, uint32_t key, int32_t first) {
+void core_counter_set_priority_demand(struct core *core, uint32_t key, int32_t first) {
     struct counter *counter = local_counter_find(core, key);
 
     if (counter != NULL) {

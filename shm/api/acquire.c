@@ -73,7 +73,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     if (UNLIKELY(!handle_cached_thread(handle, &self) || self->stashed == 0 ||
                  counters->count != 1 || !limits_are_current(handle, counters) ||
                  (wait_yields(entry_of(handle, counters, 0)) |
-                  first_word(entry_of(handle, counters, 0))))) {
+                  priority_word(entry_of(handle, counters, 0))))) {
         return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);
     }
     struct counter *entry = entry_of(handle, counters, 0);

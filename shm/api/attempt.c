@@ -16,7 +16,9 @@ uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *c
     uint32_t first = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
-        first |= (uint32_t)first_lists(&handle->segment, index, recount_binding(counters)) << i;
+        first |=
+            (uint32_t)priority_lists_binding(&handle->segment, index, recount_binding(counters))
+            << i;
     }
     return first;
 }
@@ -30,13 +32,14 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
     return (waiter->first >> at & 1) != 0;
 }
 
-/* Must the caller leave counter number `at` to callers that go first, or to the others? If it was
+/* Must the caller leave counter number `at` to priority callers, or to the others? If it was
  * woken for a slot, it passes that on. */
 static bool is_behind(const slotshare *handle, const slotshare_counters *counters,
                       struct waiter *waiter, uint32_t at) {
     struct counter *entry = entry_of(handle, counters, at);
-    if (first_word(entry) == 0 || at < waiter->acquired.count ||
-        !first_yields(first_turn(entry), waiter_has_priority(handle, counters, waiter, at))) {
+    if (priority_word(entry) == 0 || at < waiter->acquired.count ||
+        !priority_must_yield(priority_turn(entry),
+                             waiter_has_priority(handle, counters, waiter, at))) {
         return false;
     }
     if (waiter->woken && at == waiter->at && at < slots_of(counters) && wait_is_claimed(entry)) {
@@ -55,14 +58,15 @@ static void note_served(const slotshare *handle, const slotshare_counters *count
             waiter->claim->count <= take_weight(handle, counters, i, waiter->recipients)) {
             rate_claim_end(waiter->claim);
         }
-        if (first_word(entry) == 0) {
+        if (priority_word(entry) == 0) {
             continue;
         }
-        const enum first_turn turn = first_turn(entry);
+        const enum priority_turn turn = priority_turn(entry);
         const bool listed = waiter_has_priority(handle, counters, waiter, i);
-        first_served(entry, listed,
-                     listed && turns_count_first(&handle->segment, counters->counter[i].index) > 0);
-        if (turn != first_turn(entry) && take_may_admit(handle, entry)) {
+        priority_note_served(
+            entry, listed,
+            listed && fairness_count_priority(&handle->segment, counters->counter[i].index) > 0);
+        if (turn != priority_turn(entry) && take_may_admit(handle, entry)) {
             wait_wake_one(&handle->segment, entry);
         }
     }
@@ -163,15 +167,15 @@ static void note_first(const slotshare *handle, const struct thread *self,
     if (at < slots_of(counters) || recipients <= 1 ||
         take_counter_admits(handle, self, counters, at, recipients) ||
         !take_counter_admits(handle, self, counters, at, 1)) {
-        first_refused(entry_of(handle, counters, at), listed);
+        priority_note_refused(entry_of(handle, counters, at), listed);
     } else {
-        first_withdraw(entry_of(handle, counters, at), listed, false);
+        priority_withdraw(entry_of(handle, counters, at), listed, false);
     }
 }
 
-void waiter_note_first(const slotshare *handle, const struct thread *self,
-                       const slotshare_counters *counters, const struct waiter *waiter,
-                       bool listed) {
+void waiter_note_priority(const slotshare *handle, const struct thread *self,
+                          const slotshare_counters *counters, const struct waiter *waiter,
+                          bool listed) {
     note_first(handle, self, counters, waiter->at, waiter->recipients, listed);
 }
 
@@ -252,7 +256,7 @@ static void note_refusal(const slotshare *handle, struct thread *self,
     take_note_demand(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_stuck_elsewhere(handle, self, counters, waiter)
-               : first_word(entry_of(handle, counters, waiter->refused)) != 0) {
+               : priority_word(entry_of(handle, counters, waiter->refused)) != 0) {
         note_first(handle, self, counters, waiter->refused, waiter->recipients, listed);
     }
 }

@@ -21,6 +21,6 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
 uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *counters);
 
 /** Note that the waiter wants the next slot of the counter where it waits (priority.h). */
-void waiter_note_first(const slotshare *handle, const struct thread *self,
-                       const slotshare_counters *counters, const struct waiter *waiter,
-                       bool listed);
+void waiter_note_priority(const slotshare *handle, const struct thread *self,
+                          const slotshare_counters *counters, const struct waiter *waiter,
+                          bool listed);

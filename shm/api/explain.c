@@ -79,8 +79,8 @@ struct question {
 /* Is the next slot of this counter for another binding, which goes first? */
 static bool yields(const struct segment *segment, const struct ruleset_match *match, uint32_t index,
                    const char *binding) {
-    return match->seconds == 0 && first_turn(&segment->counters[index]) == FIRST_LISTED &&
-           !first_lists(segment, index, binding);
+    return match->seconds == 0 && priority_turn(&segment->counters[index]) == PRIORITY_LISTED &&
+           !priority_lists_binding(segment, index, binding);
 }
 
 /* Return how long a message must leave the room of a rate limit to another one: rate_claim.h. */
@@ -344,7 +344,7 @@ static void add_first(const struct question *question, struct slotshare_explanat
         return;
     }
     const bool goes = limit->limit > 0 && *question->binding != '\0' &&
-                      ruleset_goes_first(&rules, limit->counter, question->binding);
+                      ruleset_binding_has_priority(&rules, limit->counter, question->binding);
     (void)snprintf(out->reason + used, sizeof out->reason - used, "%s%s",
                    question->yields ? "; a binding that goes first is waiting" : "",
                    goes ? "; this binding goes first" : "");
@@ -428,7 +428,7 @@ static int find_detail(const struct segment *segment, const char *counter, const
     }
     const struct ruleset set = segment_rules_at(segment, rules);
     readonly_detail(segment, &match, &setup, out);
-    if (*binding != '\0' && ruleset_goes_first(&set, counter, binding)) {
+    if (*binding != '\0' && ruleset_binding_has_priority(&set, counter, binding)) {
         out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;
     }
     const bool exists =

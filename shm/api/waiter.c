@@ -43,7 +43,7 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
     const struct segment *segment = &handle->segment;
     const uint32_t from = counters->counter[waiter->at].index;
     struct counter *entry = entry_of(handle, counters, waiter->at);
-    const enum first_turn turn = first_turn(entry);
+    const enum priority_turn turn = priority_turn(entry);
     const bool claims = waiter->claim->counter == entry && waiter->claim->word != 0;
     waiter->in_vain += waiter->slept;
     waiter->has_lost = waiter->has_lost || waiter->in_vain >= IN_VAIN;
@@ -61,12 +61,12 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
         rate_claim_withdraw(waiter->claim);
     }
     waiter->keeps_rate = keeps_rate ? waiter->at + 1 : 0;
-    if (first_word(entry) != 0) {
-        first_withdraw(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
-                       turns_count_first(segment, from) > 0);
+    if (priority_word(entry) != 0) {
+        priority_withdraw(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
+                          fairness_count_priority(segment, from) > 0);
     }
     leave_counter(handle, counters, waiter);
-    if (turn != first_turn(entry) && take_may_admit(handle, entry)) {
+    if (turn != priority_turn(entry) && take_may_admit(handle, entry)) {
         wait_wake_all(segment, entry); /* the others were passed over for this caller */
     }
     waiter->at = waiter->refused;
@@ -136,7 +136,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     int result;
     waiter->at = waiter->refused;
     self->pass.owner = owner;
-    const uint32_t binding = turns_binding(recount_binding(counters));
+    const uint32_t binding = fairness_hash_binding(recount_binding(counters));
     /* relaxed: for the bridge, which counts waiters, for displays, and for a reaper */
     const uint64_t since = clock_boot();
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);
@@ -161,7 +161,8 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         }
         const uint64_t pause = waiter_pause(handle, self, counters, waiter);
         self->pass.binding =
-            binding + (waiter_has_priority(handle, counters, waiter, waiter->at) ? TURNS_FIRST : 0);
+            binding +
+            (waiter_has_priority(handle, counters, waiter, waiter->at) ? FAIRNESS_PRIORITY : 0);
         waiter->woken =
             wait_sleep(entry, &value, &self->pass, &waiter->turn, left < pause ? left : pause);
         waiter->seen = value;

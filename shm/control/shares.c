@@ -222,14 +222,14 @@ static int32_t wants(struct control *control, uint32_t index, int32_t in_use) {
     return sum > CONF_LIMIT_MAX ? CONF_LIMIT_MAX : sum;
 }
 
-/* Return the slots for callers that go first. Which of the held slots are theirs is not known. So
+/* Return the slots for priority callers. Which of the held slots are theirs is not known. So
  * while one waits, this is all that is in use, and what they need more. After that, they keep it
  * for a second. */
 static int32_t wants_first(struct control *control, uint32_t index, int32_t in_use) {
     const struct segment *segment = &control->handle->segment;
     struct sample *sample = &control->sample[index];
-    if (first_is_wanted(&segment->counters[index])) {
-        const uint32_t waiting = turns_count_first(segment, index);
+    if (priority_is_wanted(&segment->counters[index])) {
+        const uint32_t waiting = fairness_count_priority(segment, index);
         sample->first = in_use + (waiting > 1 ? (int32_t)waiting : 1);
         sample->first_seen = clock_boot();
     } else if (sample->first != 0) {

@@ -6,10 +6,10 @@
 #include "shm/wait/fairness.h"
 
 /* counter.first: {when it was renewed:12, listed callers served in a row:2, OTHERS:1, WAITS:1,
- * first_last():16} */
+ * priority_last_binding():16} */
 enum {
-    WAITS = TURNS_BINDINGS, /* a listed caller wants a slot */
-    OTHERS = 2 * WAITS,     /* another caller was refused since the last one was served */
+    WAITS = FAIRNESS_BINDINGS, /* a listed caller wants a slot */
+    OTHERS = 2 * WAITS,        /* another caller was refused since the last one was served */
     IN_A_ROW = 4 * WAITS,
     ROW_FULL = 3 * IN_A_ROW,
     TIME_SHIFT = 20,
@@ -30,28 +30,29 @@ static bool is_for_others(uint32_t word) {
     return (word & ROW_FULL) == ROW_FULL;
 }
 
-bool first_lists(const struct segment *segment, uint32_t index, const char *binding) {
+bool priority_lists_binding(const struct segment *segment, uint32_t index, const char *binding) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     const struct ruleset rules = segment_rules(segment, NULL);
-    return *binding != '\0' && ruleset_has_first(&rules) &&
-           counter_name(segment, index, name) > 0 && ruleset_goes_first(&rules, name, binding);
+    return *binding != '\0' && ruleset_has_priority(&rules) &&
+           counter_name(segment, index, name) > 0 &&
+           ruleset_binding_has_priority(&rules, name, binding);
 }
 
-enum first_turn first_turn(const struct counter *counter) {
-    const uint32_t word = first_word(counter);
-    return !(word & WAITS) || age_ms(word) >= FIRST_MS ? FIRST_ANYBODY
-           : is_for_others(word)                       ? FIRST_OTHERS
-                                                       : FIRST_LISTED;
+enum priority_turn priority_turn(const struct counter *counter) {
+    const uint32_t word = priority_word(counter);
+    return !(word & WAITS) || age_ms(word) >= PRIORITY_MS ? PRIORITY_ANYBODY
+           : is_for_others(word)                          ? PRIORITY_OTHERS
+                                                          : PRIORITY_LISTED;
 }
 
-bool first_is_wanted(const struct counter *counter) {
-    const uint32_t word = first_word(counter);
+bool priority_is_wanted(const struct counter *counter) {
+    const uint32_t word = priority_word(counter);
     return word & WAITS && age_ms(word) < WANTED_MS;
 }
 
 /* The callers that have the turn renew it. If they do not, they are gone. */
 static uint32_t after_refusal(uint32_t word, bool listed) {
-    const bool over = age_ms(word) >= FIRST_MS;
+    const bool over = age_ms(word) >= PRIORITY_MS;
     if (listed) {
         word &= is_for_others(word) && over ? ~(uint32_t)(ROW_FULL | OTHERS) : UINT32_MAX;
         return is_for_others(word) ? word | WAITS : renewed(word | WAITS);
@@ -79,32 +80,32 @@ static bool replace(struct counter *counter, uint32_t *word, uint32_t next) {
                                                  memory_order_relaxed);
 }
 
-void first_refused(struct counter *counter, bool listed) {
-    for (uint32_t word = first_word(counter);
+void priority_note_refused(struct counter *counter, bool listed) {
+    for (uint32_t word = priority_word(counter);
          (listed || word != 0) && !replace(counter, &word, after_refusal(word, listed));) {
     }
 }
 
 /* Other callers of the same kind that still wait renew what this takes away. */
-void first_withdraw(struct counter *counter, bool listed, bool more) {
+void priority_withdraw(struct counter *counter, bool listed, bool more) {
     const uint32_t gone = !listed ? ROW_FULL | OTHERS : more ? 0 : WAITS;
-    for (uint32_t word = first_word(counter);
+    for (uint32_t word = priority_word(counter);
          (listed || is_for_others(word)) && !replace(counter, &word, word & ~gone);) {
     }
 }
 
-void first_served(struct counter *counter, bool listed, bool more) {
-    for (uint32_t word = first_word(counter);
+void priority_note_served(struct counter *counter, bool listed, bool more) {
+    for (uint32_t word = priority_word(counter);
          !replace(counter, &word, after_service(word, listed, more));) {
     }
 }
 
-uint32_t first_last(const struct counter *counter) {
-    return first_word(counter) % TURNS_BINDINGS;
+uint32_t priority_last_binding(const struct counter *counter) {
+    return priority_word(counter) % FAIRNESS_BINDINGS;
 }
 
-void first_set_last(struct counter *counter, uint32_t binding) {
-    for (uint32_t word = first_word(counter);
-         word != 0 && !replace(counter, &word, word - word % TURNS_BINDINGS + binding);) {
+void priority_set_last_binding(struct counter *counter, uint32_t binding) {
+    for (uint32_t word = priority_word(counter);
+         word != 0 && !replace(counter, &word, word - word % FAIRNESS_BINDINGS + binding);) {
     }
 }

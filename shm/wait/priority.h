@@ -5,7 +5,7 @@
  * a binding notes that in counter.first. Other callers then leave free slots alone, until it is
  * served. If others wait, too, they get every fourth slot.
  *
- * A note counts for FIRST_MS, and a caller that waits renews it. So a caller that is stopped or
+ * A note counts for PRIORITY_MS, and a caller that waits renews it. So a caller that is stopped or
  * killed keeps slots free for no longer than that. While no such caller wants a slot, the word is
  * 0, and takes stay on their fast path.
  *
@@ -14,38 +14,39 @@
  */
 #include "shm/segment/segment.h"
 
-enum { FIRST_MS = 160 }; /* longer than REAP_EVERY_MS, after which each waiter tries again */
+enum { PRIORITY_MS = 160 }; /* longer than REAP_EVERY_MS, after which each waiter tries again */
 
 /** The callers that can take the next free slot. */
-enum first_turn { FIRST_ANYBODY, FIRST_LISTED, FIRST_OTHERS };
+enum priority_turn { PRIORITY_ANYBODY, PRIORITY_LISTED, PRIORITY_OTHERS };
 
-static inline uint32_t first_word(const struct counter *counter) {
+static inline uint32_t priority_word(const struct counter *counter) {
     return atomic_load_explicit(&counter->first, memory_order_relaxed);
 }
 
 /** Return whether `first` lists this binding for the counter. */
-bool first_lists(const struct segment *segment, uint32_t index, const char *binding);
+bool priority_lists_binding(const struct segment *segment, uint32_t index, const char *binding);
 
-enum first_turn first_turn(const struct counter *counter);
+enum priority_turn priority_turn(const struct counter *counter);
 
 /** Return whether a caller must leave a free slot to others. */
-static inline bool first_yields(enum first_turn turn, bool listed) {
-    return turn != FIRST_ANYBODY && listed != (turn == FIRST_LISTED);
+static inline bool priority_must_yield(enum priority_turn turn, bool listed) {
+    return turn != PRIORITY_ANYBODY && listed != (turn == PRIORITY_LISTED);
 }
 
 /** Note that a caller was refused. */
-void first_refused(struct counter *counter, bool listed);
+void priority_note_refused(struct counter *counter, bool listed);
 
-/** Take back the note of a caller that now waits for another limit. more: as in first_served() */
-void first_withdraw(struct counter *counter, bool listed, bool more);
+/** Take back the note of a caller that now waits for another limit. more: as in
+ * priority_note_served() */
+void priority_withdraw(struct counter *counter, bool listed, bool more);
 
 /** Note that a caller has its slot. more: further listed callers wait */
-void first_served(struct counter *counter, bool listed, bool more);
+void priority_note_served(struct counter *counter, bool listed, bool more);
 
 /** Return whether a listed caller was refused within the last second, and has no slot yet. */
-bool first_is_wanted(const struct counter *counter);
+bool priority_is_wanted(const struct counter *counter);
 
 /** Listed bindings take turns among themselves. Return the one that had the last turn, and set it.
  */
-uint32_t first_last(const struct counter *counter);
-void first_set_last(struct counter *counter, uint32_t binding);
+uint32_t priority_last_binding(const struct counter *counter);
+void priority_set_last_binding(struct counter *counter, uint32_t binding);

@@ -113,12 +113,12 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     }
     struct owner *owner = last->owner;
     const uint32_t bit =
-        owner != NULL ? turns_sit(counter, owner, last->binding, turn->bit) : turn->bit;
+        owner != NULL ? fairness_enter(counter, owner, last->binding, turn->bit) : turn->bit;
     const bool woken = futex(&counter->wait, FUTEX_WAIT_BITSET, *value, &end, bit) == 0;
-    const bool chosen = owner != NULL && turns_stand_up(owner);
+    const bool chosen = owner != NULL && fairness_leave(owner);
     /* relaxed: affects only the order of waiters */
     const uint32_t after = atomic_load_explicit(&counter->wait, memory_order_relaxed);
-    if (!chosen && (!woken || turns_is_marked(counter, after / STEP))) {
+    if (!chosen && (!woken || fairness_wakeup_is_marked(counter, after / STEP))) {
         return false;
     }
     *value = after; /* other releases may have woken other waiters during this sleep */
@@ -153,7 +153,7 @@ static uint32_t clear_bits(struct counter *counter, uint32_t which, uint32_t sta
 /* Wake the next waiter. value: the word before. @return false: there is no sleeper. */
 static bool wake_next(struct counter *counter, uint32_t value) {
     uint32_t later = turn_after(value, 1);
-    turns_unmark(counter);
+    fairness_unmark_wakeup(counter);
     if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~later) > 0) {
         return true;
     }
@@ -165,30 +165,30 @@ static bool wake_next(struct counter *counter, uint32_t value) {
 
 /* Wake a waiter of the binding that has its turn. @return false: there is none, or it is awake */
 static bool wake_chosen(const struct segment *segment, struct counter *counter,
-                        enum first_turn turn) {
+                        enum priority_turn turn) {
     bool wrapped = false;
-    const uint32_t bit = turns_choose(segment, counter, turn, &wrapped);
+    const uint32_t bit = fairness_choose_waiter(segment, counter, turn, &wrapped);
     if (bit == 0) {
         return false;
     }
     /* One more step, so that the waiter does not fall asleep after the wake-up. release: if that
-     * keeps it awake, it sees that its seat is gone. */
+     * keeps it awake, it sees that its wait entry is gone. */
     const uint32_t more = STEP + (wrapped ? ROUND : 0);
-    turns_mark(counter,
-               (atomic_fetch_add_explicit(&counter->wait, more, memory_order_release) + more) /
-                   STEP);
+    fairness_mark_wakeup(
+        counter,
+        (atomic_fetch_add_explicit(&counter->wait, more, memory_order_release) + more) / STEP);
     return futex(&counter->wait, FUTEX_WAKE_BITSET, INT_MAX, NULL, bit) > 0 ||
-           turn != FIRST_ANYBODY;
+           turn != PRIORITY_ANYBODY;
 }
 
 /* Wake a waiter, if `value`, the word before, says that there may be one. */
 static void wake_waiter(const struct segment *segment, struct counter *counter, uint32_t value) {
-    const enum first_turn turn = first_turn(counter);
+    const enum priority_turn turn = priority_turn(counter);
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
         wait_claim(counter);
         if (wake_chosen(segment, counter, turn) ||
-            (turn == FIRST_ANYBODY && wake_next(counter, value))) {
+            (turn == PRIORITY_ANYBODY && wake_next(counter, value))) {
             return;
         }
         /* There is no sleeper. But a caller that has seen the claim is going to sleep, and has set
@@ -197,7 +197,7 @@ static void wake_waiter(const struct segment *segment, struct counter *counter, 
         atomic_store_explicit(&counter->yield, 0, memory_order_seq_cst);
         value = clear_bits(counter, WAIT_SLEEPERS, 0);
     }
-    if (turn != FIRST_ANYBODY) { /* it is for a queue, or for a caller that only tries */
+    if (turn != PRIORITY_ANYBODY) { /* it is for a queue, or for a caller that only tries */
         (void)wait_register(counter, WAIT_SLEEPERS); /* for those that sleep on */
     }
 }

@@ -50,8 +50,8 @@ struct wait_pass {
     const struct counter *refused; /* where it was refused */
     uint64_t tried;                /* and when; 0: it has had a slot since */
     uint64_t pause;                /* between its last two tries; in QUARTERS like `tried` */
-    struct owner *owner;           /* its record while it waits; NULL: it takes no seat */
-    uint32_t binding;              /* of what it waits for, as turns_sit() takes it */
+    struct owner *owner;           /* its record while it waits; NULL: it takes no wait entry */
+    uint32_t binding;              /* of what it waits for, as fairness_enter() takes it */
 };
 
 /** The turn of a waiter. */

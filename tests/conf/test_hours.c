@@ -220,10 +220,11 @@ TEST(first_lists_bindings_for_all_or_for_a_section) {
         {"host:x", "other", false},
     };
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
-        if (ruleset_goes_first(&rules, rows[i].counter, rows[i].binding) != rows[i].first) {
+        if (ruleset_binding_has_priority(&rules, rows[i].counter, rows[i].binding) !=
+            rows[i].first) {
             fail_msg("%s at %s", rows[i].binding, rows[i].counter);
         }
     }
     const struct ruleset none = support_rules(SECTION "Mon UTC\n");
-    assert_true(ruleset_has_first(&rules) && !ruleset_has_first(&none));
+    assert_true(ruleset_has_priority(&rules) && !ruleset_has_priority(&none));
 }

@@ -222,7 +222,7 @@ bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32
     return to > from;
 }
 
-uint32_t turns_binding(const char *binding) {
+uint32_t fairness_hash_binding(const char *binding) {
     (void)binding;
     return 1;
 }

@@ -56,7 +56,7 @@ static void read_counter(struct sim *sim, int node, int key) {
     struct sim_node *n = &sim->node[node];
     int32_t wants = node_wants(sim, node, key);
 
-    core_counter_first(n->core, 0, n->first);
+    core_counter_set_priority_demand(n->core, 0, n->first);
     core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key], wants);
 }
 
@@ -174,7 +174,7 @@ static void feed_counters(struct sim *sim, int node) {
             feed = feed || watched[i] == (uint32_t)key;
         }
         if (feed) {
-            core_counter_first(n->core, 0, n->first);
+            core_counter_set_priority_demand(n->core, 0, n->first);
             core_counter_update(n->core, now, (uint32_t)key, n->in_use[key], wants);
             driver_perform_all(sim, node);
             if (n->busy) {

@@ -45,7 +45,7 @@ static void set_share(struct daemon *daemon, uint32_t key, int32_t share, uint64
 static void pass_reading(struct daemon *daemon, uint32_t key,
                          const struct control_counter *counter) {
     core_counter_throttle(daemon->core, daemon->now, key, counter->lowered);
-    core_counter_first(daemon->core, key, counter->first);
+    core_counter_set_priority_demand(daemon->core, key, counter->first);
     core_counter_update(daemon->core, daemon->now, key, counter->in_use, counter->wants);
 }
 
