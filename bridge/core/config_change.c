@@ -245,7 +245,8 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
         struct counter *counter = &core->counter[core->watched[i]];
         int32_t cap = local_cap(core, now, counter);
         if (cap < counter->share) {
-            /* Workers can use all of a stored share, also of a rate with unknown starts (42). */
+            /* Workers can use all of a stored share, also of a rate limit with unknown events
+             * (42). */
             core->held = local_usable(core, now, counter) == cap;
             if (core->held) {
                 local_set_share(core, counter, cap, local_last_grant(core, counter), 0);

@@ -189,7 +189,7 @@ void account_recall_reserve(struct core *core, struct account *account, const st
     account_mark_dirty(core, account);
 }
 
-/* ---- rates: starts count even if no member reports them ---- */
+/* ---- rate limits: events count even if no member reports them ---- */
 
 /* How long after its last acknowledgement can a member have more than its reserve in use? */
 static uint64_t account_expiry(const struct core *core, const struct counter *counter) {
@@ -201,21 +201,22 @@ bool account_predates_segment(uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
     uint32_t lingers = local_window_ms(counter);
     return lingers != 0 && now <= peer->lead.created + core_add_clock_drift(lingers) &&
-           (!counter->starts_stored || peer->lead.lost_state);
+           (!counter->usage_stored || peer->lead.lost_state);
 }
 
 /* Rule 42. */
 bool account_may_miss_usage(const struct core *core, uint64_t now, const struct counter *counter) {
-    if (counter->starts_stored && core->starts_known) {
+    if (counter->usage_stored && core->starts_known) {
         return false;
     }
     uint64_t silent = core->minority ? core_regain_ms(&core->timers) : core_drain_timeout_ms(core);
     return now <= core->since + silent + core_add_clock_drift(local_window_ms(counter));
 }
 
-/* Return true if starts of this rate can count that no member has reported in this leadership. They
- * are part of `unaccounted`. Rules 42, 44. */
-static bool starts_unknown(const struct core *core, uint64_t now, const struct counter *counter) {
+/* Return true if events of this rate limit can count that no member has reported in this
+ * leadership. They are part of `unaccounted`. Rules 42, 44. */
+static bool usage_may_be_unreported(const struct core *core, uint64_t now,
+                                    const struct counter *counter) {
     if (local_window_ms(counter) == 0) {
         return false;
     }
@@ -227,7 +228,7 @@ static bool starts_unknown(const struct core *core, uint64_t now, const struct c
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        bool noted = counter->starts_stored && offline_covers(core, peer);
+        bool noted = counter->usage_stored && offline_covers(core, peer);
         if (peer->lead.state != PEER_NONE && !noted &&
             (peer->lead.joined == CORE_JOIN_NO || account_predates_segment(now, counter, peer))) {
             return true;
@@ -251,7 +252,7 @@ static bool only_gone_unknown(const struct core *core, const struct account *acc
 static void shrink_unaccounted(const struct core *core, uint64_t now, struct account *account) {
     bool known = coordinator_knows_all_members(core) || only_gone_unknown(core, account);
 
-    if (known && !starts_unknown(core, now, account->counter)) {
+    if (known && !usage_may_be_unreported(core, now, account->counter)) {
         int64_t most = account_unknown_reserves(core, account->counter, false);
         int32_t noted = offline_bound(core, now, account);
         most = most > noted ? most : noted;
@@ -338,16 +339,16 @@ void account_mark_dirty(struct core *core, struct account *account) {
  * it has at most its reserve. Rule 41. */
 static bool was_at_base_share(const struct core *core, uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
-    if (peer->lead.state == PEER_GONE) { /* its starts may still count */
+    if (peer->lead.state == PEER_GONE) { /* its events may still count */
         return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
                now <= peer->lead.ended + account_expiry(core, counter);
     }
     return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !peer->lead.left);
 }
 
-/* Return the part of a rate that nobody else has used lately, because the member knows what it had
- * lent. A host that has restarted does not know that. Rule 42. */
-static int32_t own_starts(const struct account_entry *entry) {
+/* Return the part of a rate limit that nobody else has used lately, because the member knows what
+ * it had lent. A host that has restarted does not know that. Rule 42. */
+static int32_t own_unlent_rate_share(const struct account_entry *entry) {
     enum core_join joined = entry->peer->lead.joined;
 
     return joined == CORE_JOIN_VALID     ? entry->base_share
@@ -368,7 +369,7 @@ static int32_t count_unreported(const struct core *core, uint64_t now,
     /* Unknown members may have what a proposal has lowered, and a reserve without a session. */
     int32_t known = base_share && entry->peer->lead.proposed == 0 ? entry->outstanding : 0;
     bool new = local_window_ms(counter) != 0 && account_may_miss_usage(core, now, counter);
-    return new ? core_min(own_starts(entry), known) : known;
+    return new ? core_min(own_unlent_rate_share(entry), known) : known;
 }
 
 struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t key) {

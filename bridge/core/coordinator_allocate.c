@@ -420,7 +420,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
         const struct peer *peer = &core->peer[i];
         all = all && (peer->lead.state == PEER_NONE || takes_part(peer));
     }
-    /* `unaccounted` can include starts of former members. A new account would not know of them. */
+    /* `unaccounted` can include events of former members. A new account would not know of them. */
     bool forgets = left < 0;
     if (base_share && all && !forgets) {
         account_drop(core, account);
@@ -525,8 +525,8 @@ static void grow(struct core *core, struct account *account, struct table *table
 }
 
 /* Count accounts that exceed the limit for no known reason. Old readings, pending files and a
- * higher grant limit are such reasons. So are starts of a rate that no member reports, or that were
- * made under a higher limit. */
+ * higher grant limit are such reasons. So are events of a rate limit that no member reports, or
+ * that were made under a higher limit. */
 static void count_over_allocated(struct core *core, struct account *account, int64_t left) {
     if (!coordinator_knows_all_members(core)) {
         return;
@@ -558,8 +558,8 @@ static void grant_again(struct core *core, struct account *account, const struct
                         int64_t left) {
     bool rate = local_window_ms(account->counter) != 0;
     /* Other members can have what a commit would give to a member without a record: if a higher
-     * limit is allocated before its commit, if the parts of a rate change, or if too many of its
-     * starts count. */
+     * limit is allocated before its commit, if the parts of a rate limit change, or if too many of
+     * its events count. */
     bool gives = rate && core->pending.members != 0 &&
                  (left < 0 || account_division_changes(core, account->counter));
     bool all = account_raises_early(core, account->counter) || gives;
@@ -567,7 +567,7 @@ static void grant_again(struct core *core, struct account *account, const struct
     for (int i = 0; i < table->count; i++) {
         struct account_entry *entry = table->demand[i].entry;
         const struct coordinator_view *lead = &entry->peer->lead;
-        /* It can take less of a rate than its share, until it is granted that (42). */
+        /* It can take less of a rate limit than its share, until it is granted that (42). */
         bool less = rate && left >= 0 && entry->cap < core_min(entry->share, entry->wants);
         if ((all && entry->grant <= lead->grant_proposed) ||
             entry->grant_limit != account->grant_limit ||

@@ -165,9 +165,9 @@ static void check_accounts(struct core *core, uint64_t now) {
     }
 }
 
-/* Return true if all members have reported their starts of stored rates, and have confirmed shares
+/* Return true if all members have reported their events of quotas, and have confirmed shares
  * that allow for them. Rules 42, 44. */
-static bool know_starts(struct core *core, uint64_t now) {
+static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     if (core->committed.epoch == 0) {
         return false; /* others can have founded the cluster already */
     }
@@ -177,7 +177,7 @@ static bool know_starts(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (offline_covers(core, peer) && coordinator_knows_all_members(core)) {
-            continue; /* `unaccounted` has its starts */
+            continue; /* `unaccounted` has its events */
         }
         if (peer->lead.lost_state) {
             return false;
@@ -188,7 +188,7 @@ static bool know_starts(struct core *core, uint64_t now) {
     }
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct account *account = &core->account[i];
-        if (account->counter->starts_stored &&
+        if (account->counter->usage_stored &&
             (account->granting || account_free_slots(core, account) < 0)) {
             return false;
         }
@@ -220,18 +220,18 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         return false;
     }
     core->publish_due = now + core->timers.heartbeat;
-    core->allocation =
-        (struct core_allocation){.from = core->self,
-                                 .term = core->term,
-                                 .time = now,
-                                 .since = core->since,
-                                 .epoch = core->committed.epoch,
-                                 .epoch_digest = core->committed.digest,
-                                 .gone = name_gone(core, now),
-                                 .served = notes_served(core),
-                                 .minority = core->minority,
-                                 .starts_known = !core->minority && know_starts(core, now),
-                                 .part = core->part};
+    core->allocation = (struct core_allocation){.from = core->self,
+                                                .term = core->term,
+                                                .time = now,
+                                                .since = core->since,
+                                                .epoch = core->committed.epoch,
+                                                .epoch_digest = core->committed.digest,
+                                                .gone = name_gone(core, now),
+                                                .served = notes_served(core),
+                                                .minority = core->minority,
+                                                .starts_known = !core->minority &&
+                                                                knows_all_quota_usage(core, now),
+                                                .part = core->part};
     core->allocation.agreed_digest = core->persistent.raised;
     if (!core->minority && peers_agree(core, now)) {
         core->allocation.agreed = core->pending.epoch;

@@ -29,8 +29,8 @@ static void learn_record(struct core *core, struct account_entry *entry, const s
     entry->first = core_min(core_clamp(record->first), entry->wants);
     entry->in_use = core_clamp(record->in_use);
     entry->cap = core_clamp(record->cap);
-    if (core->counter[record->key].starts_stored) {
-        /* Inherited starts count, even if the member has not seen its newest grant. */
+    if (core->counter[record->key].usage_stored) {
+        /* Inherited events count, even if the member has not seen its newest grant. */
         entry->outstanding = core_max(entry->outstanding, entry->in_use);
     }
     if (record->limit != entry->limit && other && core->pending.epoch == 0) {
@@ -102,8 +102,8 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
 
 /* ---- joins ---- */
 
-/* Return what a member in its session reports as its own. Of a rate, this is what it can take: it
- * can count starts that were made under a higher limit, or never. Rule 42. */
+/* Return what a member in its session reports as its own. Of a rate limit, this is what it can
+ * take: it can count events that were made under a higher limit, or never. Rule 42. */
 static int32_t reported_part(const struct account *account) {
     bool rate = local_window_ms(account->counter) != 0;
     return core_clamp(rate ? account->joins->cap : account->joins->held);
@@ -140,7 +140,7 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     if (heartbeat->join == CORE_JOIN_VALID && account->joins != NULL) {
         account_raise_bound(account, grant_limit_of(account->joins->grant));
     }
-    /* Of a rate, what has begun under an earlier limit may exceed the present one. */
+    /* Of a rate limit, what has begun under an earlier limit may exceed the present one. */
     bool more = account->counter->limit.observed || local_window_ms(account->counter) != 0;
     if (account->unaccounted < held && !more && !core_any_config_pending(core)) {
         core->stats.unaccounted_negative++;
@@ -284,7 +284,7 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
             bool keeps = heartbeat->join == CORE_JOIN_VALID && core->account[i].joins != NULL;
             entry->share = core_min(entry->share, keeps ? reported_part(&core->account[i]) : 0);
         }
-        if (peer->lead.lost_state && core->account[i].counter->starts_stored) {
+        if (peer->lead.lost_state && core->account[i].counter->usage_stored) {
             charge_lost_state(&core->account[i], entry);
         }
         account_number_grant(core, &core->account[i], entry);

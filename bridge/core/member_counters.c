@@ -147,7 +147,7 @@ int32_t local_usable(const struct core *core, uint64_t now, const struct counter
     int32_t cap = local_cap(core, now, counter);
     uint32_t lingers = local_window_ms(counter);
     bool granted = counter->record == RECORD_STORED;
-    bool known = counter->starts_stored && core->persistent.starts_known != 0;
+    bool known = counter->usage_stored && core->persistent.starts_known != 0;
 
     if (lingers == 0 || granted || known) {
         return cap;
@@ -302,7 +302,7 @@ bool core_counter_define(struct core *core, uint32_t key, uint64_t hash,
     counter->hash = hash;
     counter->limit = *limit;
     counter->pending = *pending;
-    counter->starts_stored = limit->stored && pending->stored;
+    counter->usage_stored = limit->stored && pending->stored;
     local_compute_base_shares(core, counter);
     return true;
 }

@@ -2,7 +2,7 @@
 /* What a host that is off can have sent. Its coordinator knows that from its accounts, but the next
  * one begins with nothing, and would have to set aside all that the other members cannot claim, for
  * a whole window. So the coordinator publishes an *offline note*: the members without a session,
- * and for each stored rate the most that they hold together. Members pass it to the next one.
+ * and for each quota the most that they hold together. Members pass it to the next one.
  *
  * A note is wrong once one of these members has had a session again, perhaps under a coordinator
  * that the holder of the note never heard of. But some other member then has received a message
@@ -148,7 +148,7 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct accoun
     int32_t bound = 0;
     bool some = false;
 
-    if (!counter->starts_stored || (int64_t)now > core->inherited.since + (int64_t)counts) {
+    if (!counter->usage_stored || (int64_t)now > core->inherited.since + (int64_t)counts) {
         return 0;
     }
     for (int i = 0; i < core->peers; i++) {
@@ -243,7 +243,7 @@ uint32_t offline_held(const struct core *core, const struct account *account) {
         }
     }
     held += unknown ? account->unaccounted : 0;
-    return account->counter->starts_stored
+    return account->counter->usage_stored
                ? (uint32_t)core_earlier((uint64_t)held, CONF_LIMIT_MAX) + 1
                : 0;
 }

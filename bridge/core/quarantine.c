@@ -106,7 +106,7 @@ bool quarantine_covers(const struct core *core, uint64_t now, const struct count
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quarantine[i];
-        const bool counted = counter->starts_stored && age_of(now, part->uncounted) > counts;
+        const bool counted = counter->usage_stored && age_of(now, part->uncounted) > counts;
         if (age_of(now, part->changed) <= counts && !(counted && all_reported(core))) {
             return true;
         }

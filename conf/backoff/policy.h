@@ -46,10 +46,10 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
 /**
  * Return how well a reply to a connection fits one of its limits. In the order of their weight:
  * - An enforced limit comes before one that is only observed.
- * - "Too many" is about open connections, so it lowers a rate only if there is nothing else.
+ * - "Too many" is about open connections, so it lowers a rate limit only if there is nothing else.
  * - A limit of the refused address comes before one of all. If the receiver does count all
  *   addresses together, it refuses the others, too.
- * - "Too fast" is about rates.
+ * - "Too fast" is about rate limits.
  * - A limit of the cluster comes before one of this node.
  * @param fast  the reply says "too fast"; otherwise "too many connections"
  * @return 0: replies lower nothing here, because back_off = no, because the counter does not

@@ -13,8 +13,8 @@
 
 #include "conf/conf.h"
 
-/** Length of the name of a [limit], without the NUL; the second is for one with a rate of each
- * node, because the names of its counters are longer. */
+/** Length of the name of a [limit], without the NUL; the second is for one with a rate limit of
+ * each node, because the names of its counters are longer. */
 enum { LIMIT_NAME_MAX = 64, LIMIT_NAME_RATE_MAX = 60, LIMIT_NAME_RECIPIENTS_MAX = 58 };
 
 /**
@@ -49,7 +49,8 @@ extern const struct name_option {
     uint32_t longest;     /**< bytes of the name of a [limit], so that those of its counters fit */
 } name_option[CONF_OPTIONS];
 
-/** Find the rate that counts this unit. local: of each node. @return CONF_OPTIONS: there is none */
+/** Find the rate limit that counts this unit. local: of each node. @return CONF_OPTIONS: there is
+ * none */
 enum conf_option name_find_rate(const char *unit, bool local);
 
 /** Find an option by conf_option_name(). @return CONF_OPEN also for another name */

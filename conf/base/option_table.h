@@ -9,9 +9,9 @@
 /* The options that set limits, one for each enum conf_option. */
 #define OPTION_OPEN "cluster_max_outbound_connections"
 #define OPTION_NODE_OPEN "max_outbound_connections"
-#define OPTION_STARTS "cluster_outbound_throttle_connections"
+#define OPTION_CONNECTIONS "cluster_outbound_throttle_connections"
 #define OPTION_MESSAGES "cluster_outbound_throttle_messages"
-#define OPTION_NODE_STARTS "outbound_throttle_connections"
+#define OPTION_NODE_CONNECTIONS "outbound_throttle_connections"
 #define OPTION_NODE_MESSAGES "outbound_throttle_messages"
 #define OPTION_RECIPIENTS "cluster_outbound_throttle_recipients"
 #define OPTION_NODE_RECIPIENTS "outbound_throttle_recipients"

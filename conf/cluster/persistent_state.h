@@ -32,9 +32,9 @@ struct core_persistent {
         vote_generation; /**< candidate that has the vote of this node */
     uint64_t vote_until;
     /** Starts that this node's coordinator may not know of were before this time. Until they count
-     * no more, workers use only the reserve of a rate, even in a session. */
+     * no more, workers use only the reserve of a rate limit, even in a session. */
     uint64_t sure_since;
-    /** Nonzero: the coordinator knows all starts of stored rates, so these need not wait. */
+    /** Nonzero: the coordinator knows all events of quotas, so these need not wait. */
     uint64_t starts_known;
     uint64_t raised; /**< digest of the pending configuration, if the coordinator already allocates
                         its higher limits; 0: it does not */

@@ -146,7 +146,7 @@ __attribute__((hot)) static int acquire_named(slotshare *handle,
 
 int slotshare_acquire_for(slotshare *handle, const struct slotshare_connection *connection,
                           unsigned recipients, slotshare_slot *slot, int timeout_ms, int fd) {
-    return rate_is_count(recipients)
+    return rate_count_is_valid(recipients)
                ? acquire_named(handle, connection, recipients, slot, timeout_ms, fd)
                : SLOTSHARE_EINVAL;
 }

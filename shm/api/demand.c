@@ -89,6 +89,6 @@ void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_c
     const uint32_t index = counters->counter[at].index;
     if (at >= slots_of(counters) &&
         rate_is_stored(&handle->segment, (uint32_t)rate_span(&handle->segment, index))) {
-        doorbell_ring(handle->segment.header); /* the bridge stores more starts */
+        doorbell_ring(handle->segment.header); /* the bridge stores more events */
     }
 }

@@ -28,7 +28,7 @@ void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_c
 void take_request_needed(const slotshare *handle, const slotshare_counters *counters,
                          const struct waiter *waiter, uint32_t refused);
 
-/** Let the bridge know how many starts a message needs at once, from each rate up to the one that
- * has refused it. */
+/** Let the bridge know how many events a message needs at once, from each rate limit up to the one
+ * that has refused it. */
 void take_note_demand(const slotshare *handle, const slotshare_counters *counters,
                       const struct waiter *waiter);

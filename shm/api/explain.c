@@ -61,7 +61,7 @@ struct decisive {
     bool room;               /* its cap has a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
     const char *full;        /* as find_full() */
-    uint32_t count;          /* starts that the message needs of a rate */
+    uint32_t count;          /* starts that the message needs of a rate limit */
     bool too_small;          /* the limit never has room for so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
 };
@@ -149,7 +149,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     } else if (result != SLOTSHARE_FULL) {
         return result;
     } else if (match->seconds != 0) {
-        out->retry_ms = rate_wait_new(segment, match->seconds, clock_boot());
+        out->retry_ms = rate_wait_ms_of_new_counter(segment, match->seconds, clock_boot());
     }
     if (setup.opens_at != 0) {
         const int64_t left_s = 60 * (int64_t)setup.opens_at - time(NULL);
@@ -173,7 +173,7 @@ static bool is_of_one_host(const struct ruleset_match *match) {
     return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
 }
 
-/* Explain why a rate admits or refuses a connection. */
+/* Explain why a rate limit admits or refuses a connection. */
 static void write_rate(const struct slotshare_limit *limit, const struct decisive *decisive,
                        char *text, size_t size) {
     const int count = (int)decisive->count;
@@ -355,7 +355,7 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     struct ruleset_matches matches;
     struct question question = {.recipients = recipients};
     int result = SLOTSHARE_OK;
-    if (handle == NULL || connection == NULL || out == NULL || !rate_is_count(recipients)) {
+    if (handle == NULL || connection == NULL || out == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
     if (segment_is_closed(&handle->segment)) {
@@ -438,7 +438,8 @@ static int find_detail(const struct segment *segment, const char *counter, const
     }
     if (match.seconds != 0 &&
         (exists ? rate_peek(segment, index, 1, clock_boot(), &in_use)
-                : rate_wait_new(segment, match.seconds, clock_boot())) == RATE_STORING_MS) {
+                : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot())) ==
+            RATE_STORING_MS) {
         out->flags |= SLOTSHARE_DETAIL_NOT_STORED;
     }
     return SLOTSHARE_OK;

@@ -10,7 +10,7 @@
 int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                     uint32_t *index, uint32_t *generation);
 
-/** Find the counters of a message in the connection, which are all rates.
+/** Find the counters of a message in the connection, which are all rate limits.
  * @return as slotshare_counters_find(); SLOTSHARE_ERECIPIENTS, which slotshare_refused() explains
  */
 int find_message(slotshare *handle, const struct slotshare_connection *connection,

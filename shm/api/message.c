@@ -6,7 +6,7 @@
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"
 
-/* Leave out the rates that count messages. */
+/* Leave out the rate limits that count messages. */
 static void keep_recipients(const slotshare *handle, slotshare_counters *counters) {
     uint32_t kept = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
@@ -18,7 +18,7 @@ static void keep_recipients(const slotshare *handle, slotshare_counters *counter
     counters->rates = (uint16_t)kept;
 }
 
-/* A message needs no slots, so its counters are all rates.
+/* A message needs no slots, so its counters are all rate limits.
  * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
 static int send_one(slotshare *handle, const struct slotshare_connection *connection,
                     uint32_t recipients, bool is_new, uint64_t *retry_ms) {
@@ -55,7 +55,7 @@ static int count_mail(slotshare *handle, slotshare_slot slot, unsigned recipient
     struct slotshare_connection connection;
     uint64_t retry = 0;
     int result = SLOTSHARE_ESTALE;
-    if (handle == NULL || !rate_is_count(recipients)) {
+    if (handle == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
     if (!recount_read_names(&handle->segment, slot, text, &connection)) {

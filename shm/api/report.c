@@ -155,7 +155,8 @@ bool back_off_review(const struct segment *segment, const struct throttle_entry 
 /* ---- reporting ---- */
 
 /* Find the limit that a reply fits best. A counter without a limit comes last, and only if no
- * limit but a quota counts the connection. Of equal rates, that with the shortest window fits best.
+ * limit but a quota counts the connection. Of equal rate limits, that with the shortest window fits
+ * best.
  * @param limited  set if one has a limit
  * @return its rank; 0: none fits */
 static unsigned find_best(const struct ruleset *rules, const struct ruleset_matches *matches,
@@ -178,7 +179,7 @@ static unsigned find_best(const struct ruleset *rules, const struct ruleset_matc
     return most;
 }
 
-/* Lower the counter that a reply is about. A rate of connections and one of messages can fit
+/* Lower the counter that a reply is about. A rate limit of connections and one of messages can fit
  * equally well. Then lower both. @return SLOTSHARE_OK; as caps_resolve() */
 static int lower(const struct segment *segment, const struct slotshare_connection *connection,
                  bool fast, const struct report *note) {

@@ -159,10 +159,10 @@ uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
     return room > claim ? room : claim;
 }
 
-/* Take a slot of counter number `at`. If it is a rate, count `weight` starts. */
+/* Take a slot of counter number `at`. If it is a rate limit, count `weight` events. */
 static int take_one(const struct segment *segment, struct thread *self,
                     const slotshare_counters *counters, uint32_t at, uint32_t weight, uint64_t now,
-                    struct acquired_slots *acquired, struct rate_start *start) {
+                    struct acquired_slots *acquired, struct rate_event *start) {
     const uint32_t index = counters->counter[at].index;
     const uint32_t generation = counters->counter[at].generation;
     if (at >= slots_of(counters)) {
@@ -195,7 +195,7 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
               struct waiter *waiter, slotshare_slot *out) {
     const struct segment *segment = &handle->segment;
     struct acquired_slots *acquired = &waiter->acquired;
-    struct rate_start start[SLOTSHARE_LIMITS_MAX];
+    struct rate_event start[SLOTSHARE_LIMITS_MAX];
     const uint32_t slots = slots_of(counters);
     const bool keeps = waiter->keeps > 0;
     const uint32_t first = acquired->count;
@@ -233,7 +233,7 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
     const bool late = now - asked > CONF_RATE_DELAY_MS;
     if (result == SLOTSHARE_OK && !late) {
         for (uint32_t i = slots; i < taken; i++) {
-            rate_begin(segment, counters->counter[i].index, &start[i], now);
+            rate_write_timestamp(segment, counters->counter[i].index, &start[i], now);
             if (start[i].count > 1) {
                 rate_set_demand(entry_of(handle, counters, i), 0);
             }

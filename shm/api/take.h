@@ -20,7 +20,7 @@ struct acquired_slots {
     uint32_t count;
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     uint64_t tag[SLOTSHARE_COUNTERS_MAX];
-    enum slot_cover cover[SLOTSHARE_LIMITS_MAX]; /* also of rates */
+    enum slot_cover cover[SLOTSHARE_LIMITS_MAX]; /* also of rate limits */
 };
 
 /** A caller that tries until it gets a slot. Counters are given by their index in a
@@ -46,7 +46,7 @@ struct waiter {
     struct acquired_slots acquired;
 };
 
-/** Return how many of the counters have slots. The others, at the end, are rates. */
+/** Return how many of the counters have slots. The others, at the end, are rate limits. */
 static inline uint32_t slots_of(const slotshare_counters *counters) {
     return counters->count - counters->rates;
 }
@@ -86,7 +86,7 @@ static inline bool limits_are_current(const slotshare *handle, const slotshare_c
            counters->counter[0].index < handle->segment.counter_max;
 }
 
-/** Return how many starts of counter number `at` a message needs.
+/** Return how many events of counter number `at` a message needs.
  * @param recipients  as in struct waiter */
 uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
                      uint32_t recipients);
@@ -99,7 +99,8 @@ bool take_reap(slotshare *handle);
 void take_release(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
                   uint32_t keep);
 
-/** Return the milliseconds until a rate has room, as seen from the last try: rate_wait_ms(). */
+/** Return the milliseconds until a rate limit has room, as seen from the last try:
+ * rate_wait_ms(). */
 uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
                          const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
@@ -119,7 +120,7 @@ uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
                         uint32_t at);
 
 /** Return a reason to try again, not to take, so its reads are relaxed. No process releases the
- * slots of a rate. */
+ * slots of a rate limit. */
 bool take_may_admit(const slotshare *handle, const struct counter *counter);
 
 /** Are there this many free slot records on the stash? Otherwise get more. If processes have all,

@@ -32,7 +32,7 @@ int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters 
                struct waiter *waiter, slotshare_slot *out, bool *moved);
 
 /** Return how long a waiter that was refused can sleep: REAP_EVERY_MS, because waiters look for
- * dead processes, or less, because a rate has room again without a wake-up. */
+ * dead processes, or less, because a rate limit has room again without a wake-up. */
 uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
                       const slotshare_counters *counters, const struct waiter *waiter);
 

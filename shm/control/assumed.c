@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Usage that a host may have had, but has no record of: after a crash, or after it has lost its
- * state. The names of these counters are unknown, so each stored rate is raised to the assumed
+ * state. The names of these counters are unknown, so each quota is raised to the assumed
  * amount whenever the bridge reads it. That is always before workers or other nodes can use it. */
 #include "shm/control/sample.h"
 
@@ -30,7 +30,8 @@ void control_apply_assumed(struct control *control, uint32_t index,
         raise_to(control, index, (uint32_t)setup->now.base_share, assumed->base_shares_since);
     }
     if (assumed->unlisted) {
-        raise_to(control, index, rate_unlisted((uint32_t)setup->now.limit, setup->now.seconds),
+        raise_to(control, index,
+                 rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds),
                  assumed->unlisted_since);
     }
 }

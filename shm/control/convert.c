@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Turn the segment of a single host into that of a cluster member, in place. A new segment would
- * have to wait until every worker has closed the old one, and would not know what the rates have
- * counted. Here workers keep their handles and their slots, because they read header.clustered
+ * have to wait until every worker has closed the old one, and would not know what the rate limits
+ * have counted. Here workers keep their handles and their slots, because they read header.clustered
  * anew for each decision.
  *
  * The rule set changes first, because a clustered segment needs one that has members. A bridge that

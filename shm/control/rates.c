@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The bridge's access to rates whose usage it stores (shm/table/rate_window.h): visit them, allow
- * more, and count what was sent before this segment existed, or by another node. */
+/* The bridge's access to rate limits whose usage it stores (shm/table/rate_window.h): visit them,
+ * allow more, and count what was sent before this segment existed, or by another node. */
 #include "shm/control/sample.h"
 
 #include "shm/limits/caps.h"
@@ -31,7 +31,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     return visit(&rate, arg);
 }
 
-/* Return whether workers have used a rate since its last visit, or cannot use it. */
+/* Return whether workers have used a rate limit since its last visit, or cannot use it. */
 static bool has_changed(const struct control *control, uint32_t index) {
     struct rate_stored rate;
     return rate_read_stored(&control->handle->segment, index, &rate) &&
@@ -74,7 +74,7 @@ void control_each_refused(struct control *control, control_rate_visitor visit, v
 }
 
 uint32_t control_rate_ages(const struct control *control, const struct control_rate *rate,
-                           struct rate_age out[RATE_MARKS]) {
+                           struct rate_age out[RATE_TIMESTAMPS]) {
     return rate_read_ages(&control->handle->segment, rate->index, &rate->stored, out);
 }
 
@@ -102,7 +102,7 @@ void control_allow_unlisted(struct control *control, uint64_t until, uint32_t se
 void control_rates_stored(struct control *control, uint64_t at, uint64_t known) {
     struct header *header = control->handle->segment.header;
     uint64_t unknown = 0;
-    if (known != 0) { /* release: after rate_remember(); relaxed: the value is not used */
+    if (known != 0) { /* release: after rate_restore(); relaxed: the value is not used */
         (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown, known,
                                                       memory_order_release, memory_order_relaxed);
     }
@@ -111,13 +111,13 @@ void control_rates_stored(struct control *control, uint64_t at, uint64_t known) 
 
 /* ---- usage from elsewhere ---- */
 
-void control_rate_remember(struct control *control, const char *name, uint32_t count, uint64_t age,
-                           const struct rate_age *older, uint32_t ages) {
+void control_rate_restore(struct control *control, const char *name, uint32_t count, uint64_t age,
+                          const struct rate_age *older, uint32_t ages) {
     const struct segment *segment = &control->handle->segment;
     uint32_t index;
     if (control_find(control, name, true, &index) == SLOTSHARE_OK &&
         (uint32_t)rate_span(segment, index) > age) {
-        rate_remember(segment, control->me, index, count, older, ages);
+        rate_restore(segment, control->me, index, count, older, ages);
     }
 }
 

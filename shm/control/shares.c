@@ -153,7 +153,7 @@ static void note_refusals(struct sample *sample, uint64_t refusals, int32_t in_u
     sample->pause = waiting ? 0 : sample->pause;
 }
 
-/* Return how many more starts of a rate this node wants, if its callers want `more`.
+/* Return how many more events of a rate limit this node wants, if its callers want `more`.
  *
  * A message needs room for all its recipients at once. If several nodes ask for that, each can get
  * a part, and then none could ever send. So a node that gets too little asks only in some turns, by
@@ -242,7 +242,7 @@ static int32_t wants_first(struct control *control, uint32_t index, int32_t in_u
 }
 
 /* If more is in use than the share, other nodes may wait for it. So ask for a wake-up at the next
- * release. Slots of a rate are never released. */
+ * release. Slots of a rate limit are never released. */
 static int32_t in_use_now(const struct segment *segment, struct counter *counter, uint64_t cap) {
     int32_t in_use = counter_in_use(segment, counter);
     if (in_use > 0 && (uint32_t)in_use > counter_enforced_share(counter, cap) &&
@@ -387,7 +387,7 @@ static void find_used(struct control *control) {
             note_used(control, i, 0);
         }
     }
-    /* Starts have no slots, so add rates that are in use. */
+    /* Starts have no slots, so add rate limits that are in use. */
     for (uint32_t i = 0; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
         if (counter_in_use(segment, &segment->counters[i]) > 0) {
             note_used(control, i, 0);

@@ -175,8 +175,8 @@ static bool keeps_shares(const struct computed *now, const struct computed *next
            share_holders_equal(&now->members, &next->members);
 }
 
-/* Return true for a rate. It could take long until all starts fit another limit, so shares stay,
- * but are at most the new base shares. */
+/* Return true for a rate limit. It could take long until all events fit another limit, so shares
+ * stay, but are at most the new base shares. */
 static bool keeps_rate(const struct computed *now, const struct computed *next) {
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
@@ -387,7 +387,7 @@ struct recomputation {
     uint64_t limits_gen, cap, ceiling, span;
 };
 
-/* Return the time of a rate. While the next set has another time, the longer one applies. */
+/* Return the time of a rate limit. While the next set has another time, the longer one applies. */
 static uint32_t seconds_now(const struct counter_setup *setup) {
     const uint32_t next = setup->changes ? setup->next.seconds : 0;
     return next > setup->now.seconds ? next : setup->now.seconds;

@@ -30,7 +30,7 @@ struct node_limit {
     int32_t limit;
     int32_t base_share; /* share at the initial allocation */
     int32_t reserve;
-    uint32_t seconds; /* of a rate; else 0 */
+    uint32_t seconds; /* of a rate limit; else 0 */
     bool observed;    /* the limit refuses nothing */
 };
 
@@ -49,7 +49,7 @@ struct counter_setup {
     uint64_t pending;       /* generation of the next one; 0: none */
     bool changes;           /* the next one allocates this counter differently: */
     struct node_limit next; /* like this, */
-    bool keeps;             /* but shares stay, because it is a rate */
+    bool keeps;             /* but shares stay, because it is a rate limit */
     bool absent;            /* and some members have no part of it */
     uint32_t lowered;       /* what a throttle has left of the limit, + 1; 0: there is none */
     char reply[CONF_REPLY_MAX + 1]; /* that has caused it; "": an operator has */

@@ -82,11 +82,11 @@ static inline uint32_t counter_carried_over(const struct counter *counter) {
 }
 
 /** Return how many connections the counter counts: its slots in use, and those of earlier limits.
- * For a rate, return how many have begun within its time; for a retired counter, 0. */
+ * For a rate limit, return how many have begun within its time; for a retired counter, 0. */
 int counter_in_use(const struct segment *segment, const struct counter *counter);
 
-/** Return whether the counter is a rate. Then its word has the number of starts, not the slots in
- * use. relaxed: set before any process could find the counter */
+/** Return whether the counter is a rate limit. Then its word has the number of events, not the
+ * slots in use. relaxed: set before any process could find the counter */
 static inline bool counter_is_rate(const struct segment *segment, const struct counter *counter) {
     const size_t index = (size_t)(counter - segment->counters);
     return (atomic_load_explicit(&segment->rated[index / 64], memory_order_relaxed) >> index % 64 &

@@ -15,7 +15,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct usage_line again;
     if (text != NULL && usage_line_parse(text, &line)) {
         FILE *out = open_memstream(&written, &length);
-        must(out != NULL && line.count <= CONF_LIMIT_MAX && line.ages <= RATE_MARKS,
+        must(out != NULL && line.count <= CONF_LIMIT_MAX && line.ages <= RATE_TIMESTAMPS,
              "out of range");
         usage_line_write(out, &line);
         must(fclose(out) == 0 && length > 0, "not written");

@@ -128,8 +128,8 @@ int lock_hold(int fd, struct lock_held *held) {
     return 0;
 }
 
-void lock_mark(struct lock_place place, struct lock_descriptor *mark) {
-    (void)place, (void)mark;
+void lock_mark(struct lock_place place, struct lock_descriptor *timestamp) {
+    (void)place, (void)timestamp;
 }
 
 void lock_release(struct lock_held *held) {

@@ -120,7 +120,7 @@ CHECK(releaser_dies) {
 
 enum { SECONDS = 10 };
 
-static struct rate_start starts[1 + PROCESSES];
+static struct rate_event starts[1 + PROCESSES];
 static uint32_t weight = 1;
 
 static void start(uint32_t me) {
@@ -128,10 +128,10 @@ static void start(uint32_t me) {
         rate_try_acquire(SEGMENT, me, 0, GENERATION, weight, NOW, &starts[me]) == SLOTSHARE_OK;
 }
 
-static void start_and_mark(uint32_t me) {
+static void start_and_timestamp(uint32_t me) {
     start(me);
     if (has[me][0]) {
-        rate_begin(SEGMENT, 0, &starts[me], NOW);
+        rate_write_timestamp(SEGMENT, 0, &starts[me], NOW);
     }
 }
 
@@ -144,7 +144,7 @@ static void create_rate(uint32_t limit) {
 /* Of two workers, exactly one begins under a rate of 1. */
 CHECK(rate_of_1) {
     create_rate(1);
-    world_run(start_and_mark, start_and_mark, NULL);
+    world_run(start_and_timestamp, start_and_timestamp, NULL);
     assert(has[1][0] != has[2][0]);
 }
 
@@ -152,7 +152,7 @@ CHECK(rate_of_1) {
 CHECK(rate_of_recipients) {
     create_rate(3);
     weight = 2;
-    world_run(start_and_mark, start_and_mark, NULL);
+    world_run(start_and_timestamp, start_and_timestamp, NULL);
     assert(has[1][0] != has[2][0]);
 }
 
@@ -160,7 +160,7 @@ CHECK(rate_of_recipients) {
 CHECK(rate_forgets) {
     create_rate(1);
     start(3);
-    rate_begin(SEGMENT, 0, &starts[3], NOW - 2000 * SECONDS);
+    rate_write_timestamp(SEGMENT, 0, &starts[3], NOW - 2000 * SECONDS);
     world_run(start, start, NULL);
     assert(has[3][0] && has[1][0] != has[2][0]);
 }

@@ -344,7 +344,7 @@ static void begin_flow(const struct tuple *tuple, struct queued *queued) {
     request(flow);
 }
 
-/* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate. */
+/* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate limit. */
 static void measure_clock(struct flow *flow, const struct packet *syn) {
     enum { ENOUGH_MS = 500 };
     const int64_t between_ms = clock_ms() - flow->held.since;

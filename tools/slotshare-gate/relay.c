@@ -72,7 +72,7 @@ struct link {
     bool is_mute;          /* the program gets no more data of the receiver */
     bool is_greeted;       /* while it resumes, `hello` was sent */
     bool must_yield;       /* others need its slot */
-    bool is_paused;        /* a message waits for room in a rate */
+    bool is_paused;        /* a message waits for room in a rate limit */
     bool is_counted;       /* the next message */
     bool needs_recipients; /* a limit counts them, so messages are counted at STEP_TEXT */
     bool has_message_limit; /* and `status` has not been told that it cannot be kept */
@@ -257,7 +257,7 @@ static void note_limits(struct link *link) {
 }
 
 /* Acquire a slot, or wait in the queue. If possible, count the first message with it, because then
- * a message that waits for a rate has no connection. */
+ * a message that waits for a rate limit has no connection. */
 static void acquire(struct link *link) {
     const struct slotshare_connection to = described(link);
     note_limits(link);

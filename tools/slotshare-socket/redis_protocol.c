@@ -21,11 +21,11 @@
 
 enum { TURN_MS = 5000, WORDS_MAX = 8, NAMES_MAX = 100000 };
 
-/* Something that KumoMTA limits by this name: leases, or a rate. Or a site, or a queue. */
+/* Something that KumoMTA limits by this name: leases, or a rate limit. Or a site, or a queue. */
 struct limited {
     struct limited *next; /* with the same hash */
     struct lease *leases;
-    double whole_at;             /* when the rate's whole burst is available again, in ms */
+    double whole_at;             /* when the rate limit's whole burst is available again, in ms */
     int64_t quiet_until;         /* earliest time to log about it again, in ms */
     int64_t refused_at;          /* since when its messages are refused, in ms; 0: they are not */
     int64_t shared_until;        /* its slots move between nodes, until then, in ms */
@@ -641,8 +641,8 @@ static double choose_delay(const struct limited *limited, const struct slotshare
                                                                  : LATER_S);
 }
 
-/* KumoMTA asks this before each message, if the name is that of a slot. It appends the rate to the
- * name. All slots of this name have the same limits for messages.
+/* KumoMTA asks this before each message, if the name is that of a slot. It appends the rate limit
+ * to the name. All slots of this name have the same limits for messages.
  * @return false: it is another name */
 static bool count_messages(struct service *service, struct client *client, const char *asked,
                            double quantity) {
@@ -697,8 +697,8 @@ static bool count_messages(struct service *service, struct client *client, const
 }
 
 /* Answer CL.THROTTLE NAME BURST COUNT SECONDS QUANTITY: allow COUNT in SECONDS, and BURST + 1 at
- * once. This is the generic cell rate algorithm: each unit delays the time when the whole burst is
- * available again. */
+ * once. This is the generic cell rate limit algorithm: each unit delays the time when the whole
+ * burst is available again. */
 static void throttle(struct service *service, struct client *client, char **word) {
     double burst = 0, count = 0, seconds = 0, quantity = 0;
     if (!number_read(word[2], 0, 1e9, &burst) || !number_read(word[3], 1, 1e9, &count) ||

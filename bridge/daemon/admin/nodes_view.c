@@ -119,7 +119,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
                  "%s has no session: it keeps to its reserve until a coordinator admits it",
                  node->status->member->name);
     }
-    /* What has begun of a rate cannot be ended. */
+    /* What has begun of a rate limit cannot be ended. */
     if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
         add_drain_wait(daemon, node, list);
     }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Store what the core notes about the other members (struct core_notes). It only matters for stored
- * rates, so a cluster without them writes nothing.
+/* Store what the core notes about the other members (struct core_notes). It only matters for
+ * quotas, so a cluster without them writes nothing.
  *
  * NAME.notes has the lines "served MASK" and "vacant CHANGED UNCOUNTED". They stay true whatever
  * happens under their epoch. The confirmation of an offline note does not: a bridge that receives a

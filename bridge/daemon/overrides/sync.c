@@ -300,8 +300,8 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
 
 /* ---- timed work ---- */
 
-/* Let the next configuration fill the quarantined parts of rates that the core has cleared. The
- * coordinator grants these parts already, so there is no hurry. A proposal would cap the shares
+/* Let the next configuration fill the quarantined parts of rate limits that the core has cleared.
+ * The coordinator grants these parts already, so there is no hurry. A proposal would cap the shares
  * until its commit, so make none while a member is silent, or just after a drain, when its host may
  * be about to go down. @return false: it is not time. */
 static bool fill_parts(struct daemon *daemon) {

@@ -125,8 +125,8 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
             for (uint32_t i = 0; i < usage.ages; i++) {
                 usage.age[i].ms += reading->ms;
             }
-            control_rate_remember(daemon->control, usage.name, usage.count,
-                                  usage.later ? 0 : reading->age, usage.age, usage.ages);
+            control_rate_restore(daemon->control, usage.name, usage.count,
+                                 usage.later ? 0 : reading->age, usage.age, usage.ages);
         }
     }
 }
@@ -156,7 +156,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
         control_boot_id(id);
         (void)snprintf(checkpoint->boot, sizeof checkpoint->boot, "boot %s ", id);
     }
-    const int result = state_load_records(daemon->state, STATE_STARTS, &file, error, size);
+    const int result = state_load_records(daemon->state, STATE_CHECKPOINT, &file, error, size);
     const struct state_record *last = result > 0 ? &file.record[file.count - 1] : NULL;
     /* What this segment has sent says nothing about the time before it. */
     const bool nothing =

@@ -22,7 +22,7 @@ bool usage_line_parse(const char *text, struct usage_line *out) {
         return false;
     }
     out->count = (uint32_t)count;
-    for (out->ages = 0; *text == '@' && out->ages < RATE_MARKS; out->ages++) {
+    for (out->ages = 0; *text == '@' && out->ages < RATE_TIMESTAMPS; out->ages++) {
         struct rate_age *age = &out->age[out->ages];
         text++;
         if (!take_number(&text, out->count, &count) || *text++ != ':' ||

@@ -20,7 +20,7 @@ struct usage_line {
     uint32_t count; /**< at most CONF_LIMIT_MAX */
     bool later;     /**< the third form */
     uint32_t ages;
-    struct rate_age age[RATE_MARKS];
+    struct rate_age age[RATE_TIMESTAMPS];
 };
 
 /** Parse a line without its newline. The text can be hostile. out->name points into it.

@@ -139,11 +139,11 @@ void problem_add_certificates(struct problem_list *out, int64_t end);
 /** Write how much of a limit is kept for nodes that are down, as "; 1 is kept for mta5, which is
  * down"; "" if nothing is.
  * @param unused  slots that no node reports in use
- * @param seconds window of a rate; 0: not a rate */
+ * @param seconds window of a rate limit; 0: not a rate limit */
 void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
                                      unsigned seconds, char *out, size_t size);
 
-/** Write when a rate admits the next start. unused: as above */
+/** Write when a rate limit admits the next start. unused: as above */
 void problem_write_next_admission(FILE *out, int64_t retry_ms, int unused);
 
 /** Compare struct counter_row for qsort(), by what an operator looks for: first those for which

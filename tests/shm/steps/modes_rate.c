@@ -22,11 +22,11 @@ bool rates_prepare(struct world *world) {
     bool good = world->rated.rates == 1;
     world->segment->header->created = 0; /* old enough to allow starts */
     for (int i = 0; good && i < 2; i++) {
-        struct rate_start start;
+        struct rate_event start;
         good = rate_try_acquire(world->segment, world->me, rate_of(world),
                                 world->rated.counter[last].generation, 1, then,
                                 &start) == SLOTSHARE_OK;
-        rate_begin(world->segment, rate_of(world), &start, then);
+        rate_write_timestamp(world->segment, rate_of(world), &start, then);
     }
     return good;
 }

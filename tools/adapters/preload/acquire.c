@@ -95,7 +95,7 @@ static int take(struct call *call, int wait_ms) {
     return at_root(call, call_acquire);
 }
 
-/* Has a rate no room within this time? Then it is the reason of the refusal. */
+/* Has a rate limit no room within this time? Then it is the reason of the refusal. */
 static bool is_late(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
     const struct slotshare_limit *rate =

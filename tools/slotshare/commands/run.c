@@ -233,7 +233,7 @@ static int start(const char *program, char **command, slotshare *handle, int kee
     return keeper < 0 ? EX_OSERR : wait_for(program, keeper, 0, stays);
 }
 
-/* late: the rate that has no room in time; NULL: none */
+/* late: the rate limit that has no room in time; NULL: none */
 static int refused(const struct command *self, slotshare *handle,
                    const struct slotshare_limit *late) {
     struct slotshare_explanation why;
@@ -254,8 +254,8 @@ static int refused(const struct command *self, slotshare *handle,
     return EX_TEMPFAIL;
 }
 
-/* Return whether the last refusal came from a rate that has room, which a bridge that runs must
- * only store first. */
+/* Return whether the last refusal came from a rate limit that has room, which a bridge that runs
+ * must only store first. */
 static bool awaits_bridge(slotshare *handle) {
     struct slotshare_explanation why;
     struct slotshare_segment_stat segment;

@@ -38,7 +38,7 @@ static json_t *use_json(const struct found *found, const struct slotshare_limit 
                      "lowered", lowered);
 }
 
-/* Fields that only a rate has. */
+/* Fields that only a rate limit has. */
 static json_t *rate_json(const struct found *found, const struct slotshare_limit *limit) {
     json_t *retry = found->file != NULL || limit->would_admit || limit->retry_ms == UINT64_MAX
                         ? json_null()
