@@ -277,10 +277,11 @@ static bool line_fits(const struct reply *reply, const char *line, size_t length
 
 static enum reply_meaning read_operators(const struct ruleset *rules, const struct reply *reply,
                                          struct reply_rule *rule) {
-    struct block block;
+    struct compiled compiled;
     uint32_t left = 0;
-    const char *line =
-        block_open(rules, &block) ? block_text(&block, &block.header->replies, &left) : NULL;
+    const char *line = compiled_open(rules, &compiled)
+                           ? compiled_text(&compiled, &compiled.header->replies, &left)
+                           : NULL;
     const size_t former = sizeof reply_former - 1;
     if (line != NULL && left >= former && memcmp(line + left - former, reply_former, former) == 0) {
         left -= (uint32_t)former;

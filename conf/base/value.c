@@ -91,14 +91,14 @@ bool value_back_off(const char *text, struct conf_back_off *out) {
     return true;
 }
 
-bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *plan) {
+bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule) {
     struct tm from = {0};
     uint16_t days = 0;
     int64_t number = 1;
     int64_t percent = 0;
     for (; days < VALUE_DAYS_MAX && value_next_number(&text, number, CONF_LIMIT_MAX, &number);
          days++) { /* the numbers rise */
-        plan[days] = (uint32_t)number;
+        schedule[days] = (uint32_t)number;
         text += strspn(text, " \t");
     }
     if (*text == '+') {
@@ -115,7 +115,7 @@ bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *plan) {
         from.tm_mday != day) {
         return false; /* such as February 30 */
     }
-    *out = (struct conf_warm_up){.first = plan[0],
+    *out = (struct conf_warm_up){.first = schedule[0],
                                  .percent = (uint16_t)percent,
                                  .days = days > 1 ? days : 0,
                                  .day = (uint32_t)(time / 86400)};

@@ -24,10 +24,10 @@ bool value_back_off(const char *text, struct conf_back_off *out);
 
 /** Parse a text such as "20 + 50% daily from 2027-01-04" or "50 100 200 daily from 2027-01-04".
  * @param out   `last` is not set, and `first` is the first number
- * @param plan  VALUE_DAYS_MAX limits of single days
+ * @param schedule  VALUE_DAYS_MAX limits of single days
  * @return as above */
 enum { VALUE_DAYS_MAX = 128 };
-bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *plan);
+bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule);
 
 /** Parse ADDRESS or ADDRESS/BITS, for IPv4 or IPv6. @return false: invalid */
 bool value_network(const char *text, struct conf_network *out);

@@ -80,7 +80,7 @@ static bool restore_with_checksum(unsigned char *base, size_t size) {
     void *again = NULL;
     size_t length = 0;
     struct conf *conf = NULL;
-    ((struct block_header *)(void *)base)->checksum = block_checksum(base, size);
+    ((struct compiled_header *)(void *)base)->checksum = compiled_checksum(base, size);
     if (ruleset_decompile(&rules, &conf) != 0) {
         return false;
     }
@@ -133,8 +133,8 @@ TEST(cut_at_every_length) {
         const struct ruleset bad = {copy, size};
         assert_false(ruleset_check(&bad));
         read_all(&bad);
-        if (size >= sizeof(struct block_header)) {
-            ((struct block_header *)(void *)copy)->size = (uint32_t)size;
+        if (size >= sizeof(struct compiled_header)) {
+            ((struct compiled_header *)(void *)copy)->size = (uint32_t)size;
             assert_false(restore_with_checksum(copy, size));
         }
         free(copy);

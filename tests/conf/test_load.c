@@ -107,9 +107,9 @@ TEST(literal_values) {
                      "1\n[binding \"e\u00a0'f'\"]\n" MAX "2\n");
     static const char *const names[] = {"c", "d", "\uff21", "\U0001f820"};
     assert_non_null(strstr(conf->replies, "\"a\" \u201cb\u201d"));
-    assert_int_equal(conf->picks, 4);
-    for (size_t i = 0; i < conf->picks; i++) {
-        assert_string_equal(conf->pick[i].name, names[i]);
+    assert_int_equal(conf->selectors, 4);
+    for (size_t i = 0; i < conf->selectors; i++) {
+        assert_string_equal(conf->selector[i].name, names[i]);
     }
     assert_string_equal(conf->limit[0].binding, "e\u00a0'f'");
 }

@@ -12,7 +12,7 @@
 #define MAX "cluster_max_outbound_connections = "
 
 struct shared {
-    struct ruleset block; /* of the size of the larger version */
+    struct ruleset compiled; /* of the size of the larger version */
     struct ruleset version[2];
     atomic_bool stop;
     atomic_ulong writes;
@@ -23,7 +23,7 @@ static void *writer(void *arg) {
     struct shared *shared = arg;
     for (unsigned turn = 0; !atomic_load(&shared->stop); turn++) {
         const struct ruleset *from = &shared->version[turn % 2];
-        memcpy((void *)shared->block.base, from->base, from->size);
+        memcpy((void *)shared->compiled.base, from->base, from->size);
         atomic_fetch_add(&shared->writes, 1);
     }
     return NULL;
@@ -61,17 +61,17 @@ TEST(readers_survive_a_writer) {
                     support_rules("[binding \"b\" host \"mx\"]\n" MAX "0\n")}};
     const size_t size = shared.version[0].size;
     assert_true(shared.version[1].size < size);
-    shared.block = (struct ruleset){malloc(size), size};
-    assert_non_null(shared.block.base);
-    memcpy((void *)shared.block.base, shared.version[0].base, size);
+    shared.compiled = (struct ruleset){malloc(size), size};
+    assert_non_null(shared.compiled.base);
+    memcpy((void *)shared.compiled.base, shared.version[0].base, size);
     pthread_t thread;
     assert_int_equal(pthread_create(&thread, NULL, writer, &shared), 0);
     for (size_t i = 0; i < 100000 || atomic_load(&shared.writes) < 1000; i++) {
-        read_once(&shared.block, &connections[i % 4]);
+        read_once(&shared.compiled, &connections[i % 4]);
     }
     atomic_store(&shared.stop, true);
     assert_int_equal(pthread_join(thread, NULL), 0);
-    free((void *)shared.block.base);
+    free((void *)shared.compiled.base);
     free((void *)shared.version[0].base);
     free((void *)shared.version[1].base);
 }

@@ -66,13 +66,13 @@ TEST(days_that_matter) {
 
 /* A rule set has enough data for another day. */
 TEST(back_from_a_rule_set) {
-    static const char *const plans[] = {"20 + 50% daily from 2027-01-04",
-                                        "20 30 45 daily from 2027-01-04"};
-    for (size_t i = 0; i < sizeof plans / sizeof *plans; i++) {
+    static const char *const schedule_length[] = {"20 + 50% daily from 2027-01-04",
+                                                  "20 30 45 daily from 2027-01-04"};
+    for (size_t i = 0; i < sizeof schedule_length / sizeof *schedule_length; i++) {
         struct ruleset rules;
         void *base = NULL;
         struct conf *back = NULL;
-        struct conf *conf = on_day(plans[i], FROM + 1);
+        struct conf *conf = on_day(schedule_length[i], FROM + 1);
         assert_int_equal(ruleset_compile(conf, &base, &rules.size), 0);
         rules.base = base;
         assert_int_equal(ruleset_decompile(&rules, &back), 0);

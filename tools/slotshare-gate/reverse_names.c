@@ -92,9 +92,9 @@ static void *look_up_all(void *arg) {
         look_up(names.host, true, &count);
         look_up(names.domain, false, &count);
     }
-    for (size_t i = 0; conf != NULL && i < conf->picks; i++) {
-        if ((conf->pick[i].part & CONF_PART_RECEIVER) != 0) {
-            look_up(conf->pick[i].name, conf->pick[i].part == CONF_PART_HOST, &count);
+    for (size_t i = 0; conf != NULL && i < conf->selectors; i++) {
+        if ((conf->selector[i].part & CONF_PART_RECEIVER) != 0) {
+            look_up(conf->selector[i].name, conf->selector[i].part == CONF_PART_HOST, &count);
         }
     }
     conf_errors_free(&errors);

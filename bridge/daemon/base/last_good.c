@@ -110,7 +110,7 @@ static bool is_shorter(const struct conf *now, const struct conf *next) {
         const struct conf_limit *was = &now->limit[i];
         const struct conf_limit *is = section_find(next, next->limits, was);
         if (was->limit >= 0 &&
-            (is == NULL || is->picks < was->picks || (is->hours == 0 && was->hours != 0) ||
+            (is == NULL || is->selectors < was->selectors || (is->hours == 0 && was->hours != 0) ||
              (is->warm_up.day == 0 && was->warm_up.day != 0))) {
             return true;
         }
