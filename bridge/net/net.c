@@ -139,7 +139,7 @@ static int choose_listen(const struct net *net, char *url, char *found, char *er
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
     (void)snprintf(url, CONF_URL_MAX + 1, "%s", wanted);
-    if (!address_is_hidden(net->conf, name, sizeof name, address)) {
+    if (!address_is_loopback_alias(net->conf, name, sizeof name, address)) {
         return 0;
     }
     (void)snprintf(found, FOUND_TEXT, "on this host, %s is %s (see /etc/hosts)", name, address);

@@ -45,7 +45,7 @@ enum reply_meaning reply_built_in(size_t index, struct reply_rule *rule) {
 /* The lines of a rule set are text: the meaning ('m' or 'f'), the three digits of the code or three
  * spaces, and the words, in lower case. Earlier versions read them, too. They take every other
  * meaning for 'f', but a line with NEW instead of the digits fits no reply there. For the same
- * reason each rule set ends with reply_former, which this version skips. */
+ * reason each rule set ends with reply_legacy_rules, which this version skips. */
 enum { KIND, CODE, WORDS = CODE + 3 };
 #define NEW "!!!"
 static const char kinds[] = {
@@ -53,7 +53,7 @@ static const char kinds[] = {
 
 #define MANY "m   "
 #define FAST "f   "
-const char reply_former[] =
+const char reply_legacy_rules[] =
     MANY "too many concurrent\n" MANY "too many connections\n" MANY "too many simultaneous\n" MANY
          "too many sessions\n" MANY "concurrent connections\n" MANY "concurrency limit\n" MANY
          "maximum number of connections\n" FAST "connection rate limit\n" FAST "unusual rate\n" FAST
@@ -70,7 +70,7 @@ static void lower(char *text) {
     }
 }
 
-int reply_add(struct conf *conf, enum reply_meaning meaning, const char *text) {
+int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text) {
     const bool former = meaning == REPLY_TOO_MANY || meaning == REPLY_TOO_FAST;
     const bool code = former && has_code(text) && (text[3] == ' ' || text[3] == '\0');
     const char *words = code ? text + 3 + strspn(text + 3, " ") : text;
@@ -282,8 +282,9 @@ static enum reply_meaning read_operators(const struct ruleset *rules, const stru
     const char *line = compiled_open(rules, &compiled)
                            ? compiled_text(&compiled, &compiled.header->replies, &left)
                            : NULL;
-    const size_t former = sizeof reply_former - 1;
-    if (line != NULL && left >= former && memcmp(line + left - former, reply_former, former) == 0) {
+    const size_t former = sizeof reply_legacy_rules - 1;
+    if (line != NULL && left >= former &&
+        memcmp(line + left - former, reply_legacy_rules, former) == 0) {
         left -= (uint32_t)former;
     }
     while (line != NULL && left > 0) {
@@ -301,8 +302,8 @@ static enum reply_meaning read_operators(const struct ruleset *rules, const stru
     return REPLY_UNKNOWN;
 }
 
-enum reply_meaning reply_read(const struct ruleset *rules, const char *text,
-                              struct reply_rule *rule) {
+enum reply_meaning reply_classify(const struct ruleset *rules, const char *text,
+                                  struct reply_rule *rule) {
     struct reply reply = {.raw_length = strnlen(text, REPLY_READ)};
     struct reply_rule unused;
     rule = rule != NULL ? rule : &unused;

@@ -36,10 +36,10 @@ struct reply_rule {
 };
 
 /** The lines of a new configuration. Earlier versions read them from the segment. */
-extern const char reply_former[];
+extern const char reply_legacy_rules[];
 
 /** Add a line after the others. @return 0; -1: out of memory. */
-int reply_add(struct conf *conf, enum reply_meaning meaning, const char *text);
+int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text);
 
 /** Get a built-in line by its index; its text is terminated. @return REPLY_UNKNOWN: there is none
  */
@@ -52,5 +52,5 @@ enum reply_meaning reply_built_in(size_t index, struct reply_rule *rule);
  * @param rule  gets the line, unless it is NULL or the result is REPLY_UNKNOWN. If another process
  *              can replace the rule set, do not read its text.
  */
-enum reply_meaning reply_read(const struct ruleset *rules, const char *reply,
-                              struct reply_rule *rule);
+enum reply_meaning reply_classify(const struct ruleset *rules, const char *reply,
+                                  struct reply_rule *rule);

@@ -29,7 +29,7 @@ bool conf_others_take_slots(const struct conf *conf, const char *name) {
     return others;
 }
 
-void conf_take_local(struct conf *to, const struct conf *from) {
+void conf_copy_local(struct conf *to, const struct conf *from) {
     const size_t first = offsetof(struct conf, segment);
     memcpy((char *)to + first, (const char *)from + first,
            offsetof(struct conf, clustered) - first);

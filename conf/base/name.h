@@ -24,12 +24,12 @@ enum { LIMIT_NAME_MAX = 64, LIMIT_NAME_RATE_MAX = 60, LIMIT_NAME_RECIPIENTS_MAX 
  * @return the length; -1: longer than max, or with a forbidden character (or a domain that is only
  *         a dot).
  */
-int name_binding(const char *in, char *out, size_t max);
-int name_domain(const char *in, char *out, size_t max);
+int name_normalize_binding(const char *in, char *out, size_t max);
+int name_normalize_domain(const char *in, char *out, size_t max);
 
-/** Return whether a host or domain can have this name from name_domain(): an address, or labels of
- * letters, digits, '-' and '_'. */
-bool name_possible(const char *name);
+/** Return whether a host or domain can have this name from name_normalize_domain(): an address, or
+ * labels of letters, digits, '-' and '_'. */
+bool name_is_valid_host(const char *name);
 
 /** Return whether this is a pattern: *.example.net matches every name that ends in .example.net. */
 static inline bool name_is_pattern(const char *name) {
@@ -72,8 +72,8 @@ struct name_parts {
 bool name_split(const char *name, struct name_parts *out);
 
 /** Return whether this is the name of a counter of a limit that the cluster shares. */
-bool name_counter(const char *name);
+bool name_is_shared_counter(const char *name);
 
 /** Return whether a segment or cluster can have this name: 1 to SLOTSHARE_NAME_MAX letters, digits,
  * '.', '_', '-'. */
-bool name_segment(const char *name);
+bool name_is_valid_segment(const char *name);

@@ -28,7 +28,7 @@ bool option_next_name(const char **at, char *out, size_t size) {
     return length > 0;
 }
 
-void *option_place(struct parse *parse) {
+void *option_destination(struct parse *parse) {
     return (char *)parse->object + parse->option->at;
 }
 
@@ -39,9 +39,9 @@ void option_set_number(struct parse *parse) {
         option_bad_value(parse, "write a number from %lld to %lld", (long long)option->least,
                          (long long)option->most);
     } else if (option->most > UINT32_MAX) {
-        *(uint64_t *)option_place(parse) = (uint64_t)value;
+        *(uint64_t *)option_destination(parse) = (uint64_t)value;
     } else {
-        *(uint32_t *)option_place(parse) = (uint32_t)value;
+        *(uint32_t *)option_destination(parse) = (uint32_t)value;
     }
 }
 
@@ -49,7 +49,7 @@ void option_set_word(struct parse *parse) {
     const struct option *option = parse->option;
     for (uint8_t i = 0; i < OPTION_WORDS && option->word[i] != NULL; i++) {
         if (strcasecmp(parse->value, option->word[i]) == 0) {
-            *(uint8_t *)option_place(parse) = i;
+            *(uint8_t *)option_destination(parse) = i;
             return;
         }
     }

@@ -39,7 +39,7 @@ __attribute__((format(printf, 2, 3))) void option_bad_value(struct parse *parse,
                                                             ...);
 
 /** Return where to store the value. */
-void *option_place(struct parse *parse);
+void *option_destination(struct parse *parse);
 
 /** Store a number: as uint64_t if the range needs that, otherwise as uint32_t or int32_t. */
 void option_set_number(struct parse *parse);

@@ -133,7 +133,7 @@ static const char *take_host(const char *text, size_t length, char *host, size_t
     }
     memcpy(copy, text, length);
     copy[length] = '\0';
-    const bool valid = name_domain(copy, name, sizeof name - 1) > 0;
+    const bool valid = name_normalize_domain(copy, name, sizeof name - 1) > 0;
     if (bracketed) {
         (void)snprintf(host, size, "[%s]", name);
         return valid && inet_pton(AF_INET6, name, address) == 1

@@ -38,11 +38,11 @@ bool conf_may_join(const struct conf_join *join, uint32_t joins, const char *nam
     return false;
 }
 
-void join_add(struct parse *parse, const char *name, const char *url) {
+void parse_member_pattern(struct parse *parse, const char *name, const char *url) {
     struct conf *conf = parse->conf;
     struct conf_join join = {.line = parse->line};
     char example[CONF_URL_MAX + 1];
-    if (name_binding(name, join.name, SLOTSHARE_BINDING_MAX) <= 0 ||
+    if (name_normalize_binding(name, join.name, SLOTSHARE_BINDING_MAX) <= 0 ||
         strchr(strchr(join.name, '*') + 1, '*') != NULL) {
         parse_error(parse,
                     "member %s: write one \"*\" in the name of nodes that may join by themselves",

@@ -27,4 +27,4 @@ enum address_kind address_kind(const char *url);
  * @return false: no, or its URL has an address or "localhost", or all members are on this host
  */
 enum { ADDRESS_TEXT = 16 };
-bool address_is_hidden(const struct conf *conf, char *name, size_t size, char *address);
+bool address_is_loopback_alias(const struct conf *conf, char *name, size_t size, char *address);

@@ -64,7 +64,7 @@ static void read_option(struct parse *parse, char *text) {
         good = ini_parse_string(text, take_option, parse) == 0;
     } else if (good) {
         *separator = '\0';
-        (void)take_option(parse, "", plain_trim(text), plain_trim(separator + 1));
+        (void)take_option(parse, "", trim_blanks(text), trim_blanks(separator + 1));
     }
     if (!good) {
         parse_error(
@@ -77,11 +77,11 @@ static void read_option(struct parse *parse, char *text) {
 static void read_line(struct parse *parse, char *text, bool whole) {
     if (is_by_people(parse)) { /* up to a value or name, which can have any character */
         const size_t length = strcspn(text, "=\"");
-        plain_text(text, length, text[length] == '\0');
+        unicode_normalize(text, length, text[length] == '\0');
     }
-    text = plain_trim(text);
+    text = trim_blanks(text);
     if (parse->section.kind >= SECTION_CHANGES && strncmp(text, HIDDEN, strlen(HIDDEN)) == 0) {
-        text = plain_trim(text + strlen(HIDDEN));
+        text = trim_blanks(text + strlen(HIDDEN));
     }
     if (*text == '[') {
         if (!whole) {

@@ -152,7 +152,7 @@ static bool serves(const struct segment *segment, const struct conf *conf) {
     const struct ruleset rules = segment_rules(segment, NULL);
     const struct ruleset pending = caps_pending_rules(segment);
     return !segment_is_closed(segment) &&
-           (ruleset_about(&rules).digest == digest || ruleset_about(&pending).digest == digest);
+           (ruleset_summary(&rules).digest == digest || ruleset_summary(&pending).digest == digest);
 }
 
 /* Map what is there, and find out whether a new segment must replace it.

@@ -154,7 +154,7 @@ static int put_in_force(const struct segment *segment, uint32_t me, const struct
                         const struct error_text *error) {
     const uint64_t before =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
-    const uint64_t end = conf_changes_end(conf, host_clock_offset(segment));
+    const uint64_t end = conf_changes_next_expiry(conf, host_clock_offset(segment));
     /* First, because a process that dies before the last line then leaves a session that is too
      * short. The next refusal corrects that. */
     if (end < before) {
@@ -395,7 +395,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
         return SLOTSHARE_EINVAL;
     }
     struct ruleset rules = segment_rules(&handle->segment, NULL);
-    const char *said = ruleset_about(&rules).changes;
+    const char *said = ruleset_summary(&rules).changes;
     if (conf_changes_parse(said, strnlen(said, CONF_CHANGES_TEXT), &changes) != 0) {
         return SLOTSHARE_EDAMAGED;
     }

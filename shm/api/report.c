@@ -205,7 +205,7 @@ static int lower(const struct segment *segment, const struct slotshare_connectio
         if (best[i] != NULL && rank[i] >= rank[1 - i] &&
             counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) ==
                 SLOTSHARE_OK) {
-            judge(segment, best[i], index, ruleset_about(&rules).node, &copy);
+            judge(segment, best[i], index, ruleset_summary(&rules).node, &copy);
         }
     }
     return SLOTSHARE_OK;
@@ -223,7 +223,7 @@ static int report(slotshare *handle, const struct slotshare_connection *connecti
     const struct segment *segment = &handle->segment;
     const struct ruleset now = segment_rules(segment, NULL);
     /* If two reloads replace this rule set meanwhile, one reply is misread. */
-    const enum reply_meaning means = reply_read(&now, reply, NULL);
+    const enum reply_meaning means = reply_classify(&now, reply, NULL);
     const bool fast = means == REPLY_TOO_FAST;
     struct report note = {.tag = tag, .at = clock_boot()};
     back_off_sanitize_reply(note.reply, reply);
@@ -279,7 +279,7 @@ void back_off_each_report(const struct segment *segment, uint64_t *seen, back_of
         note.reply[CONF_REPLY_MAX] = '\0';
         if (number > *seen && number <= last && note.node == 0 &&
             counter_at(segment, index) != NULL && counter_name(segment, index, name) > 0 &&
-            counter_key(segment, index) == note.counter && name_counter(name)) {
+            counter_key(segment, index) == note.counter && name_is_shared_counter(name)) {
             visit(&(struct back_off_report){.counter = name,
                                             .in_use = cap_lower(note.in_use, CONF_LIMIT_MAX),
                                             .connection = note.tag,

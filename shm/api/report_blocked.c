@@ -17,8 +17,8 @@ enum { FORGET_MS = 24 * 60 * 60 * 1000, FAMILY_DOTS = 3 };
  * all names of its parent domain. */
 static void write_receiver(const struct slotshare_connection *connection, char *out, size_t size) {
     char usual[SLOTSHARE_DOMAIN_MAX + 1] = "";
-    if (name_domain(connection->host, usual, SLOTSHARE_DOMAIN_MAX) <= 0) {
-        (void)name_domain(connection->domain, usual, SLOTSHARE_DOMAIN_MAX);
+    if (name_normalize_domain(connection->host, usual, SLOTSHARE_DOMAIN_MAX) <= 0) {
+        (void)name_normalize_domain(connection->domain, usual, SLOTSHARE_DOMAIN_MAX);
     }
     const char *name = usual;
     int dots = 0;

@@ -94,7 +94,7 @@ static int probe_fd(const struct segment *segment) {
 
 static void cluster_stat(const struct segment *segment, const struct ruleset *rules,
                          struct slotshare_segment_stat *out) {
-    copy_text(out->node, sizeof out->node, ruleset_about(rules).node);
+    copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
     int fd = probe_fd(segment);
     out->bridge_alive = fd >= 0 && lock_probe(fd, LOCK_BRIDGE, 1) == 1;
     host_close(fd);
@@ -142,7 +142,7 @@ int slotshare_file(slotshare *handle, char *path, size_t size) {
     }
     uint64_t generation;
     const struct ruleset rules = segment_rules(&handle->segment, &generation);
-    copy_text(path, size, ruleset_about(&rules).file);
+    copy_text(path, size, ruleset_summary(&rules).file);
     return SLOTSHARE_OK;
 }
 
@@ -319,7 +319,7 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
         copy_text(member.name, sizeof member.name, found.name);
         copy_text(member.url, sizeof member.url, found.url);
         uint64_t contact = READ(segment->header->member_contact[i]);
-        member.self = strcmp(member.name, ruleset_about(&rules).node) == 0;
+        member.self = strcmp(member.name, ruleset_summary(&rules).node) == 0;
         member.coordinator = READ(segment->header->coordinator) == (int)i;
         member.silent_ms = contact ? (int64_t)age(now, contact) : -1;
         member.connected = member.self || (contact && age(now, contact) < CONNECTED_MS);

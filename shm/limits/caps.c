@@ -125,7 +125,7 @@ static void find_parts(const struct ruleset *rules, const struct ruleset_match *
                        struct computed *computed) {
     const uint64_t counter = name_hash(match->counter, match->length);
     struct node_limit *part = &computed->part;
-    if (ruleset_about(rules).drained) {
+    if (ruleset_summary(rules).drained) {
         part->base_share = part->reserve = 0; /* also if it is unlimited */
     } else if (computed->shared) {
         part->base_share = base_share_of(&computed->members, computed->self, counter, match->limit);
@@ -133,7 +133,7 @@ static void find_parts(const struct ruleset *rules, const struct ruleset_match *
     } else {
         part->base_share = match->limit;
         part->reserve =
-            match->has_hours && !ruleset_about(rules).clustered ? 0 : own_for_good(match);
+            match->has_hours && !ruleset_summary(rules).clustered ? 0 : own_for_good(match);
     }
 }
 
@@ -150,7 +150,7 @@ static int compute_node_limit(const struct segment *segment, const struct rulese
     }
     /* A drained node refuses everything, and so does one that holds no shares. */
     out->part.observed =
-        match->observed && !ruleset_about(rules).drained && (!out->shared || out->self != 0);
+        match->observed && !ruleset_summary(rules).drained && (!out->shared || out->self != 0);
     find_parts(rules, match, out);
     return SLOTSHARE_OK;
 }
@@ -197,11 +197,11 @@ static void find_ceiling(const struct segment *segment, const char *name,
         computed.part.observed) {
         return;
     }
-    const struct ruleset_about about = ruleset_about(&rules);
+    const struct ruleset_summary about = ruleset_summary(&rules);
     const int32_t most = about.foreign ? computed.part.reserve : computed.part.base_share;
     const bool lowers = about.foreign ? is_lower(computed.part.reserve, setup->now.reserve)
                                       : is_lower(computed.part.limit, setup->now.limit);
-    const bool drains = about.drained && !ruleset_about(in_force).drained;
+    const bool drains = about.drained && !ruleset_summary(in_force).drained;
     setup->ceiling = lowers || drains ? (uint32_t)most + 1 : 0;
     setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)computed.part.limit + 1 : 0;
     setup->until = lowers && lower.overridden ? lower.until : setup->until;
@@ -237,7 +237,7 @@ static bool is_raised(const struct segment *segment, const struct ruleset *pendi
     const struct header *header = segment->header;
     uint64_t version = atomic_load_explicit(&header->persistent_version, memory_order_relaxed);
     return atomic_load_explicit(&header->persistent[version & 1].word[PERSISTENT_RAISED],
-                                memory_order_relaxed) == ruleset_about(pending).digest;
+                                memory_order_relaxed) == ruleset_summary(pending).digest;
 }
 
 int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
@@ -519,7 +519,7 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
 /* Return true if connections may need other counters under this set than under the one in force. */
 static bool changes_needs(const struct segment *segment, struct ruleset set) {
     struct ruleset now = segment_rules(segment, NULL);
-    return set.size > 0 && !ruleset_same_needs(&now, &set);
+    return set.size > 0 && !ruleset_same_counters(&now, &set);
 }
 
 void caps_publish_pending(const struct segment *segment, uint32_t me, const void *rules,
@@ -625,6 +625,6 @@ bool caps_node_is_drained(const struct segment *segment) {
     struct ruleset now = segment_rules(segment, NULL);
     struct ruleset next = caps_pending_rules(segment);
     struct ruleset ceiling = ceiling_rules(segment);
-    return ruleset_about(&now).drained || ruleset_about(&next).drained ||
-           ruleset_about(&ceiling).drained;
+    return ruleset_summary(&now).drained || ruleset_summary(&next).drained ||
+           ruleset_summary(&ceiling).drained;
 }

@@ -36,7 +36,7 @@ bool incompatible_restore_conf(const struct segment *old, bool changes, struct c
         return false;
     }
     const struct ruleset rules = segment_rules(old, NULL);
-    if (ruleset_about(&rules).clustered || ruleset_decompile(&rules, out) != 0) {
+    if (ruleset_summary(&rules).clustered || ruleset_decompile(&rules, out) != 0) {
         return false;
     }
     struct conf *conf = *out;

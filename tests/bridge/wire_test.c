@@ -306,7 +306,7 @@ static void too_large(void **state) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     (void)snprintf(name, sizeof name, "binding:%0128d,domain:%0250d", 0, 0);
     record[0].key = names_add(&f->ours, name);
-    assert_true(name_counter(name));
+    assert_true(name_is_shared_counter(name));
     message.heartbeat.records = COUNT;
     message.heartbeat.record = record; /* the same name many times, which also counts */
     assert_int_equal(wire_encode(&f->encoder, &message, &f->our_names, sent_add, &f->sent), -1);

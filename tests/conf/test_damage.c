@@ -55,13 +55,13 @@ static void read_all(const struct ruleset *rules) {
     const unsigned char *base = rules->base;
     struct ruleset_member member = {.name = "", .url = ""};
     (void)ruleset_member(rules, 1, &member);
-    const char *const strings[] = {ruleset_about(rules).file, ruleset_about(rules).node,
+    const char *const strings[] = {ruleset_summary(rules).file, ruleset_summary(rules).node,
                                    member.name, member.url};
     for (size_t i = 0; i < sizeof strings / sizeof *strings; i++) {
         const unsigned char *at = (const void *)(strings[i] + strlen(strings[i]));
         assert_true(*strings[i] == '\0' || (at >= base && at < base + rules->size));
     }
-    (void)ruleset_about(rules).clustered;
+    (void)ruleset_summary(rules).clustered;
     if (ruleset_members(rules, &members, &self) == SLOTSHARE_OK) {
         assert_in_range(members.count, 0, CONF_MEMBERS_MAX);
     }

@@ -129,7 +129,7 @@ TEST(names) {
     conf_free(conf);
     struct ruleset rules = support_rules(base);
     conf = with(base);
-    assert_true(ruleset_about(&rules).digest == conf_digest(conf));
+    assert_true(ruleset_summary(&rules).digest == conf_digest(conf));
     conf_free(conf);
     assert_int_equal(conf_load_text("t", "", 0, NULL, &conf, &errors), 0);
     assert_string_equal(conf->state, "/var/lib/slotshare");

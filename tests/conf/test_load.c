@@ -335,9 +335,9 @@ TEST(a_rule_set_tells_what_it_was_made_of) {
     struct ruleset rules = support_rules(THREE "witness d = tcp://10.0.0.4:7946\n");
     struct share_holders members;
     uint64_t self = 0;
-    assert_string_equal(ruleset_about(&rules).node, "b");
-    assert_int_equal(strncmp(ruleset_about(&rules).file, "/tmp/", 5), 0);
-    assert_true(ruleset_about(&rules).clustered);
+    assert_string_equal(ruleset_summary(&rules).node, "b");
+    assert_int_equal(strncmp(ruleset_summary(&rules).file, "/tmp/", 5), 0);
+    assert_true(ruleset_summary(&rules).clustered);
     struct ruleset_member member;
     assert_true(ruleset_member(&rules, 3, &member));
     assert_string_equal(member.name, "d");
@@ -357,7 +357,7 @@ TEST(a_rule_set_tells_what_it_was_made_of) {
     assert_int_equal(self, 0);
 
     rules = support_rules("");
-    assert_false(ruleset_about(&rules).clustered);
+    assert_false(ruleset_summary(&rules).clustered);
     assert_false(ruleset_member(&rules, 0, &member));
     assert_int_equal(ruleset_members(&rules, &members, &self), SLOTSHARE_OK);
     assert_int_equal(members.count, 0);

@@ -85,7 +85,7 @@ static bool there_and_back(const char *text, const struct conf *own) {
         conf_load_stored("x.ini", text, strlen(text), "a", conf_defaults(), &conf, &errors) == 0;
     conf_errors_free(&errors);
     if (done) {
-        conf_take_local(conf, own);
+        conf_copy_local(conf, own);
     }
     done = done && ruleset_compile(conf, &base, &rules.size) == 0;
     rules.base = base;

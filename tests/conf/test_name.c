@@ -34,7 +34,7 @@ static int plainly(const char *in, char *out, size_t max, bool domain) {
 }
 
 static void compare(const char *in, size_t max, bool domain) {
-    const name_function function = domain ? name_domain : name_binding;
+    const name_function function = domain ? name_normalize_domain : name_normalize_binding;
     char expected[400];
     char *out = malloc(max + 1); /* of the size promised, so that a sanitizer sees one more */
     assert_non_null(out);
@@ -81,15 +81,15 @@ TEST(every_length_around_the_longest) {
 
 TEST(empty_and_missing_names) {
     char out[8] = "x";
-    assert_int_equal(name_binding(NULL, out, 7), 0);
+    assert_int_equal(name_normalize_binding(NULL, out, 7), 0);
     assert_string_equal(out, "");
     out[0] = 'x';
-    assert_int_equal(name_domain("", out, 7), 0);
+    assert_int_equal(name_normalize_domain("", out, 7), 0);
     assert_string_equal(out, "");
-    assert_int_equal(name_domain(".", out, 7), -1);
-    assert_int_equal(name_domain("a..", out, 7), 2);
+    assert_int_equal(name_normalize_domain(".", out, 7), -1);
+    assert_int_equal(name_normalize_domain("a..", out, 7), 2);
     assert_string_equal(out, "a.");
-    assert_int_equal(name_binding(".", out, 7), 1);
+    assert_int_equal(name_normalize_binding(".", out, 7), 1);
 }
 
 TEST(a_name_can_be_changed_in_place) {
@@ -97,24 +97,24 @@ TEST(a_name_can_be_changed_in_place) {
         char name[64];
         memset(name, 'Z', length);
         name[length] = '\0';
-        assert_int_equal(name_domain(name, name, 63), length);
+        assert_int_equal(name_normalize_domain(name, name, 63), length);
         assert_int_equal(strspn(name, "z"), length);
     }
 }
 
 TEST(segments) {
     char name[SLOTSHARE_NAME_MAX + 2];
-    assert_true(name_segment("slotshare"));
-    assert_true(name_segment("A-z_0.9"));
-    assert_false(name_segment(""));
-    assert_false(name_segment("a/b"));
-    assert_false(name_segment("a b"));
-    assert_false(name_segment("\xc3\xa4"));
+    assert_true(name_is_valid_segment("slotshare"));
+    assert_true(name_is_valid_segment("A-z_0.9"));
+    assert_false(name_is_valid_segment(""));
+    assert_false(name_is_valid_segment("a/b"));
+    assert_false(name_is_valid_segment("a b"));
+    assert_false(name_is_valid_segment("\xc3\xa4"));
     memset(name, 'n', sizeof name - 1);
     name[sizeof name - 1] = '\0';
-    assert_false(name_segment(name));
+    assert_false(name_is_valid_segment(name));
     name[SLOTSHARE_NAME_MAX] = '\0';
-    assert_true(name_segment(name));
+    assert_true(name_is_valid_segment(name));
 }
 
 TEST(counters) {
@@ -164,20 +164,20 @@ TEST(counters) {
                                       "host:h,start",
                                       "limit:two words"};
     for (size_t i = 0; i < sizeof good / sizeof *good; i++) {
-        if (!name_counter(good[i])) {
+        if (!name_is_shared_counter(good[i])) {
             fail_msg("refused: '%s'", good[i]);
         }
     }
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
-        if (name_counter(bad[i])) {
+        if (name_is_shared_counter(bad[i])) {
             fail_msg("accepted: '%s'", bad[i]);
         }
     }
     char name[600] = "host:";
     memset(name + 5, 'h', 255);
-    assert_true(name_counter(name));
+    assert_true(name_is_shared_counter(name));
     name[260] = 'h';
-    assert_false(name_counter(name));
+    assert_false(name_is_shared_counter(name));
     memset(name, 'x', sizeof name - 1);
-    assert_false(name_counter(name));
+    assert_false(name_is_shared_counter(name));
 }

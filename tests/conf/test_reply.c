@@ -14,7 +14,7 @@ struct row {
 
 static void expect(const struct ruleset *rules, const struct row *rows, size_t count) {
     for (size_t i = 0; i < count; i++) {
-        const enum reply_meaning found = reply_read(rules, rows[i].reply, NULL);
+        const enum reply_meaning found = reply_classify(rules, rows[i].reply, NULL);
         if (found != rows[i].meaning) {
             fail_msg("%s: %d, not %d", rows[i].reply, (int)found, (int)rows[i].meaning);
         }
@@ -206,10 +206,10 @@ TEST(of_the_operator) {
         "too_many = one * three\ntoo_many = 4xx 4.x.xxxxx odd\n");
     assert_true(ruleset_check(&rules));
     EXPECT(&rules, rows);
-    assert_int_equal(reply_read(&rules, "554 come back later", &rule), REPLY_TOO_MANY);
+    assert_int_equal(reply_classify(&rules, "554 come back later", &rule), REPLY_TOO_MANY);
     assert_null(rule.source);
     assert_int_equal(rule.length, strlen("554come back later"));
-    assert_int_equal(reply_read(&rules, "421 too many sessions", &rule), REPLY_TOO_MANY);
+    assert_int_equal(reply_classify(&rules, "421 too many sessions", &rule), REPLY_TOO_MANY);
     assert_non_null(rule.source);
 }
 
@@ -220,7 +220,7 @@ TEST(for_earlier_versions) {
         "[defaults]\ntoo_many = 421 A b\ntoo_fast = c\nignored = 421 d\nblocked = e\n");
     static const char own[] = "b!!!e\ni!!!421 d\nf   c\nm421a b\n";
     assert_memory_equal(conf->replies, own, sizeof own - 1);
-    assert_string_equal(conf->replies + sizeof own - 1, reply_former);
+    assert_string_equal(conf->replies + sizeof own - 1, reply_legacy_rules);
 }
 
 TEST(long_replies) {
@@ -231,10 +231,10 @@ TEST(long_replies) {
     reply[sizeof reply - 1] = '\0';
     char *last = reply + REPLY_READ - (sizeof words - 1);
     memcpy(last, words, sizeof words - 1);
-    assert_int_equal(reply_read(NULL, reply, NULL), REPLY_TOO_MANY);
+    assert_int_equal(reply_classify(NULL, reply, NULL), REPLY_TOO_MANY);
     memmove(last + 1, last, sizeof words - 1);
     *last = ' ';
-    assert_int_equal(reply_read(NULL, reply, NULL), REPLY_UNKNOWN);
+    assert_int_equal(reply_classify(NULL, reply, NULL), REPLY_UNKNOWN);
 }
 
 /* Each built-in line can be the one that counts, so none is without use. */
@@ -254,6 +254,6 @@ TEST(each_line_counts) {
             reply[length - 1] = '1';
         }
         struct reply_rule found;
-        assert_int_equal(reply_read(NULL, reply, &found), meaning);
+        assert_int_equal(reply_classify(NULL, reply, &found), meaning);
     }
 }

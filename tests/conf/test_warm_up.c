@@ -113,7 +113,7 @@ TEST(members_agree) {
         assert_string_equal(text, "[changes]\nversion = 9\nday = 28\nday_version = 8\n");
         free(text);
         struct conf_changes other = parse(lists[1]);
-        assert_int_not_equal(conf_changes_sum(&all), conf_changes_sum(&other));
+        assert_int_not_equal(conf_changes_checksum(&all), conf_changes_checksum(&other));
         conf_changes_free(&other);
         conf_changes_free(&all);
     }

@@ -69,7 +69,7 @@ static void taken(struct conf *conf, const uint8_t *data, size_t size) {
     must(ruleset_compile(conf, &base, &rules.size) == 0, "it does not compile");
     rules.base = base;
     must(ruleset_check(&rules), "what was compiled is not whole");
-    must(ruleset_about(&rules).digest == conf_digest(conf), "two digests of one file");
+    must(ruleset_summary(&rules).digest == conf_digest(conf), "two digests of one file");
     for (size_t i = 0; i < conf->limits && i < 50; i++) {
         if (!conf_is_rate(conf->limit[i].option)) { /* one of -1 counts nothing */
             resolve(&rules, &conf->limit[i]);

@@ -33,7 +33,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     }
     reply[size] = '\0';
     for (int i = 0; i < 2; i++) {
-        const enum reply_meaning meaning = reply_read(i == 0 ? NULL : &rules, reply, &rule);
+        const enum reply_meaning meaning = reply_classify(i == 0 ? NULL : &rules, reply, &rule);
         must(meaning == REPLY_UNKNOWN || (reply_option[meaning] != NULL && rule.length > 0),
              "a meaning without a line");
     }

@@ -24,7 +24,7 @@ struct names {
 static bool key_of(void *context, const char *name, int32_t limit, uint32_t *key) {
     struct names *names = context;
     (void)limit;
-    must(name_counter(name), "an invalid name is looked up");
+    must(name_is_shared_counter(name), "an invalid name is looked up");
     for (*key = 0; *key < names->count; (*key)++) {
         if (strcmp(names->name[*key], name) == 0) {
             return true;

@@ -193,12 +193,12 @@ int ruleset_resolve(const struct ruleset *rules, const struct slotshare_connecti
     return out == first ? ruleset_counter(rules, NAME(0), &out->match[0]) : SLOTSHARE_ENAME;
 }
 
-struct ruleset_about ruleset_about(const struct ruleset *rules) {
+struct ruleset_summary ruleset_summary(const struct ruleset *rules) {
     (void)rules;
-    return (struct ruleset_about){.digest = 1};
+    return (struct ruleset_summary){.digest = 1};
 }
 
-bool ruleset_same_needs(const struct ruleset *one, const struct ruleset *other) {
+bool ruleset_same_counters(const struct ruleset *one, const struct ruleset *other) {
     (void)one, (void)other;
     return true;
 }

@@ -357,7 +357,7 @@ PLACE_TEST(a_raise_keeps_shares, NULL) {
 
 static uint64_t digest_in_force(const struct control *control) {
     const struct ruleset rules = control_rules(control);
-    return ruleset_about(&rules).digest;
+    return ruleset_summary(&rules).digest;
 }
 
 /* After a reboot, or without its file, a bridge creates the segment again. If it has promised a

@@ -125,7 +125,7 @@ static bool read_mx(struct lookup *lookup, int index, struct mx_host *out) {
     }
     out->preference = ns_get16(ns_rr_rdata(record));
     out->ttl = ns_rr_ttl(record);
-    return name_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
+    return name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
 }
 
 static int by_preference(const void *one, const void *other) {
@@ -186,7 +186,8 @@ static int find_hosts(struct lookup *lookup, struct mx_list *out) {
 
 int mx_look_up(const char *program, const char *domain, const char *server, struct mx_list *out) {
     struct lookup lookup = {.program = program, .out = out};
-    if (name_domain(domain, lookup.domain, SLOTSHARE_DOMAIN_MAX) <= 0 || !res_dnok(lookup.domain)) {
+    if (name_normalize_domain(domain, lookup.domain, SLOTSHARE_DOMAIN_MAX) <= 0 ||
+        !res_dnok(lookup.domain)) {
         fprintf(stderr, "%s: this is not a domain\n", program);
         return EX_USAGE;
     }

@@ -100,7 +100,7 @@ static void send_audit_log(struct daemon *daemon) {
     char *text = audit_log_message(&daemon->auditor->audit_log);
     if (text != NULL) {
         const struct wire_changes changes = {
-            .text = "", .sum = conf_changes_sum(&daemon->changes.now), .journal = text};
+            .text = "", .sum = conf_changes_checksum(&daemon->changes.now), .journal = text};
         daemon_send(daemon, &(struct wire_message){.kind = WIRE_CHANGES, .changes = changes});
     }
     free(text);
@@ -314,7 +314,7 @@ static void use_written(struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
         limit->limit = conf_warms_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
-                       : limit->hours != 0            ? hours_written(conf, limit)
+                       : limit->hours != 0            ? hours_open_limit(conf, limit)
                                                       : limit->limit;
     }
 }
@@ -324,7 +324,7 @@ static void use_written(struct conf *conf) {
 static void use_listed(const struct daemon *daemon, struct conf *conf) {
     conf->changes.nodes = daemon->changes.now.nodes;
     memcpy(conf->changes.node, daemon->changes.now.node, sizeof conf->changes.node);
-    changes_list_members(conf);
+    changes_apply_members(conf);
     qsort(conf->member, conf->members, sizeof *conf->member, array_compare_names);
 }
 
@@ -435,7 +435,7 @@ struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
 /* Read the overrides of sections, and the drain. @return false: they are not known */
 static bool read_changes(const struct daemon *daemon, struct conf_changes *out) {
     const struct ruleset rules = control_rules(daemon->control);
-    const char *text = ruleset_about(&rules).changes;
+    const char *text = ruleset_summary(&rules).changes;
     return conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), out) == 0;
 }
 

@@ -73,7 +73,7 @@ static int load_again(struct config_version *out, const struct conf *like, uint3
     const int result =
         conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
     if (result == 0) {
-        conf_take_local(out->conf, like);
+        conf_copy_local(out->conf, like);
         out->digest = conf_digest(out->conf);
     }
     return result;
@@ -153,7 +153,7 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
         result = -1;
     }
     if (result == 0) {
-        conf_take_local(out->conf, file);
+        conf_copy_local(out->conf, file);
         out->text = memmove(saved->whole, saved->text, saved->size);
         out->file_size = file_size(out->text, out->size);
     } else {

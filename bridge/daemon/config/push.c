@@ -174,7 +174,7 @@ bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
         config_version_parse(&base, path, saved.text, saved.size) == 0 &&
         config_version_with_changes(&current, sent, &(struct conf_changes){0}) == 0 &&
         config_version_read(&edited, path, NULL) == 0 &&
-        conf_reverts(base.conf, current.conf, edited.conf, out, size) > 0;
+        conf_describe_reverts(base.conf, current.conf, edited.conf, out, size) > 0;
     config_version_free(&base);
     config_version_free(&current);
     config_version_free(&edited);

@@ -261,7 +261,7 @@ static const char *merge_changes(struct daemon *daemon, struct conf_changes *sai
         return "impossible version";
     }
     daemon_changes_set_ends(daemon, said);
-    conf_changes_forget(said, daemon->now + FORGOTTEN_SOON_MS);
+    conf_changes_expire_tombstones(said, daemon->now + FORGOTTEN_SOON_MS);
     const int result = merge(changes, said, &before);
     if (result < 0) {
         undo(changes, &before);
@@ -291,7 +291,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     conf_changes_free(&said);
     daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
-        daemon->due.list = daemon->due.list || message->sum != conf_changes_sum(&changes->now);
+        daemon->due.list = daemon->due.list || message->sum != conf_changes_checksum(&changes->now);
     } else if (log_rate_ok(&changes->bad_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "changes_refused", "member", member->name,
                   "reason", problem, NULL);
@@ -325,7 +325,7 @@ static bool fill_parts(struct daemon *daemon) {
     const uint64_t parts =
         core_quarantines_over(daemon->core, daemon->now, conf_rate_ms(windows.longest),
                               unstored > wait ? unstored : wait);
-    conf_changes_divide(&changes->now, committed, daemon->configs.epoch, parts);
+    conf_changes_note_rate_holders(&changes->now, committed, daemon->configs.epoch, parts);
     return parts != 0;
 }
 
@@ -342,7 +342,7 @@ static void send_changes(struct daemon *daemon) {
     }
     daemon->due.list = daemon->due.list && text == NULL;
     message.changes = (struct wire_changes){.text = text != NULL ? text : "",
-                                            .sum = conf_changes_sum(&changes->now)};
+                                            .sum = conf_changes_checksum(&changes->now)};
     daemon_send(daemon, &message);
     conf_changes_free(&now);
     free(text);
@@ -421,7 +421,7 @@ void daemon_changes_tick(struct daemon *daemon) {
     if (changes->now.version == 0 && !daemon->due.list) {
         return;
     }
-    conf_changes_forget(&changes->now, daemon->now);
+    conf_changes_expire_tombstones(&changes->now, daemon->now);
     const char *why = end_overrides(daemon) ? "an override has ended"
                       : fill_parts(daemon)  ? "the starts of former members count no more"
                                             : NULL;

@@ -88,7 +88,7 @@ static void print_found(const struct conf *conf) {
 static void warn_of_host(const struct conf *conf) {
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
-    if (address_is_hidden(conf, name, sizeof name, address)) {
+    if (address_is_loopback_alias(conf, name, sizeof name, address)) {
         fprintf(stderr,
                 "warning: %s: members on other hosts must reach this node, %s, but in /etc/hosts "
                 "here it is %s. So the bridge %s. Correct /etc/hosts, or set listen in [node]\n",

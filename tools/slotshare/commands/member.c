@@ -202,7 +202,7 @@ static int change_all(const struct settings *settings, char **operand, bool addi
     node->listed = !adding             ? CONF_LISTED_REMOVED
                    : settings->witness ? CONF_LISTED_WITNESS
                                        : CONF_LISTED_MEMBER;
-    if (name_binding(operand[1], node->name, SLOTSHARE_BINDING_MAX) <= 0) {
+    if (name_normalize_binding(operand[1], node->name, SLOTSHARE_BINDING_MAX) <= 0) {
         problem = "not the name of a node";
     }
     if (problem != NULL) {

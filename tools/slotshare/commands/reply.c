@@ -38,7 +38,7 @@ static const char *find_reply(const char *line) {
 static enum reply_meaning print_reply(const struct ruleset *rules, const char *line,
                                       struct reply_rule *rule) {
     const char *reply = find_reply(line);
-    const enum reply_meaning meaning = reply_read(rules, reply, rule);
+    const enum reply_meaning meaning = reply_classify(rules, reply, rule);
     const char *option = reply_option[meaning];
     print_line(stdout, "%-9s %s", option != NULL ? option : "other", reply);
     return meaning;
