@@ -170,7 +170,7 @@ int main(int argc, char **argv) {
     if (status >= 0) {
         return status;
     }
-    arguments.log.events = events_create(); /* never freed; NULL: no events are kept */
+    arguments.log.events = event_ring_create(); /* never freed; NULL: no events are kept */
     if (!writer_start(&arguments.writer)) {
         (void)fprintf(stderr, "slotshare-bridge: too little memory, or no thread for the log: %s\n",
                       strerror(errno));

@@ -28,7 +28,7 @@ struct line {
     char text[WRITER_LINE_MAX];
 };
 
-void log_follow(struct log *log, enum log_level level, bool to_syslog) {
+void log_configure(struct log *log, enum log_level level, bool to_syslog) {
     if (!log->fixed_level) {
         log->level = level;
     }
@@ -175,8 +175,9 @@ static void write_line(struct line *line) {
 static void end(struct line *line) {
     if (is_kept(line->log, line->level, line->event)) {
         const size_t from = line->length > line->head ? line->head + 1 : line->head;
-        events_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
-                   level_name[line->level], line->event, line->text + from, line->length - from);
+        event_ring_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
+                       level_name[line->level], line->event, line->text + from,
+                       line->length - from);
     }
     if (line->level <= line->log->level && !line->quiet) {
         write_line(line);

@@ -14,23 +14,23 @@ struct event {
     char text[EVENTS_TEXT_MAX];
 };
 
-struct events {
+struct event_ring {
     pthread_mutex_t lock;
     uint64_t number;                     /* of the last one */
     size_t added[2];                     /* of rare and frequent events */
     struct event event[2 * EVENTS_KEPT]; /* first the rare ones */
 };
 
-struct events *events_create(void) {
-    struct events *events = calloc(1, sizeof *events);
+struct event_ring *event_ring_create(void) {
+    struct event_ring *events = calloc(1, sizeof *events);
     if (events != NULL) {
         (void)pthread_mutex_init(&events->lock, NULL);
     }
     return events;
 }
 
-void events_add(struct events *events, bool often, int64_t time_ms, const char *level,
-                const char *event, const char *text, size_t length) {
+void event_ring_add(struct event_ring *events, bool often, int64_t time_ms, const char *level,
+                    const char *event, const char *text, size_t length) {
     (void)pthread_mutex_lock(&events->lock);
     struct event *place =
         &events->event[(often ? EVENTS_KEPT : 0) + events->added[often]++ % EVENTS_KEPT];
@@ -50,7 +50,7 @@ static json_t *json_event(const struct event *event) {
 }
 
 /* @return the oldest event after `after`; NULL: there is none. */
-static const struct event *next_event(const struct events *events, uint64_t after) {
+static const struct event *next_event(const struct event_ring *events, uint64_t after) {
     const struct event *found = NULL;
     for (size_t i = 0; i < sizeof events->event / sizeof *events->event; i++) {
         const struct event *event = &events->event[i];
@@ -61,7 +61,7 @@ static const struct event *next_event(const struct events *events, uint64_t afte
     return found;
 }
 
-json_t *events_json(struct events *events, uint64_t after) {
+json_t *event_ring_json(struct event_ring *events, uint64_t after) {
     json_t *out = json_array();
     if (events == NULL) {
         return out;

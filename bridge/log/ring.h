@@ -13,10 +13,10 @@
 
 enum { EVENTS_KEPT = 128, EVENTS_TEXT_MAX = 400 };
 
-struct events;
+struct event_ring;
 
 /** @return NULL: out of memory. Free it with free(). */
-struct events *events_create(void);
+struct event_ring *event_ring_create(void);
 
 /**
  * Keep an event; text that does not fit is cut.
@@ -26,8 +26,8 @@ struct events *events_create(void);
  * @param text  its key=value pairs, as in the log
  * @param length  of text
  */
-void events_add(struct events *events, bool often, int64_t time_ms, const char *level,
-                const char *event, const char *text, size_t length);
+void event_ring_add(struct event_ring *events, bool often, int64_t time_ms, const char *level,
+                    const char *event, const char *text, size_t length);
 
 /**
  * Convert events to JSON, the oldest first: [{"number": N, "time_ms": T, "level": "...", "event":
@@ -35,4 +35,4 @@ void events_add(struct events *events, bool often, int64_t time_ms, const char *
  * included.
  * @return a new object, without events that there was no memory for; NULL: out of memory.
  */
-json_t *events_json(struct events *events, uint64_t after);
+json_t *event_ring_json(struct event_ring *events, uint64_t after);

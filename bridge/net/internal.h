@@ -13,8 +13,9 @@
 #include "bridge/net/tls.h"
 
 enum {
-    NET_CONNECTIONS_MAX = 1024, /**< from others: more than all members and strangers can have */
-    NET_NAMES_MAX = 1024,       /**< of members, and of former ones */
+    NET_CONNECTIONS_MAX =
+        1024, /**< from others: more than all members and unauthenticated peers can have */
+    NET_NAMES_MAX = 1024, /**< of members, and of former ones */
 };
 
 /** Our subscription to one member. */
@@ -55,9 +56,9 @@ struct net {
     const struct conf *conf;
     const struct log *log;
     int event_fd; /**< readable when a connection to a member was opened or closed */
-    struct refusal_book book;
+    struct refusal_stats book;
     struct net_tls_files files;       /**< in use now; all NULL without TLS */
-    _Atomic int64_t certificates_end; /**< tls_side_end(); other threads read it */
+    _Atomic int64_t certificates_end; /**< tls_side_expiry(); other threads read it */
     struct net_watch watch;
     uint64_t maintained_ms; /**< when net_maintain() was last called */
     struct subscriber subscriber[NET_MEMBERS_MAX];
@@ -101,7 +102,7 @@ static inline bool net_has_tls(const struct net *net) {
 int publisher_open(struct net *net, const char *url, char *error, size_t error_size);
 void publisher_close(struct net *net);
 /** Listen on another address if the URL of this node, or what its name means, has changed. */
-void publisher_follow(struct net *net, uint64_t now_ms);
+void publisher_rebind_if_moved(struct net *net, uint64_t now_ms);
 /** Accept connections, continue their greetings, and send what waits. */
 void publisher_serve(struct net *net, uint64_t now_ms);
 /** Allow connections of a member, also long after its removal, because it must be able to learn

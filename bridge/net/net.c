@@ -33,7 +33,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
         return NET_RENEWAL_BAD;
     }
     const bool same = net_has_tls(net) && net_tls_same(&files, &net->files);
-    net->certificates_end = tls_side_end(side);
+    net->certificates_end = tls_side_expiry(side);
     net_tls_free(&net->files); /* the paths may have changed */
     net->files = files;
     if (same || !value_url_tls(conf_own_url(net->conf))) {
@@ -130,7 +130,7 @@ const char *net_any_host(void) {
 
 /* Choose where to listen: on all addresses if the name of this node is a loopback address here,
  * where no other host reaches it. Debian's installer writes "127.0.1.1 HOST" into /etc/hosts.
- * Without TLS that could let strangers in, so the operator must decide.
+ * Without TLS that could let unauthenticated peers in, so the operator must decide.
  * @param found  why it is not the configured URL, FOUND_TEXT bytes; unchanged: it is
  * @return 0; NET_LATER, because the name can change */
 static int choose_listen(const struct net *net, char *url, char *found, char *error, size_t size) {
@@ -188,7 +188,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
 int net_open(struct net **out, const struct conf *conf, const struct log *log, char *error,
              size_t error_size) {
     *out = NULL;
-    if (net_check_room(error, error_size) != 0) {
+    if (net_check_threads(error, error_size) != 0) {
         return -1;
     }
     struct net *net = calloc(1, sizeof *net);
@@ -254,7 +254,7 @@ bool net_connected(const struct net *net, uint32_t i) {
            atomic_load_explicit(&net->subscriber[i].pipe, memory_order_relaxed) != 0;
 }
 
-int64_t net_certificates_end(const struct net *net) {
+int64_t net_certificates_expiry(const struct net *net) {
     return net != NULL ? net->certificates_end : 0;
 }
 

@@ -8,10 +8,10 @@
  * take at once is sent later, by publisher_serve().
  *
  * nng has a publisher, too (1.5.2 in Debian 12), but it is slower with TLS: it sends the length and
- * the body of a message as two records, the second by another thread. Strangers can also harm it. A
- * connection that is reset during its greeting may stop the listener, so that no member can connect
- * any more (fixed in nng 1.6). Some connections that are reset after their TLS handshake keep their
- * descriptors. Silent connections are kept without bound.
+ * the body of a message as two records, the second by another thread. Unauthenticated peers can
+ * also harm it. A connection that is reset during its greeting may stop the listener, so that no
+ * member can connect any more (fixed in nng 1.6). Some connections that are reset after their TLS
+ * handshake keep their descriptors. Silent connections are kept without bound.
  */
 #include "bridge/net/internal.h"
 
@@ -402,7 +402,7 @@ static bool move_listener(struct net *net, const struct addrinfo *list) {
     return false;
 }
 
-void publisher_follow(struct net *net, uint64_t now) {
+void publisher_rebind_if_moved(struct net *net, uint64_t now) {
     struct net_own *own = &net->own;
     const struct net_probe_result *found = net_probe_read(own->probe);
     if (found != NULL) {
@@ -453,7 +453,8 @@ static bool names_only_one(const struct net *net, const struct connection *c) {
     return names == 1 && strchr(c->name, '*') == NULL;
 }
 
-bool net_find_twin(const struct net *net, uint64_t now, struct net_twin *out) {
+bool net_find_duplicate_member(const struct net *net, uint64_t now,
+                               struct net_duplicate_member *out) {
     for (size_t i = 0; i < net->connections; i++) {
         const struct connection *a = net->connection[i];
         for (size_t j = 0; j < i && a->admitted && a->member != CONNECTION_NO_MEMBER; j++) {
@@ -462,7 +463,8 @@ bool net_find_twin(const struct net *net, uint64_t now, struct net_twin *out) {
             if (b->admitted && a->member == b->member && strcmp(a->address, b->address) != 0 &&
                 lives_after(a, both, now) && lives_after(b, both, now) && have_same_end(a, b) &&
                 names_only_one(net, a)) {
-                *out = (struct net_twin){net->known[a->member].name, {b->address, a->address}};
+                *out = (struct net_duplicate_member){net->known[a->member].name,
+                                                     {b->address, a->address}};
                 return true;
             }
         }
@@ -486,7 +488,7 @@ void publisher_allow_member(struct net *net, const char *name) {
     net->known[i].member = true;
 }
 
-bool net_visitor(const struct net *net, size_t i, char *name) {
+bool net_join_candidate(const struct net *net, size_t i, char *name) {
     name[0] = '\0';
     for (size_t at = 0; at < net->connections && name[0] == '\0'; at++) {
         const struct connection *c = net->connection[at];

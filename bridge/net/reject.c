@@ -44,7 +44,7 @@ const char *refusal_reason(enum refusal why) {
 }
 
 /* Find the place of this reason and address. If there is none, use that of the oldest line. */
-static struct refusal_place *find_place(struct refusal_book *book, enum refusal why,
+static struct refusal_place *find_place(struct refusal_stats *book, enum refusal why,
                                         const char *address) {
     struct refusal_place *oldest = book->place;
     for (struct refusal_place *place = book->place; place < book->place + REFUSAL_PLACES; place++) {
@@ -58,7 +58,7 @@ static struct refusal_place *find_place(struct refusal_book *book, enum refusal 
     return oldest;
 }
 
-void refusal_note(struct refusal_book *book, enum refusal why, const char *address,
+void refusal_note(struct refusal_stats *book, enum refusal why, const char *address,
                   const char *name, uint64_t now_ms) {
     struct log_rate *rate = &find_place(book, why, address)->rate;
     book->count[why]++;

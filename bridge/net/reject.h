@@ -39,7 +39,7 @@ enum {
 };
 
 /** Initialise the rest with zeros. */
-struct refusal_book {
+struct refusal_stats {
     const struct log *log;
     _Atomic uint64_t count[REFUSALS]; /**< other threads read them */
     struct refusal_place {
@@ -54,5 +54,5 @@ struct refusal_book {
  * @param address  of the other side
  * @param name     the first one in its certificate; "": unknown
  */
-void refusal_note(struct refusal_book *book, enum refusal why, const char *address,
+void refusal_note(struct refusal_stats *book, enum refusal why, const char *address,
                   const char *name, uint64_t now_ms);

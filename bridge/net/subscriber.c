@@ -358,7 +358,7 @@ void net_maintain(struct net *net, uint64_t now_ms) {
         }
     }
     net_watch_certificates(net, now_ms);
-    publisher_follow(net, now_ms);
+    publisher_rebind_if_moved(net, now_ms);
 }
 
 bool net_stuck(const struct net *net) {

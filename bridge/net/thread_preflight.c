@@ -47,7 +47,7 @@ static int try_threads(size_t count) {
     return why;
 }
 
-int net_check_room(char *error, size_t error_size) {
+int net_check_threads(char *error, size_t error_size) {
     const long online = sysconf(_SC_NPROCESSORS_ONLN);
     const size_t processors = online > 0 ? (size_t)online : 1;
     const size_t tasks = 2 * processors < TASKS_MAX ? 2 * processors : TASKS_MAX;

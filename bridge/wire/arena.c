@@ -12,7 +12,7 @@ struct arena_chunk {
     alignas(max_align_t) unsigned char bytes[];
 };
 
-void *arena_take(struct arena *arena, size_t count, size_t size) {
+void *arena_alloc(struct arena *arena, size_t count, size_t size) {
     size_t align = alignof(max_align_t);
     if (size != 0 && count > arena->max / size) {
         return NULL;

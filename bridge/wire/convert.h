@@ -9,12 +9,12 @@
 #include "wire.pb-c.h"
 
 /** Initialize a generated structure. */
-void body_init(const ProtobufCMessageDescriptor *type, void *message);
+void wire_body_init(const ProtobufCMessageDescriptor *type, void *message);
 
 /** Fill the body of an envelope. It points to memory of the arena and of `from`. @return false: out
  * of memory, or a key without a name. */
-bool body_put(struct arena *arena, const struct wire_message *from, const struct wire_names *names,
-              Wire__Envelope *to);
+bool wire_body_encode(struct arena *arena, const struct wire_message *from,
+                      const struct wire_names *names, Wire__Envelope *to);
 
 /** What a receiver needs of a message. */
 struct body_reader {
@@ -25,5 +25,5 @@ struct body_reader {
 
 /** Check the body of an envelope, and copy it. The copy points to memory of the arena and of the
  * body. */
-enum wire_result body_take(struct arena *arena, const Wire__Envelope *from,
-                           const struct body_reader *reader, struct wire_message *to);
+enum wire_result wire_body_decode(struct arena *arena, const Wire__Envelope *from,
+                                  const struct body_reader *reader, struct wire_message *to);

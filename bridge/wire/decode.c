@@ -47,7 +47,7 @@ const char *wire_reason(enum wire_result result) {
 /* ---- create and destroy ---- */
 
 static void *allocate_memory(void *arena, size_t size) {
-    return arena_take(arena, 1, size);
+    return arena_alloc(arena, 1, size);
 }
 
 /* Do nothing: the arena is released at the next message. */
@@ -163,5 +163,5 @@ enum wire_result wire_decode(struct wire_decoder *decoder, const uint8_t *bytes,
         }
     }
     const struct body_reader reader = {decoder->from_hash, decoder->self, names, records};
-    return result == WIRE_OK ? body_take(&decoder->arena, envelope, &reader, out) : result;
+    return result == WIRE_OK ? wire_body_decode(&decoder->arena, envelope, &reader, out) : result;
 }

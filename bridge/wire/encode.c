@@ -2,7 +2,7 @@
 #include "bridge/wire/convert.h"
 
 static void envelope_init(struct wire_encoder *encoder, Wire__Envelope *envelope) {
-    body_init(&wire__envelope__descriptor, envelope);
+    wire_body_init(&wire__envelope__descriptor, envelope);
     envelope->cluster = encoder->cluster;
     envelope->version = WIRE_VERSION;
     envelope->oldest = WIRE_OLDEST != WIRE_VERSION ? WIRE_OLDEST : 0; /* 0 costs no bytes */
@@ -15,7 +15,7 @@ static int send_parts(struct wire_encoder *encoder, struct arena *arena, uint8_t
     enum { SLICE = WIRE_PART_MAX - 1024 }; /* leave room for names and numbers */
     Wire__Fragment fragment;
     Wire__Envelope envelope;
-    uint8_t *part = arena_take(arena, 1, WIRE_PART_MAX);
+    uint8_t *part = arena_alloc(arena, 1, WIRE_PART_MAX);
     int result = part != NULL ? 0 : -1;
 
     wire__fragment__init(&fragment);
@@ -39,10 +39,10 @@ int wire_encode(struct wire_encoder *encoder, const struct wire_message *message
     Wire__Envelope envelope;
     int result = -1;
     envelope_init(encoder, &envelope);
-    const size_t size = body_put(&arena, message, names, &envelope)
+    const size_t size = wire_body_encode(&arena, message, names, &envelope)
                             ? wire__envelope__get_packed_size(&envelope)
                             : SIZE_MAX;
-    uint8_t *bytes = size <= WIRE_WHOLE_MAX ? arena_take(&arena, 1, size) : NULL;
+    uint8_t *bytes = size <= WIRE_WHOLE_MAX ? arena_alloc(&arena, 1, size) : NULL;
     if (bytes != NULL) {
         wire__envelope__pack(&envelope, bytes);
         result = size <= WIRE_PART_MAX ? send(context, bytes, size)

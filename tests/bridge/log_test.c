@@ -83,11 +83,11 @@ static void levels(void **state) {
 static void followed(void **state) {
     (void)state;
     struct log log = {.fd = pipes[1], .level = LOG_LEVEL_INFO};
-    log_follow(&log, LOG_LEVEL_ERROR, true);
+    log_configure(&log, LOG_LEVEL_ERROR, true);
     assert_int_equal(log.level, LOG_LEVEL_ERROR);
     assert_true(log.to_syslog);
     log.fixed_level = log.fixed_sink = true;
-    log_follow(&log, LOG_LEVEL_DEBUG, false);
+    log_configure(&log, LOG_LEVEL_DEBUG, false);
     assert_int_equal(log.level, LOG_LEVEL_ERROR);
     assert_true(log.to_syslog);
 }
@@ -195,14 +195,14 @@ static const json_t *field(const json_t *events, size_t i, const char *key) {
 /* Recent events include everything from level info on, and grants, whatever the log's level is. */
 static void kept(void **state) {
     (void)state;
-    struct log log = {.fd = pipes[1], .level = LOG_LEVEL_ERROR, .events = events_create()};
+    struct log log = {.fd = pipes[1], .level = LOG_LEVEL_ERROR, .events = event_ring_create()};
     assert_non_null(log.events);
     log_event(&log, LOG_LEVEL_INFO, "session", "number", "3", "of", "a b", NULL);
     log_event(&log, LOG_LEVEL_DEBUG, "detail", NULL);
     log_event(&log, LOG_LEVEL_DEBUG, "share_set", "counter", "host:\xff", NULL);
     log_event(&log, LOG_LEVEL_WARNING, "alone", NULL);
     assert_string_equal(written(pipes[0]), "");
-    json_t *events = events_json(log.events, 0);
+    json_t *events = event_ring_json(log.events, 0);
     assert_int_equal(json_array_size(events), 3);
     assert_string_equal(json_string_value(field(events, 0, "event")), "session");
     assert_string_equal(json_string_value(field(events, 0, "level")), "info");
@@ -213,7 +213,7 @@ static void kept(void **state) {
     assert_string_equal(json_string_value(field(events, 2, "text")), "");
     assert_int_equal(json_integer_value(field(events, 2, "number")), 3);
     json_decref(events);
-    events = events_json(log.events, 2);
+    events = event_ring_json(log.events, 2);
     assert_int_equal(json_array_size(events), 1);
     json_decref(events);
     /* Grants replace only other grants. A long line is shortened. */
@@ -223,7 +223,7 @@ static void kept(void **state) {
     for (int i = 0; i < 3 * EVENTS_KEPT; i++) {
         log_event(&log, LOG_LEVEL_DEBUG, "share_set", "counter", value, NULL);
     }
-    events = events_json(log.events, 0);
+    events = event_ring_json(log.events, 0);
     assert_int_equal(json_array_size(events), 2 + EVENTS_KEPT);
     assert_string_equal(json_string_value(field(events, 0, "event")), "session");
     assert_int_equal(json_integer_value(field(events, 1 + EVENTS_KEPT, "number")),

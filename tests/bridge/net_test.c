@@ -409,7 +409,8 @@ static void many_names(void **state) {
     }
 }
 
-/* Strangers that send invalid data, or open many connections, do not affect the members. */
+/* Unauthenticated peers that send invalid data, or open many connections, do not affect the
+ * members. */
 static void strangers(void **state) {
     struct cluster *cluster = *state;
     static const uint8_t subscriber[8] = {0, 'S', 'P', 0, 0, 33, 0, 0};

@@ -18,7 +18,7 @@ enum { WORDS_MAX = 24, ROOM = 4096 };
 int shmstat_main(int argc, char **argv);
 int bridge_main(int argc, char **argv);
 _Noreturn void bridge_exit(int status);
-struct events *bridge_events(void);
+struct event_ring *bridge_events(void);
 /* NOLINTNEXTLINE(bugprone-reserved-identifier): a name of the linker's --wrap. */
 int __wrap_slotshare_open(slotshare **out, const char *name,
                           const struct slotshare_options *options);
@@ -32,7 +32,7 @@ void bridge_exit(int status) {
     siglongjmp(ended, 1);
 }
 
-struct events *bridge_events(void) {
+struct event_ring *bridge_events(void) {
     return NULL;
 }
 

@@ -145,7 +145,7 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
 /* The latest log events: {"after": NUMBER}. */
 static void answer_events(struct daemon *daemon, const json_t *request, json_t *reply) {
     const int64_t after = field_number(request, "after");
-    set(reply, "events", events_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
+    set(reply, "events", event_ring_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
 }
 
 /* What the limits did in the last hours: {"hours": N, "counter": NAME, optional}. */

@@ -129,7 +129,7 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
         coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
     set(reply, "minority", json_boolean(core_minority(daemon->core, daemon->now)));
     set(reply, "session", json_boolean(daemon_in_session(daemon)));
-    set(reply, "certificates_end", json_integer(net_certificates_end(daemon->net)));
+    set(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));
     set(reply, "refused", refusals_of(daemon));
     set(reply, "without_slot", bypass_detector_read(daemon->detector));
     set(reply, "members", members_of(daemon));

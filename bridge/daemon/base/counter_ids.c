@@ -21,7 +21,7 @@ struct key {
     bool removed; /* a commit has removed its limit */
 };
 
-struct keys {
+struct counter_ids {
     struct control *control;
     struct core *core;
     uint32_t max;
@@ -32,8 +32,8 @@ struct keys {
     struct key entry[]; /* by key */
 };
 
-struct keys *keys_create(uint32_t max, struct control *control, struct core *core) {
-    struct keys *keys = calloc(1, sizeof *keys + max * sizeof *keys->entry);
+struct counter_ids *counter_ids_create(uint32_t max, struct control *control, struct core *core) {
+    struct counter_ids *keys = calloc(1, sizeof *keys + max * sizeof *keys->entry);
     if (keys != NULL) {
         keys->control = control;
         keys->core = core;
@@ -46,7 +46,7 @@ static void free_name(void *entry) {
     free(((struct key *)entry)->name);
 }
 
-void keys_destroy(struct keys *keys) {
+void counter_ids_destroy(struct counter_ids *keys) {
     if (keys != NULL) {
         tdestroy(keys->tree, free_name);
         free(keys);
@@ -77,7 +77,8 @@ static struct core_limit look_up(const struct ruleset *rules, const char *name,
 /* Define a counter in the core with its current and its pending limit.
  * @param said  limit as the sender of the name states it; used if the current rule set has none
  * @return false: no limit is known, or the core refuses it. */
-static bool define(struct keys *keys, uint32_t key, const char *name, uint64_t hash, int32_t said) {
+static bool define(struct counter_ids *keys, uint32_t key, const char *name, uint64_t hash,
+                   int32_t said) {
     struct ruleset rules = {0};
     struct ruleset pending_rules = {0};
     if (keys->control != NULL) {
@@ -98,7 +99,8 @@ static bool define(struct keys *keys, uint32_t key, const char *name, uint64_t h
 }
 
 /* @return NULL: no limit is known, all keys are in use, or out of memory. */
-static struct key *add_key(struct keys *keys, const char *name, uint64_t hash, int32_t limit) {
+static struct key *add_key(struct counter_ids *keys, const char *name, uint64_t hash,
+                           int32_t limit) {
     const uint32_t key = keys->free != 0 ? keys->free - 1 : keys->fresh;
     struct key *entry = &keys->entry[key];
     if (key == keys->max) {
@@ -121,7 +123,8 @@ static struct key *add_key(struct keys *keys, const char *name, uint64_t hash, i
     return entry;
 }
 
-bool keys_find(struct keys *keys, uint64_t now, const char *name, int32_t limit, uint32_t *key) {
+bool counter_ids_find(struct counter_ids *keys, uint64_t now, const char *name, int32_t limit,
+                      uint32_t *key) {
     const struct key like = {.hash = name_hash_text(name)};
     struct key *const *found = tfind(&like, &keys->tree, by_hash);
     struct key *entry = found != NULL ? *found : add_key(keys, name, like.hash, limit);
@@ -134,12 +137,12 @@ bool keys_find(struct keys *keys, uint64_t now, const char *name, int32_t limit,
     return strcmp(entry->name, name) == 0;
 }
 
-const char *keys_name(const struct keys *keys, uint32_t key) {
+const char *counter_ids_name(const struct counter_ids *keys, uint32_t key) {
     return key < keys->fresh ? keys->entry[key].name : NULL;
 }
 
-bool keys_index(struct keys *keys, uint32_t key, uint32_t *index) {
-    if (keys_name(keys, key) == NULL || keys->control == NULL) {
+bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t *index) {
+    if (counter_ids_name(keys, key) == NULL || keys->control == NULL) {
         return false;
     }
     struct key *entry = &keys->entry[key];
@@ -155,19 +158,19 @@ bool keys_index(struct keys *keys, uint32_t key, uint32_t *index) {
     return entry->bound;
 }
 
-void keys_show_contended(struct keys *keys, uint32_t key, bool contended) {
+void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool contended) {
     uint32_t index;
-    if (keys_name(keys, key) == NULL || keys->entry[key].contended == contended ||
-        !keys_index(keys, key, &index)) {
+    if (counter_ids_name(keys, key) == NULL || keys->entry[key].contended == contended ||
+        !counter_ids_segment_index(keys, key, &index)) {
         return;
     }
     control_set_contended(keys->control, index, contended);
     keys->entry[key].contended = contended;
 }
 
-static void free_key(struct keys *keys, uint32_t key) {
+static void free_key(struct counter_ids *keys, uint32_t key) {
     struct key *entry = &keys->entry[key];
-    keys_show_contended(keys, key, false);
+    counter_ids_show_contended(keys, key, false);
     if (entry->bound) {
         control_unpin(keys->control, entry->index);
     }
@@ -177,7 +180,7 @@ static void free_key(struct keys *keys, uint32_t key) {
     keys->free = key + 1;
 }
 
-static void end_if_removed(struct keys *keys, uint64_t now, uint32_t key) {
+static void end_if_removed(struct counter_ids *keys, uint64_t now, uint32_t key) {
     struct key *entry = &keys->entry[key];
     struct ruleset_match match;
     const struct ruleset rules = control_rules(keys->control);
@@ -190,13 +193,13 @@ static void end_if_removed(struct keys *keys, uint64_t now, uint32_t key) {
     }
 }
 
-void keys_end_removed(struct keys *keys, uint64_t now) {
+void counter_ids_end_removed(struct counter_ids *keys, uint64_t now) {
     for (uint32_t key = 0; keys->control != NULL && key < keys->fresh; key++) {
         end_if_removed(keys, now, key);
     }
 }
 
-void keys_define_again(struct keys *keys) {
+void counter_ids_redefine(struct counter_ids *keys) {
     for (uint32_t key = 0; key < keys->fresh; key++) {
         const struct key *entry = &keys->entry[key];
         if (entry->name != NULL) {
@@ -205,7 +208,7 @@ void keys_define_again(struct keys *keys) {
     }
 }
 
-void keys_sweep(struct keys *keys, uint64_t now) {
+void counter_ids_sweep(struct counter_ids *keys, uint64_t now) {
     uint32_t look = keys->fresh < SWEEP_KEYS ? keys->fresh : SWEEP_KEYS;
     for (; look > 0; look--) {
         uint32_t key = keys->hand;

@@ -11,14 +11,14 @@
 #include "bridge/core/core.h"
 #include "shm/control/control.h"
 
-struct keys;
+struct counter_ids;
 
 /** @param max      number of keys
  * @param control  NULL: there is no segment yet, use only limits from other members
  * @param core     like control, must outlive the keys
  * @return NULL: out of memory. */
-struct keys *keys_create(uint32_t max, struct control *control, struct core *core);
-void keys_destroy(struct keys *keys);
+struct counter_ids *counter_ids_create(uint32_t max, struct control *control, struct core *core);
+void counter_ids_destroy(struct counter_ids *keys);
 
 /**
  * Find the key of a counter, or assign one. The name must be well-formed.
@@ -26,25 +26,26 @@ void keys_destroy(struct keys *keys);
  * name; -1: not stated
  * @return false: no limit is known, or all keys are in use.
  */
-bool keys_find(struct keys *keys, uint64_t now, const char *name, int32_t limit, uint32_t *key);
+bool counter_ids_find(struct counter_ids *keys, uint64_t now, const char *name, int32_t limit,
+                      uint32_t *key);
 
-/** @return the name, valid until keys_sweep(); NULL: no such key. */
-const char *keys_name(const struct keys *keys, uint32_t key);
+/** @return the name, valid until counter_ids_sweep(); NULL: no such key. */
+const char *counter_ids_name(const struct counter_ids *keys, uint32_t key);
 
 /** Find the counter's index in the segment, or create the counter. The index is valid as long as
  * the key. @return false: this host never counts it, or the table is full. */
-bool keys_index(struct keys *keys, uint32_t key, uint32_t *index);
+bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t *index);
 
 /** Show observers whether the coordinator moves the shares of this counter. */
-void keys_show_contended(struct keys *keys, uint32_t key, bool contended);
+void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool contended);
 
 /** Define every key in the core again, because rule sets of the segment have changed. */
-void keys_define_again(struct keys *keys);
+void counter_ids_redefine(struct counter_ids *keys);
 
 /** Free keys that were unused in the last seconds. Each call checks a part of them. Then
  * perform the core's actions. */
-void keys_sweep(struct keys *keys, uint64_t now);
+void counter_ids_sweep(struct counter_ids *keys, uint64_t now);
 
 /** After a commit, tell the core which counters no rule counts any more. Then perform its actions.
  */
-void keys_end_removed(struct keys *keys, uint64_t now);
+void counter_ids_end_removed(struct counter_ids *keys, uint64_t now);

@@ -11,7 +11,7 @@
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
     if (log_rate_ok(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
-                  keys_name(daemon->keys, key), "reason",
+                  counter_ids_name(daemon->keys, key), "reason",
                   result == 0 ? "the segment has no room for the counter, or no rule makes it"
                               : slotshare_strerror(result),
                   "suppressed", log_uint(daemon->share_rate.before).text, NULL);
@@ -23,7 +23,7 @@ static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t resul
 static void set_share(struct daemon *daemon, uint32_t key, int32_t share, uint64_t grant,
                       int32_t assumed) {
     uint32_t index;
-    if (!keys_index(daemon->keys, key, &index)) {
+    if (!counter_ids_segment_index(daemon->keys, key, &index)) {
         log_share_failure(daemon, key, 0);
         return;
     }
@@ -36,9 +36,9 @@ static void set_share(struct daemon *daemon, uint32_t key, int32_t share, uint64
         log_share_failure(daemon, key, in_use);
         return;
     }
-    log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter", keys_name(daemon->keys, key),
-              "share", log_int(share).text, "in_use", log_int(in_use).text, "grant",
-              log_uint(grant).text, NULL);
+    log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter",
+              counter_ids_name(daemon->keys, key), "share", log_int(share).text, "in_use",
+              log_int(in_use).text, "grant", log_uint(grant).text, NULL);
     core_share_applied(daemon->core, daemon->now, key, grant, in_use);
 }
 
@@ -53,7 +53,7 @@ bool daemon_read_counter(struct daemon *daemon, uint32_t key) {
     uint32_t index;
     struct control_counter counter = {0};
     /* A counter that this host never counts is not in use. */
-    if (keys_index(daemon->keys, key, &index) &&
+    if (counter_ids_segment_index(daemon->keys, key, &index) &&
         control_counter_read(daemon->control, index, &counter) != SLOTSHARE_OK) {
         return false;
     }
@@ -64,7 +64,7 @@ bool daemon_read_counter(struct daemon *daemon, uint32_t key) {
 /* ---- actions: the log ---- */
 
 static void warn_limit(struct daemon *daemon, uint64_t member, uint32_t key, int32_t limit) {
-    const char *name = keys_name(daemon->keys, key);
+    const char *name = counter_ids_name(daemon->keys, key);
     const struct ruleset rules = control_rules(daemon->control);
     struct ruleset_match match;
     char where[500] = "not set";
@@ -125,7 +125,7 @@ static void perform(struct daemon *daemon, const struct core_action *action) {
                   action->share.assumed);
         break;
     case CORE_DROP_RECORD:
-        if (keys_index(daemon->keys, action->share.key, &index)) {
+        if (counter_ids_segment_index(daemon->keys, action->share.key, &index)) {
             daemon_ceiling_before_share(daemon, index, -1);
             control_record_drop(daemon->control, index);
         }
@@ -197,7 +197,7 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
         return 0;
     }
     log_refused_slot(daemon, counter);
-    if (keys_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
+    if (counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
         pass_reading(daemon, key, counter);
     } else {
         log_keys_full(daemon, counter->name);

@@ -138,7 +138,7 @@ void daemon_joins_tick(struct daemon *daemon) {
         !all_in_contact(daemon)) {
         return;
     }
-    for (size_t i = 0; net_visitor(daemon->net, i, name); i++) {
+    for (size_t i = 0; net_join_candidate(daemon->net, i, name); i++) {
         if (is_welcome(daemon, name) && may_join(daemon->configs.committed.conf, name, url)) {
             (void)list_node(daemon, name, CONF_LISTED_MEMBER, url,
                             "this node has connected, and may join by itself");

@@ -119,8 +119,8 @@ void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
 }
 
 static void add_twin(struct daemon *daemon, struct problem_list *out) {
-    struct net_twin twin;
-    if (!net_find_twin(daemon->net, daemon->now, &twin)) {
+    struct net_duplicate_member twin;
+    if (!net_find_duplicate_member(daemon->net, daemon->now, &twin)) {
         return;
     }
     char cost[PROBLEM_PART_MAX];
@@ -184,7 +184,7 @@ static void add_member(struct daemon *daemon, struct problem_list *out) {
     add_overrides(&daemon->status, out);
     add_tables(daemon, out);
     add_twin(daemon, out);
-    problem_add_certificates(out, net_certificates_end(daemon->net));
+    problem_add_certificates(out, net_certificates_expiry(daemon->net));
 }
 
 void health_check_local(struct daemon *daemon, struct problem_list *out) {
