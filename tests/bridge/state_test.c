@@ -13,12 +13,12 @@
 
 #include "bridge/daemon/base/config_version.h"
 
-struct place {
+struct segment_location {
     char directory[128], error[1000], path[200];
 };
 
 static int setup(void **state) {
-    struct place *place = calloc(1, sizeof *place);
+    struct segment_location *place = calloc(1, sizeof *place);
     (void)snprintf(place->directory, sizeof place->directory, "/tmp/slotshare-state-XXXXXX");
     *state = place;
     return place == NULL || mkdtemp(place->directory) == NULL;
@@ -27,7 +27,7 @@ static int setup(void **state) {
 static int teardown(void **state) {
     static const char *const names[] = {"seg.committed", "seg.promised", "seg.committed.new",
                                         "other", "real"};
-    struct place *place = *state;
+    struct segment_location *place = *state;
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         (void)snprintf(place->path, sizeof place->path, "%s/%s", place->directory, names[i]);
         if (unlink(place->path) != 0) {
@@ -39,7 +39,8 @@ static int teardown(void **state) {
     return result;
 }
 
-static struct state *open_as(struct place *place, const char *node, const char *cluster) {
+static struct state *open_as(struct segment_location *place, const char *node,
+                             const char *cluster) {
     struct state *state = NULL;
     int result = state_open(&state, place->directory, "seg", node, cluster, place->error,
                             sizeof place->error);
@@ -47,19 +48,19 @@ static struct state *open_as(struct place *place, const char *node, const char *
     return state;
 }
 
-static void refused(struct place *place, const char *why) {
+static void refused(struct segment_location *place, const char *why) {
     assert_null(open_as(place, "mta1", "east"));
     if (strstr(place->error, why) == NULL) {
         fail_msg("'%s' does not say '%s'", place->error, why);
     }
 }
 
-static int load(struct place *place, const struct state *state, enum state_file file,
+static int load(struct segment_location *place, const struct state *state, enum state_file file,
                 struct state_saved *out) {
     return state_load(state, file, out, place->error, sizeof place->error);
 }
 
-static void store(struct place *place, const struct state *state, enum state_file file,
+static void store(struct segment_location *place, const struct state *state, enum state_file file,
                   uint64_t epoch, const char *text) {
     assert_int_equal(state_store(state, file, epoch, 77 + epoch, text, strlen(text), place->error,
                                  sizeof place->error),
@@ -67,7 +68,7 @@ static void store(struct place *place, const struct state *state, enum state_fil
 }
 
 static void stored_and_loaded(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     struct state *state = open_as(place, "mta1", "east");
     struct state_saved saved;
     assert_int_equal(load(place, state, STATE_COMMITTED, &saved), 0);
@@ -94,7 +95,7 @@ static void stored_and_loaded(void **arg) {
 
 /* An incomplete file of a bridge that died while writing is ignored. */
 static void half_written(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     struct state_saved saved;
     struct state *state = open_as(place, "mta1", "east");
     (void)snprintf(place->path, sizeof place->path, "%s/seg.committed.new", place->directory);
@@ -113,7 +114,7 @@ static void half_written(void **arg) {
 /* Change every byte of a file, and shorten it to every length. It must never be read as another
  * state. */
 static void damaged(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     struct state *state = open_as(place, "mta1", "east");
     struct state_saved saved;
     char bytes[400];
@@ -139,7 +140,7 @@ static void damaged(void **arg) {
 
 /* A later format is no damage. It names the version that reads it. */
 static void of_a_later_version(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     struct state_saved saved;
     struct state *state = open_as(place, "mta1", "east");
     FILE *file = fopen(state_path(state, STATE_COMMITTED), "w");
@@ -154,7 +155,7 @@ static void of_a_later_version(void **arg) {
 }
 
 /* Store a text, and restore the configuration. @return 0; -1: place->error has the reason */
-static int restore(struct place *place, const char *text, uint64_t digest,
+static int restore(struct segment_location *place, const char *text, uint64_t digest,
                    struct config_version *out) {
     static const char file[] = "[node]\nname = mta1\n[cluster]\ntls = off\nmember mta1 = "
                                "tcp://127.0.0.1:1\n";
@@ -180,7 +181,7 @@ static int restore(struct place *place, const char *text, uint64_t digest,
 /* Options of a later version do not matter if the digest is the same. If they do, the error names
  * that version. */
 static void options_of_a_later_version(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     struct config_version config_version;
     assert_int_equal(
         restore(place, "later = 1\n[changes]\nversion = 3\nlater = 1\n", 0, &config_version), 0);
@@ -196,7 +197,7 @@ static void options_of_a_later_version(void **arg) {
 }
 
 static void of_another_node(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     struct state *state = open_as(place, "mta1", "east");
     struct state_saved saved;
     store(place, state, STATE_COMMITTED, 12, "text");
@@ -211,7 +212,7 @@ static void of_another_node(void **arg) {
 }
 
 static void bad_directories(void **arg) {
-    struct place *place = *arg;
+    struct segment_location *place = *arg;
     char real[64];
     memcpy(real, place->directory, sizeof real);
     assert_int_equal(chmod(real, 0770), 0);

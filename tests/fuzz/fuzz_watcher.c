@@ -43,9 +43,11 @@ static void as_dialogue(const char *data, size_t size) {
     for (const char *at = data, *end = data + size; at < end; hears = !hears) {
         const char *bar = memchr(at, '|', (size_t)(end - at));
         const size_t part = (size_t)((bar != NULL ? bar : end) - at);
-        hears ? dialogue_hear(&whole, at, part, check_reply) : dialogue_say(&whole, at, part);
+        hears ? dialogue_on_read(&whole, at, part, check_reply)
+              : dialogue_on_write(&whole, at, part);
         for (size_t i = 0; i < part; i++) {
-            hears ? dialogue_hear(&cut, at + i, 1, check_reply) : dialogue_say(&cut, at + i, 1);
+            hears ? dialogue_on_read(&cut, at + i, 1, check_reply)
+                  : dialogue_on_write(&cut, at + i, 1);
         }
         must(dialogue_recipients(&whole) == dialogue_recipients(&cut) &&
                  dialogue_is_idle(&whole) == dialogue_is_idle(&cut),

@@ -82,7 +82,7 @@ static size_t slots(const struct history *history, uint32_t counter) {
 
 static void add_lane(const struct history *history, const struct lane *lane, uint64_t end,
                      struct merged *merged) {
-    const struct place *place = &history->place[lane->place];
+    const struct segment_location *place = &history->place[lane->place];
     uint64_t died = atomic_load(&place->died);
     uint32_t count = atomic_load(&lane->count);
 

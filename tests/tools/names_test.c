@@ -8,7 +8,7 @@
 #include "tests/run.h"
 #include "tools/lib/dns_cache.h"
 
-static struct facts facts;
+static struct dns_cache facts;
 static unsigned char message[NS_PACKETSZ];
 static unsigned char *end;
 
@@ -43,7 +43,7 @@ static void learn(unsigned char *length) {
     const size_t size = (size_t)(end - length) - 2;
     length[0] = (unsigned char)(size >> 8);
     length[1] = (unsigned char)size;
-    names_learn(&facts, message, (int)(end - message));
+    dns_cache_learn(&facts, message, (int)(end - message));
 }
 
 static void learn_mx(const char *domain, uint16_t preference, const char *host) {
@@ -62,7 +62,7 @@ static void learn_address(const char *host, uint32_t address) {
 static void expect(uint32_t address, const char *host, const char *domain) {
     const struct sockaddr_in v4 = {.sin_family = AF_INET, .sin_addr.s_addr = htonl(address)};
     struct names names;
-    assert_int_equal(names_find(&facts, (const struct sockaddr *)&v4, &names, 1), 1);
+    assert_int_equal(dns_cache_find(&facts, (const struct sockaddr *)&v4, &names, 1), 1);
     assert_string_equal(names.host, host);
     assert_string_equal(names.domain, domain);
 }
@@ -108,7 +108,7 @@ TEST(all_domains_with_an_address) {
         learn_mx("e.example", 10, "mx.both.example");
         learn_address("mx.both.example", 0xc0000209);
     }
-    assert_int_equal(names_find(&facts, (const struct sockaddr *)&v4, names, 4), 2);
+    assert_int_equal(dns_cache_find(&facts, (const struct sockaddr *)&v4, names, 4), 2);
     assert_string_equal(names[0].domain, "e.example");
     assert_string_equal(names[1].domain, "d.example");
 }

@@ -34,7 +34,7 @@ static uint32_t hash_key(const char *key) {
 /* Find the next older fact with this key.
  * @param age  0 at first; set to that of the fact, which is 1 for the newest of all
  * @return its row; -1: there is none */
-static int find_older(const struct facts *facts, const char *key, unsigned *age) {
+static int find_older(const struct dns_cache *facts, const char *key, unsigned *age) {
     const uint32_t hash = hash_key(key);
     while (++*age <= NAMES_FACTS && *age <= facts->count) {
         const int at = (int)((facts->count - *age) % NAMES_FACTS);
@@ -46,8 +46,8 @@ static int find_older(const struct facts *facts, const char *key, unsigned *age)
 }
 
 /* Several MX hosts of a domain can have one address. Then the one that the domain prefers is the
- * first, because mail servers connect to that first. @return as names_find() */
-static size_t find(const struct facts *facts, const char *key, struct names *out, size_t room) {
+ * first, because mail servers connect to that first. @return as dns_cache_find() */
+static size_t find(const struct dns_cache *facts, const char *key, struct names *out, size_t room) {
     size_t count = 0;
     unsigned age = 0;
     for (int at; (at = find_older(facts, key, &age)) >= 0;) {
@@ -70,8 +70,8 @@ static size_t find(const struct facts *facts, const char *key, struct names *out
 }
 
 /* A fact is there once, so that a repeated answer does not replace the others. */
-static void add(struct facts *facts, const char *key, const struct names *names) {
-    struct fact fact = {.names = *names};
+static void add(struct dns_cache *facts, const char *key, const struct names *names) {
+    struct dns_cache_entry fact = {.names = *names};
     unsigned age = 0;
     bool is_newest = true;
     if (names->host[0] == '\0' || names->domain[0] == '\0') {
@@ -99,7 +99,7 @@ static bool is_answer(const unsigned char *data, size_t size) {
            ns_get16(data + QUESTIONS) == 1;
 }
 
-const unsigned char *names_answer(const unsigned char *data, size_t *size) {
+const unsigned char *dns_find_answer(const unsigned char *data, size_t *size) {
     /* Over TCP, an answer begins with its length. */
     if (*size > NS_INT16SZ && !is_answer(data, *size) && ns_get16(data) == *size - NS_INT16SZ) {
         data += NS_INT16SZ;
@@ -127,7 +127,7 @@ static const char *domain_of_service(const char *name) {
 }
 
 /* asked: what the question's name stands for. @return false: the record has no host or address. */
-static bool learn_record(struct facts *facts, const ns_msg *message, const ns_rr *record,
+static bool learn_record(struct dns_cache *facts, const ns_msg *message, const ns_rr *record,
                          const struct names *asked) {
     enum { SRV_HOST = 3 * NS_INT16SZ }; /* after priority, weight and port */
     char text[NS_MAXDNAME];
@@ -158,7 +158,7 @@ static bool is_loopback(const ns_rr *record) {
 }
 
 /* An address also stands for the targets of the CNAME records that lead to it. */
-static void learn_aliases(struct facts *facts, ns_msg *message, const struct names *asked) {
+static void learn_aliases(struct dns_cache *facts, ns_msg *message, const struct names *asked) {
     enum { ALIASES_MAX = 4 };
     char target[NS_MAXDNAME];
     struct names alias[ALIASES_MAX];
@@ -181,7 +181,8 @@ static void learn_aliases(struct facts *facts, ns_msg *message, const struct nam
     }
 }
 
-static void learn(struct facts *facts, const unsigned char *answer, int length, bool is_remote) {
+static void learn(struct dns_cache *facts, const unsigned char *answer, int length,
+                  bool is_remote) {
     ns_msg message;
     ns_rr record;
     struct names asked;
@@ -209,15 +210,16 @@ static void learn(struct facts *facts, const unsigned char *answer, int length, 
     (void)pthread_mutex_unlock(&mutex);
 }
 
-void names_learn(struct facts *facts, const unsigned char *answer, int length) {
+void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length) {
     learn(facts, answer, length, false);
 }
 
-void names_learn_remote(struct facts *facts, const unsigned char *answer, int length) {
+void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length) {
     learn(facts, answer, length, true);
 }
 
-void names_learn_address(struct facts *facts, const char *host, int family, const void *address) {
+void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
+                             const void *address) {
     const int why = errno;
     char text[INET6_ADDRSTRLEN];
     struct names names;
@@ -229,7 +231,8 @@ void names_learn_address(struct facts *facts, const char *host, int family, cons
     errno = why;
 }
 
-void names_renew(struct facts *facts, const struct sockaddr *address, const struct names *names) {
+void dns_cache_renew(struct dns_cache *facts, const struct sockaddr *address,
+                     const struct names *names) {
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
@@ -237,8 +240,8 @@ void names_renew(struct facts *facts, const struct sockaddr *address, const stru
     (void)pthread_mutex_unlock(&mutex);
 }
 
-size_t names_find(const struct facts *facts, const struct sockaddr *address, struct names *out,
-                  size_t room) {
+size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *address,
+                      struct names *out, size_t room) {
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);

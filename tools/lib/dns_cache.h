@@ -24,12 +24,12 @@ struct names {
 };
 
 /** What is known. Initially zero. The newest facts replace the oldest ones. */
-struct facts {
+struct dns_cache {
     uint64_t count;             /**< ever added */
     uint32_t hash[NAMES_FACTS]; /**< of each key; 0: the row is not in use */
     /** What a name or an address stands for: a host of an MX or SRV record, the target of a CNAME
      * record, or the address of a host. */
-    struct fact {
+    struct dns_cache_entry {
         char key[NAME_BYTES];
         struct names names;
     } row[NAMES_FACTS];
@@ -38,25 +38,27 @@ struct facts {
 /** Find a DNS answer in data that came over UDP or TCP. This only looks at the header.
  * @param size  of data; set to that of the answer
  * @return NULL: it is none */
-const unsigned char *names_answer(const unsigned char *data, size_t *size);
+const unsigned char *dns_find_answer(const unsigned char *data, size_t *size);
 
 /** Store the names in a DNS answer, which can have any content. */
-void names_learn(struct facts *facts, const unsigned char *answer, int length);
+void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length);
 
 /** The same for a caller that sees all answers of a host, and chooses among several names. It also
  * stores the targets of CNAME records, but no addresses in 127/8, which block lists answer with. */
-void names_learn_remote(struct facts *facts, const unsigned char *answer, int length);
+void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length);
 
 /** Store the address of a host. */
-void names_learn_address(struct facts *facts, const char *host, int family, const void *address);
+void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
+                             const void *address);
 
 /** Store the names of an address again, so that they are the last to be replaced. */
-void names_renew(struct facts *facts, const struct sockaddr *address, const struct names *names);
+void dns_cache_renew(struct dns_cache *facts, const struct sockaddr *address,
+                     const struct names *names);
 
 /**
  * Find the names for a connection to this address. Those of the newest answers are the first.
  * @param room  of out, at least 1
  * @return how many; 0: there are none, and the first has the address as both names
  */
-size_t names_find(const struct facts *facts, const struct sockaddr *address, struct names *out,
-                  size_t room);
+size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *address,
+                      struct names *out, size_t room);

@@ -14,14 +14,14 @@ bool number_read(const char *text, double low, double high, double *out) {
 }
 
 /* @return false: another word, or an invalid value */
-static bool read_word(const struct word_row *row, char *out, const char *word) {
+static bool read_word(const struct key_value_row *row, char *out, const char *word) {
     const size_t length = strlen(row->word);
     const char *value = word + length;
     double number = 1;
     if (strncmp(word, row->word, length) != 0) {
         return false;
     }
-    if (row->kind == WORD_TEXT) {
+    if (row->kind == KEY_VALUE_TEXT) {
         const double size = (double)strlen(value);
         if (size < row->low || size > row->high) {
             return false;
@@ -30,8 +30,8 @@ static bool read_word(const struct word_row *row, char *out, const char *word) {
         memcpy(out, &value, sizeof value);
         return true;
     }
-    if (row->kind == WORD_FLAG ? *value != '\0'
-                               : !number_read(value, row->low, row->high, &number)) {
+    if (row->kind == KEY_VALUE_FLAG ? *value != '\0'
+                                    : !number_read(value, row->low, row->high, &number)) {
         return false;
     }
     const int64_t found = (int64_t)(number * row->unit);
@@ -39,10 +39,11 @@ static bool read_word(const struct word_row *row, char *out, const char *word) {
     return true;
 }
 
-const char *words_read(const struct word_row *rows, void *out, char *text, const char *separators) {
+const char *key_value_parse(const struct key_value_row *rows, void *out, char *text,
+                            const char *separators) {
     const char *wrong = NULL;
     for (char *word; (word = strsep(&text, separators)) != NULL;) {
-        const struct word_row *row = rows;
+        const struct key_value_row *row = rows;
         while (row->word != NULL && !read_word(row, (char *)out + row->offset, word)) {
             row++;
         }

@@ -7,15 +7,15 @@
 #include <stdbool.h>
 #include <stddef.h>
 
-enum word_kind {
-    WORD_TEXT,   /**< a text of low to high bytes; const char *, NULL if it is empty */
-    WORD_NUMBER, /**< a number from low to high; int64_t, `unit` times as large */
-    WORD_FLAG    /**< no value; int64_t: unit */
+enum key_value_kind {
+    KEY_VALUE_TEXT,   /**< a text of low to high bytes; const char *, NULL if it is empty */
+    KEY_VALUE_NUMBER, /**< a number from low to high; int64_t, `unit` times as large */
+    KEY_VALUE_FLAG    /**< no value; int64_t: unit */
 };
 
-struct word_row {
+struct key_value_row {
     const char *word; /**< with its "=" if a value follows; NULL: the last row */
-    enum word_kind kind;
+    enum key_value_kind kind;
     size_t offset; /**< of the value */
     double low, high, unit;
 };
@@ -25,7 +25,8 @@ struct word_row {
  * @param separators  characters between words
  * @return the first invalid word; NULL: there is none
  */
-const char *words_read(const struct word_row *rows, void *out, char *text, const char *separators);
+const char *key_value_parse(const struct key_value_row *rows, void *out, char *text,
+                            const char *separators);
 
 /** Read a number. @return false: it is invalid, or not between low and high */
 bool number_read(const char *text, double low, double high, double *out);

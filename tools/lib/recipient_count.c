@@ -12,9 +12,9 @@ static uint64_t make_key(const char *message, const char *domain) {
 }
 
 /* Search from the latest row back, until an empty one. @return NULL: there is none */
-static struct tally_row *find_row(struct tally *tally, uint64_t key) {
-    for (uint32_t i = 1; i <= TALLY_ROWS; i++) {
-        struct tally_row *row = &tally->row[(tally->next - i) % TALLY_ROWS];
+static struct recipient_count *find_row(struct recipient_counts *tally, uint64_t key) {
+    for (uint32_t i = 1; i <= RECIPIENT_COUNTS_MAX; i++) {
+        struct recipient_count *row = &tally->row[(tally->next - i) % RECIPIENT_COUNTS_MAX];
         if (row->count == 0 || row->key == key) {
             return row->count != 0 ? row : NULL;
         }
@@ -22,17 +22,19 @@ static struct tally_row *find_row(struct tally *tally, uint64_t key) {
     return NULL;
 }
 
-void tally_add(struct tally *tally, const char *message, const char *domain, pid_t process) {
+void recipient_count_add(struct recipient_counts *tally, const char *message, const char *domain,
+                         pid_t process) {
     const uint64_t key = make_key(message, domain);
-    struct tally_row *row = find_row(tally, key);
+    struct recipient_count *row = find_row(tally, key);
     if (row == NULL || row->process != process) {
-        row = &tally->row[tally->next++ % TALLY_ROWS];
-        *row = (struct tally_row){.key = key, .process = process};
+        row = &tally->row[tally->next++ % RECIPIENT_COUNTS_MAX];
+        *row = (struct recipient_count){.key = key, .process = process};
     }
     row->count++;
 }
 
-unsigned tally_count(struct tally *tally, const char *message, const char *domain) {
-    const struct tally_row *row = find_row(tally, make_key(message, domain));
+unsigned recipient_count_get(struct recipient_counts *tally, const char *message,
+                             const char *domain) {
+    const struct recipient_count *row = find_row(tally, make_key(message, domain));
     return row != NULL ? row->count : 0;
 }

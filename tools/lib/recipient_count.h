@@ -8,21 +8,23 @@
 #include <stdint.h>
 #include <sys/types.h>
 
-enum { TALLY_ROWS = 4096 };
+enum { RECIPIENT_COUNTS_MAX = 4096 };
 
 /** The latest counts. All 0: there are none. */
-struct tally {
+struct recipient_counts {
     uint32_t next; /**< row to replace */
-    struct tally_row {
+    struct recipient_count {
         uint64_t key;
         pid_t process;
         unsigned count;
-    } row[TALLY_ROWS];
+    } row[RECIPIENT_COUNTS_MAX];
 };
 
 /** Count one. Another process begins another delivery, so it counts from 0 again.
  * @param message, domain  NULL: "" */
-void tally_add(struct tally *tally, const char *message, const char *domain, pid_t process);
+void recipient_count_add(struct recipient_counts *tally, const char *message, const char *domain,
+                         pid_t process);
 
 /** @return 0: not known */
-unsigned tally_count(struct tally *tally, const char *message, const char *domain);
+unsigned recipient_count_get(struct recipient_counts *tally, const char *message,
+                             const char *domain);

@@ -17,7 +17,7 @@ void service_log(const char *format, ...) {
     fprintf(stderr, "%s: %s\n", service_program, text_make_printable(line));
 }
 
-uint64_t service_allow_files(void) {
+uint64_t service_raise_fd_limit(void) {
     struct rlimit files;
     if (getrlimit(RLIMIT_NOFILE, &files) != 0) {
         return 0;

@@ -10,4 +10,4 @@ extern const char service_program[];
 void service_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */
-uint64_t service_allow_files(void);
+uint64_t service_raise_fd_limit(void);

@@ -69,7 +69,7 @@ enum connection_state connection_state(const struct connection_ends *ends) {
                : CONNECTION_UNKNOWN;
 }
 
-bool connection_mine(const char *remote) {
+bool connection_is_ours(const char *remote) {
     enum { DESCRIPTORS = 1024 }; /* a mail server that asks this has fewer */
     const int family = ip_family(remote);
     struct in6_addr address;

@@ -34,4 +34,4 @@ enum connection_state {
 enum connection_state connection_state(const struct connection_ends *ends);
 
 /** Does this process have a TCP socket that is connected to "ADDRESS PORT"? */
-bool connection_mine(const char *remote);
+bool connection_is_ours(const char *remote);

@@ -245,7 +245,7 @@ static void acquire(struct flow *flow) {
         return;
     }
     if (is_new && flow->has_recipient_limit && limits != NULL &&
-        find_late_rate(limits, settings.wait_ms) != NULL) {
+        find_rate_beyond_timeout(limits, settings.wait_ms) != NULL) {
         flow_refuse(flow, no_slot);
         return;
     }
@@ -427,7 +427,7 @@ static bool is_hopeless(struct flow *flow, int64_t now, int64_t left_ms) {
             return true;
         }
     }
-    return limits != NULL && find_late_rate(limits, left_ms) != NULL;
+    return limits != NULL && find_rate_beyond_timeout(limits, left_ms) != NULL;
 }
 
 void admission_begin_sweep(void) {

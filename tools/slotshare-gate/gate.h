@@ -38,7 +38,7 @@ struct binding {
 };
 
 struct settings {
-    struct place place;
+    struct segment_location place;
     const char *ports, *bindings, *except_from, *except_to, *if_ended;
     int64_t wait_ms, idle_ms, listen;
     bool holds; /**< if_ended is "wait" */

@@ -262,7 +262,7 @@ static void acquire(struct link *link) {
     const struct slotshare_connection to = described(link);
     note_limits(link);
     const bool is_alone = link->needs_recipients;
-    if (is_alone && find_late_rate(&why, settings.wait_ms) != NULL) {
+    if (is_alone && find_rate_beyond_timeout(&why, settings.wait_ms) != NULL) {
         refuse(link, "4.3.2", no_slot);
         return;
     }
@@ -629,7 +629,7 @@ static void sweep_waiting(struct link *link, int64_t now) {
         last_asker = link->stage == QUEUED ? link->asker : 0;
     }
     if (link->stage == QUEUED && left_ms > 0 && look(link, now)) {
-        left_ms = find_late_rate(&why, left_ms) != NULL ? 0 : left_ms;
+        left_ms = find_rate_beyond_timeout(&why, left_ms) != NULL ? 0 : left_ms;
         for (uint32_t i = 0; i < why.count; i++) {
             if (!why.counter[i].would_admit) {
                 *awaited_at(&why.counter[i]) = now;
@@ -817,7 +817,7 @@ static bool listen_to(struct listener *listener, int family) {
 /* Each link needs two descriptors. */
 static void allow_links(void) {
     enum { OTHERS = 64, MOST = 65536 };
-    const uint64_t files = service_allow_files();
+    const uint64_t files = service_raise_fd_limit();
     links_most = files > OTHERS ? (files - OTHERS) / 2 : 0;
     links_most = links_most < MOST ? links_most : MOST;
 }

@@ -25,7 +25,7 @@
  * do not replace the names of the limits, nor those that a limit has applied to. Up to 0.2.0, the
  * file ended before `limited`. */
 struct known_names {
-    struct facts received, of_limits, limited;
+    struct dns_cache received, of_limits, limited;
 };
 static struct known_names *known;
 static int answers; /* the socket for them */
@@ -43,7 +43,7 @@ static void look_up_host(const char *host) {
     struct addrinfo *all = NULL;
     if (getaddrinfo(host, NULL, &hints, &all) == 0) {
         for (const struct addrinfo *at = all; at != NULL; at = at->ai_next) {
-            names_learn_address(&known->of_limits, host, at->ai_family, ip_bytes(at->ai_addr));
+            dns_cache_learn_address(&known->of_limits, host, at->ai_family, ip_bytes(at->ai_addr));
         }
         freeaddrinfo(all);
     }
@@ -59,7 +59,7 @@ static void look_up_domain(const char *domain) {
         look_up_host(domain);
         return;
     }
-    names_learn(&known->of_limits, answer, length);
+    dns_cache_learn(&known->of_limits, answer, length);
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
         if (ns_rr_type(record) == ns_t_mx && ns_rr_rdlen(record) > NS_INT16SZ &&
             dn_expand(answer, answer + length, ns_rr_rdata(record) + NS_INT16SZ, host,
@@ -126,10 +126,10 @@ void naming_follow(slotshare *handle) {
 
 static void learn_packet(uint8_t *bytes, size_t size, const char *prefix) {
     const uint8_t *payload = packet_payload(bytes, &size);
-    const unsigned char *answer = payload != NULL ? names_answer(payload, &size) : NULL;
+    const unsigned char *answer = payload != NULL ? dns_find_answer(payload, &size) : NULL;
     (void)prefix;
     if (answer != NULL) {
-        names_learn_remote(&known->received, answer, (int)size);
+        dns_cache_learn_remote(&known->received, answer, (int)size);
     }
 }
 
@@ -189,18 +189,18 @@ static int rate(slotshare *handle, const char *binding, const struct names *name
 bool naming_choose(slotshare *handle, const char *binding, const union address *to,
                    struct names *out) {
     enum { EACH = 16, PATIENCE_MS = 5000 };
-    static const struct facts none;
+    static const struct dns_cache none;
     struct names all[3 * EACH + 1];
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
     const bool may_come = atomic_load(&looks) && clock_ms() < changed_at + PATIENCE_MS;
     read_answers(NULL, 0);
-    const size_t received = names_find(&known->received, &to->any, all, EACH);
-    size_t count = received + names_find(&known->of_limits, &to->any, all + received, EACH);
-    count += names_find(&known->limited, &to->any, all + count, EACH);
+    const size_t received = dns_cache_find(&known->received, &to->any, all, EACH);
+    size_t count = received + dns_cache_find(&known->of_limits, &to->any, all + received, EACH);
+    count += dns_cache_find(&known->limited, &to->any, all + count, EACH);
     if (count == 0 && may_come) {
         return false;
     }
-    (void)names_find(&none, &to->any, all + count, 1); /* the address can have a section, too */
+    (void)dns_cache_find(&none, &to->any, all + count, 1); /* the address can have a section, too */
     size_t best = 0;
     int most = -1;
     for (size_t i = 0; i <= count; i++) {
@@ -210,10 +210,10 @@ bool naming_choose(slotshare *handle, const char *binding, const union address *
     }
     *out = all[best];
     if (best < received) {
-        names_renew(&known->received, &to->any, out);
+        dns_cache_renew(&known->received, &to->any, out);
     }
     if (best < count && most > 1) {
-        names_renew(&known->limited, &to->any, out);
+        dns_cache_renew(&known->limited, &to->any, out);
     }
     return true;
 }

@@ -14,12 +14,12 @@ struct segment_facts segment_facts;
 static const struct mode *mode;
 
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
-    struct place place = settings.place;
-    int result = open_place(&place, out, error, size);
+    struct segment_location place = settings.place;
+    int result = open_segment_at(&place, out, error, size);
     (void)self;
     if (result == SLOTSHARE_EGONE && place.config == NULL) {
         place.config = GATE_CONFIG; /* on a single host, nobody else may create the segment */
-        result = open_place(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+        result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
     }
     if (result != SLOTSHARE_OK) {
         keeper_abandon(); /* without a segment, the slots cannot be taken over */

@@ -766,7 +766,7 @@ static void report(struct service *service, struct client *client, char **word) 
         to.host = has_peer ? word[3] : to.host;
         site_choose_host(service->segment.handle, &to, host);
         to.host = host;
-        while (omit_name(service->segment.handle, &to)) {
+        while (omit_invalid_name(service->segment.handle, &to)) {
         }
         while (kumomta_next_reply(&rest, reply, sizeof reply)) {
             const int meaning = slotshare_report_closed(service->segment.handle, &to, reply);

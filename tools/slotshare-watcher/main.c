@@ -118,7 +118,7 @@ int main(int argc, char **argv) {
     }
     (void)close(caller);
     (void)setsid();
-    (void)service_allow_files();
+    (void)service_raise_fd_limit();
     if (!events_open()) {
         return fail("epoll_create1");
     }

@@ -18,12 +18,12 @@ static bool watch_queue(struct supervisor *self, int fd) {
 }
 
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
-    struct place place = settings->place;
-    int result = open_place(&place, out, error, size);
+    struct segment_location place = settings->place;
+    int result = open_segment_at(&place, out, error, size);
     (void)self;
     if (result != SLOTSHARE_OK && place.config != NULL) {
         place.config = NULL; /* because the file may be inaccessible */
-        result = open_place(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+        result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
     }
     return result == SLOTSHARE_OK && slotshare_trouble(*out, error, size) == SLOTSHARE_EBUSY
                ? SLOTSHARE_EBUSY

@@ -24,15 +24,15 @@ static struct stat loaded_file; /* main.cf */
 enum { SETTLED_S = 2 }; /* postconf would block until a file is so old */
 
 #define AT(field) offsetof(struct settings, field)
-static const struct word_row rows[] = {
-    {"binding=", WORD_TEXT, AT(binding), 0, SLOTSHARE_BINDING_MAX, 0},
-    {"config=", WORD_TEXT, AT(place.config), 1, PATH_MAX, 0},
-    {"directory=", WORD_TEXT, AT(place.directory), 1, PATH_MAX, 0},
-    {"name=", WORD_TEXT, AT(place.name), 1, SLOTSHARE_NAME_MAX, 0},
-    {"missing=hold", WORD_FLAG, AT(hold), 0, 0, 1},
-    {"missing=deliver", WORD_FLAG, AT(hold), 0, 0, 0},
-    {"port=", WORD_NUMBER, AT(port), 1, UINT16_MAX, 1},
-    {"wait=", WORD_NUMBER, AT(wait_ms), 0, 1000000, 1000},
+static const struct key_value_row rows[] = {
+    {"binding=", KEY_VALUE_TEXT, AT(binding), 0, SLOTSHARE_BINDING_MAX, 0},
+    {"config=", KEY_VALUE_TEXT, AT(place.config), 1, PATH_MAX, 0},
+    {"directory=", KEY_VALUE_TEXT, AT(place.directory), 1, PATH_MAX, 0},
+    {"name=", KEY_VALUE_TEXT, AT(place.name), 1, SLOTSHARE_NAME_MAX, 0},
+    {"missing=hold", KEY_VALUE_FLAG, AT(hold), 0, 0, 1},
+    {"missing=deliver", KEY_VALUE_FLAG, AT(hold), 0, 0, 0},
+    {"port=", KEY_VALUE_NUMBER, AT(port), 1, UINT16_MAX, 1},
+    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, 1000000, 1000},
     {0}};
 #undef AT
 
@@ -93,7 +93,7 @@ static void read_main(const char *lines, struct settings *out) {
     }
     memcpy(out->text, out->given, sizeof out->text);
     /* An invalid value keeps its default, and `slotshare postfix check` reports it. */
-    (void)words_read(rows, out, out->text, ",");
+    (void)key_value_parse(rows, out, out->text, ",");
     /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it.
      */
     int64_t most_ms = ms_of(value_of(lines, "daemon_timeout"), 18000) / 2;

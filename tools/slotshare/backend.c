@@ -54,8 +54,8 @@ const char *user_name(void) {
 
 int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
     char error[4096] = "";
-    const struct place place = {ask->name, ask->directory, .read_only = read_only};
-    const int result = open_place(&place, out, error, sizeof error);
+    const struct segment_location place = {ask->name, ask->directory, .read_only = read_only};
+    const int result = open_segment_at(&place, out, error, sizeof error);
     return result == SLOTSHARE_OK ? EX_OK : command_fail(ask->program, result, error);
 }
 

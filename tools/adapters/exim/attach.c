@@ -66,7 +66,7 @@ static bool mark_is_old(const struct settings *settings) {
 int segment_call(const struct settings *settings, struct call *call,
                  int (*function)(struct call *)) {
     call->place = &settings->place;
-    const int result = guard_call(call, function);
+    const int result = safe_call(call, function);
     if (result == SLOTSHARE_ERECIPIENTS) { /* of one message, so no mark */
         exim_log(call->reason);
     } else if (result < 0) {

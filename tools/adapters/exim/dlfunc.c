@@ -16,21 +16,21 @@
 /* ---- the last argument: settings ---- */
 
 #define AT(field) offsetof(struct settings, field)
-static const struct word_row rows[] = {
-    {"name=", WORD_TEXT, AT(place.name), 0, SLOTSHARE_NAME_MAX, 0},
-    {"directory=", WORD_TEXT, AT(place.directory), 0, TEXT_BYTES, 0},
-    {"config=", WORD_TEXT, AT(place.config), 0, TEXT_BYTES, 0},
-    {"mark=", WORD_TEXT, AT(mark), 0, TEXT_BYTES, 0},
-    {"wait=", WORD_NUMBER, AT(wait_ms), 0, WAIT_MAX_S, 1000},
-    {"burst=", WORD_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
-    {"immediate", WORD_FLAG, AT(immediate), 0, 0, 1},
-    {"equal", WORD_FLAG, AT(equal), 0, 0, 1},
-    {"alias=", WORD_TEXT, AT(alias), 0, TEXT_BYTES, 0},
-    {"waiters=", WORD_NUMBER, AT(waiters), 0, 1000000, 1},
-    {"recipients=", WORD_NUMBER, AT(recipients), 0, INT32_MAX, 1},
-    {"max_rcpt=", WORD_NUMBER, AT(max_rcpt), 0, INT32_MAX, 1},
-    {"missing=hold", WORD_FLAG, AT(hold), 0, 0, 1},
-    {"missing=deliver", WORD_FLAG, AT(hold), 0, 0, 0},
+static const struct key_value_row rows[] = {
+    {"name=", KEY_VALUE_TEXT, AT(place.name), 0, SLOTSHARE_NAME_MAX, 0},
+    {"directory=", KEY_VALUE_TEXT, AT(place.directory), 0, TEXT_BYTES, 0},
+    {"config=", KEY_VALUE_TEXT, AT(place.config), 0, TEXT_BYTES, 0},
+    {"mark=", KEY_VALUE_TEXT, AT(mark), 0, TEXT_BYTES, 0},
+    {"wait=", KEY_VALUE_NUMBER, AT(wait_ms), 0, WAIT_MAX_S, 1000},
+    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
+    {"immediate", KEY_VALUE_FLAG, AT(immediate), 0, 0, 1},
+    {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
+    {"alias=", KEY_VALUE_TEXT, AT(alias), 0, TEXT_BYTES, 0},
+    {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, 1000000, 1},
+    {"recipients=", KEY_VALUE_NUMBER, AT(recipients), 0, INT32_MAX, 1},
+    {"max_rcpt=", KEY_VALUE_NUMBER, AT(max_rcpt), 0, INT32_MAX, 1},
+    {"missing=hold", KEY_VALUE_FLAG, AT(hold), 0, 0, 1},
+    {"missing=deliver", KEY_VALUE_FLAG, AT(hold), 0, 0, 0},
     {0}};
 #undef AT
 
@@ -40,7 +40,7 @@ static void settings_read(struct settings *out, const char *text) {
     char line[TEXT_BYTES];
     *out = (struct settings){.wait_ms = 5000, .waiters = 2};
     (void)snprintf(out->text, sizeof out->text, "%s", text);
-    const char *wrong = words_read(rows, out, out->text, " \t\r\n");
+    const char *wrong = key_value_parse(rows, out, out->text, " \t\r\n");
     if (wrong != NULL && !logged) {
         (void)snprintf(line, sizeof line, "the adapter knows no setting '%.200s'", wrong);
         exim_log(line);
@@ -76,13 +76,14 @@ static bool refuse(const struct settings *settings, int result) {
     return slotshare_must_hold(result) || (result != SLOTSHARE_OK && settings->hold);
 }
 
-static struct tally looks; /* dlfunc has no place for data. Deliveries inherit it by fork() */
+static struct recipient_counts
+    looks; /* dlfunc has no place for data. Deliveries inherit it by fork() */
 
 /* Return the most recipients that this connection can have. Exim has a local part only for one.
  * Forced deliveries ignore hold_domains, so then only the whole message is known. */
 static unsigned count_recipients(const struct settings *settings, const char *domain,
                                  const char *local_part) {
-    const unsigned looked = tally_count(&looks, NULL, domain);
+    const unsigned looked = recipient_count_get(&looks, NULL, domain);
     const int64_t known = looked > 1 ? looked : settings->recipients > 2 ? settings->recipients : 2;
     const int64_t most = local_part[0] != '\0' ? 1 : settings->max_rcpt;
     return (unsigned)(most != 0 && most < known ? most : known);
@@ -100,7 +101,7 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
 
     refused_begin();
     settings_read(&settings, argument(argc, argv, 3));
-    tally_add(&looks, NULL, connection.domain, getpid());
+    recipient_count_add(&looks, NULL, connection.domain, getpid());
     bool hold = false;
     do {
         hosts += strspn(hosts, blanks);
@@ -133,7 +134,7 @@ static const char *connecting(const struct settings *settings,
         return no_slot;
     }
     if (!settings->equal) {
-        waits_no_more(recipient);
+        refused_clear(recipient);
     }
     return "";
 }
@@ -168,7 +169,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
         return answer(yield, no_slot);
     }
     if (strcmp(event, "tcp:close") == 0) {
-        slots_tidy(&settings, &to, ends);
+        slots_release_closed(&settings, &to, ends);
     }
     for (size_t i = 0; i < sizeof replies / sizeof replies[0]; i++) {
         if (strcmp(event, replies[i][0]) == 0) {

@@ -92,7 +92,7 @@ bool waits_for_other(const char *host, const char *recipient) {
     return awaited[0] != '\0' && strcasecmp(awaited, host) != 0;
 }
 
-void waits_no_more(const char *recipient) {
+void refused_clear(const char *recipient) {
     struct refusal *refusal = refusal_awaited(shared, message, recipient);
     if (refusal != NULL) {
         refusal->recipient = 0;
@@ -140,7 +140,7 @@ enum { SLOTS_MAX = 16 }; /* a process that receives mail may call out to verify 
 
 /* dlfunc has no place for data, so this is global. */
 static struct slot {
-    struct held held;        /* keep 0: none */
+    struct held_slot held;   /* keep 0: none */
     char remote[TEXT_BYTES]; /* address and port */
 } slots[SLOTS_MAX];
 static int64_t waited_ms;         /* all waits of this process */
@@ -240,7 +240,7 @@ int slot_peek(const struct settings *settings, const struct slotshare_connection
     if (find_closed(&call.why) != NULL) {
         return SLOTSHARE_FULL;
     }
-    const struct slotshare_limit *rate = find_late_rate(&call.why, settings->wait_ms);
+    const struct slotshare_limit *rate = find_rate_beyond_timeout(&call.why, settings->wait_ms);
     if (rate != NULL) {
         log_late(rate);
         return SLOTSHARE_FULL;
@@ -248,7 +248,7 @@ int slot_peek(const struct settings *settings, const struct slotshare_connection
     return is_crowded(settings, &call.why) ? SLOTSHARE_FULL : SLOTSHARE_OK;
 }
 
-/* A call with more arguments and results. guard_call() passes the address of the first member. */
+/* A call with more arguments and results. safe_call() passes the address of the first member. */
 struct attempt_call {
     struct call call;
     const char *alias;
@@ -274,7 +274,7 @@ static int call_rates(struct call *call) {
 
 /* As call_acquire(), without counting a message. */
 static int call_take_connection(struct call *call) {
-    struct held *held = &call->held;
+    struct held_slot *held = &call->held;
     const int result =
         slotshare_acquire_until(call->handle, &call->connection, &held->slot, call->wait_ms, -1);
     if (result == SLOTSHARE_OK) {
@@ -338,7 +338,7 @@ static int choose_wait(const struct settings *settings, const struct call *look,
     const struct slotshare_explanation *why = &look->why;
     const bool again = has_greeted(look->connection.host);
     const int64_t wait_ms = again ? AGAIN_MS : settings->wait_ms - waited_ms;
-    const struct slotshare_limit *rate = is_counted ? NULL : find_late_rate(why, wait_ms);
+    const struct slotshare_limit *rate = is_counted ? NULL : find_rate_beyond_timeout(why, wait_ms);
     if (rate != NULL) {
         log_late(rate);
     }
@@ -407,7 +407,8 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         (attempt.due == 0 || can_count_later(ends))) {
         box_clear();
     } else {
-        slots_tidy(settings, connection, NULL); /* of connections that could not be opened */
+        slots_release_closed(settings, connection,
+                             NULL); /* of connections that could not be opened */
         for (slot = slots; slot < slots + SLOTS_MAX && slot->held.keep != 0;) {
             slot++;
         }
@@ -442,7 +443,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
 int slot_greeted(const struct settings *settings, const struct slotshare_connection *connection) {
     enum { WAIT_MS = 5000, POLL_MS = 20 };
     const struct slot *slot = attempt.unused;
-    if (slot == NULL || !connection_mine(slot->remote)) {
+    if (slot == NULL || !connection_is_ours(slot->remote)) {
         /* smtp:ehlo follows smtp:connect in each session. Any other event has no connection yet. */
         attempt.is_early = attempt.is_early || (is_child() && !attempt.is_open);
         return SLOTSHARE_OK;
@@ -469,7 +470,7 @@ void slot_failed(const struct settings *settings, const struct slotshare_connect
     if (attempt.unused != NULL) {
         box_clear();
     } else {
-        slots_tidy(settings, connection, NULL);
+        slots_release_closed(settings, connection, NULL);
     }
 }
 
@@ -508,10 +509,10 @@ static void await_receiver(const struct slot *slot, const char *closed) {
     }
 }
 
-void slots_tidy(const struct settings *settings, const struct slotshare_connection *connection,
-                const char *closed) {
+void slots_release_closed(const struct settings *settings,
+                          const struct slotshare_connection *connection, const char *closed) {
     for (struct slot *slot = slots; slot < slots + SLOTS_MAX; slot++) {
-        if (slot->held.keep == 0 || connection_mine(slot->remote)) {
+        if (slot->held.keep == 0 || connection_is_ours(slot->remote)) {
             continue;
         }
         struct call call = {.connection = *connection};

@@ -21,7 +21,7 @@ static void note_command(struct dialogue *dialogue) {
     }
 }
 
-void dialogue_say(struct dialogue *dialogue, const char *data, size_t size) {
+void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size) {
     for (const char *end = data + size; data < end; data++) {
         if (dialogue->command_length < sizeof dialogue->command) {
             dialogue->command[dialogue->command_length++] = *data;
@@ -48,8 +48,8 @@ static void note_reply(struct dialogue *dialogue, void (*report)(const char *rep
     }
 }
 
-void dialogue_hear(struct dialogue *dialogue, const char *data, size_t size,
-                   void (*report)(const char *reply)) {
+void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
+                      void (*report)(const char *reply)) {
     for (size_t i = 0; i < size; i++) {
         if (dialogue->code_length < sizeof dialogue->code) {
             dialogue->code[dialogue->code_length++] = data[i];

@@ -23,11 +23,11 @@ struct dialogue {
     size_t reply_length;
 };
 
-void dialogue_say(struct dialogue *dialogue, const char *data, size_t size);
+void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size);
 
 /** report: called for each complete 4xx or 5xx reply */
-void dialogue_hear(struct dialogue *dialogue, const char *data, size_t size,
-                   void (*report)(const char *reply));
+void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
+                      void (*report)(const char *reply));
 
 /** Return the recipients to count: MAIL FROM already counts for the first one. */
 unsigned dialogue_recipients(const struct dialogue *dialogue);

@@ -15,7 +15,7 @@
 #include "shm/system/smtp_ports.h"
 #include "tools/adapters/postfix/shim.h"
 
-static struct facts facts;
+static struct dns_cache facts;
 static struct ports table_ports;
 
 /* The most preferred hosts of the last MX answer, in order. */
@@ -45,7 +45,7 @@ static void add_mx_host(const struct exchanger *host) {
 /* @return false: it can be a content filter, whose port is not known yet */
 static bool make_turn(const struct sockaddr *address, struct turn *turn) {
     size_t length = 0;
-    (void)names_find(&facts, address, &turn->names, 1);
+    (void)dns_cache_find(&facts, address, &turn->names, 1);
     (void)snprintf(turn->hosts, sizeof turn->hosts, " %u:%s", turn->names.preference,
                    turn->names.host);
     for (size_t i = 0; i < mx_count; i++) {
@@ -58,7 +58,7 @@ static bool make_turn(const struct sockaddr *address, struct turn *turn) {
 bool next_hop_learn_answer(const unsigned char *answer, int length, struct turn *turn) {
     ns_msg message;
     ns_rr record;
-    names_learn(&facts, answer, length);
+    dns_cache_learn(&facts, answer, length);
     if (ns_initparse(answer, length, &message) != 0) {
         return false;
     }
@@ -107,12 +107,12 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
         return false;
     }
     for (const struct addrinfo *at = list; at != NULL; at = at->ai_next) {
-        names_learn_address(&facts, node, at->ai_family, ip_bytes(at->ai_addr));
+        dns_cache_learn_address(&facts, node, at->ai_family, ip_bytes(at->ai_addr));
     }
     return make_turn(list->ai_addr, turn);
 }
 
 bool next_hop_find(const struct sockaddr *to, struct names *names) {
-    const bool is_known = names_find(&facts, to, names, 1) > 0;
+    const bool is_known = dns_cache_find(&facts, to, names, 1) > 0;
     return port_is_for_mail(ip_port(to)) || (is_known && !is_table_port(ip_port(to)));
 }

@@ -99,7 +99,7 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
     }
     if (follows(fd, layer) && !session.dialogue.in_data) {
         struct dialogue after = session.dialogue;
-        dialogue_say(&after, data, size);
+        dialogue_on_write(&after, data, size);
         const unsigned recipients = dialogue_recipients(&after);
         if (recipients > session.allowed) { /* a write can be repeated */
             session.allowed = recipients;
@@ -113,7 +113,7 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
 
 void session_has_written(int fd, enum layer layer, const char *data, ssize_t size) {
     if (size > 0 && follows(fd, layer)) {
-        dialogue_say(&session.dialogue, data, (size_t)size);
+        dialogue_on_write(&session.dialogue, data, (size_t)size);
     }
 }
 
@@ -124,7 +124,7 @@ static void report(const char *reply) {
 void session_has_read(int fd, enum layer layer, const char *data, ssize_t size) {
     session.is_used |= fd == session.fd;
     if (size > 0 && follows(fd, layer)) {
-        dialogue_hear(&session.dialogue, data, (size_t)size, report);
+        dialogue_on_read(&session.dialogue, data, (size_t)size, report);
     }
 }
 

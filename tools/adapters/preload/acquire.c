@@ -25,7 +25,7 @@ static int at_root(struct call *call, int (*function)(struct call *)) {
     /* Change the directory only if it can be restored. */
     const bool there = back >= 0 && fchdir(back) == 0 && fchdir(root) == 0;
     call->place = &settings.place;
-    const int result = guard_call(call, function);
+    const int result = safe_call(call, function);
     const int why = errno;
     if (there && fchdir(back) != 0) {
         log_line("cannot return to the working directory");
@@ -54,7 +54,7 @@ void segment_confine(void) {
         settings.place.config += settings.place.config != NULL;
     }
     if (fcntl(root, F_GETFD) >= 0) { /* the program has not closed it */
-        guard_close();
+        safe_call_close();
         open_now();
     }
 }
@@ -98,8 +98,9 @@ static int take(struct call *call, int wait_ms) {
 /* Has a rate limit no room within this time? Then it is the reason of the refusal. */
 static bool is_late(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
-    const struct slotshare_limit *rate =
-        at_root(&look, call_explain) == SLOTSHARE_OK ? find_late_rate(&look.why, wait_ms) : NULL;
+    const struct slotshare_limit *rate = at_root(&look, call_explain) == SLOTSHARE_OK
+                                             ? find_rate_beyond_timeout(&look.why, wait_ms)
+                                             : NULL;
     if (rate != NULL) {
         call->why.counter[0] = *rate;
     }

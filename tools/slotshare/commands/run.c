@@ -24,7 +24,7 @@
 #include "tools/slotshare/descendants.h"
 
 struct settings {
-    struct place place;
+    struct segment_location place;
     struct slotshare_connection to;
     int64_t wait_ms, recipients;
 };
@@ -275,7 +275,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     const struct slotshare_limit *late =
         settings->wait_ms > 0 &&
                 slotshare_explain_for(handle, &settings->to, recipients, &why) == SLOTSHARE_OK
-            ? find_late_rate(&why, settings->wait_ms)
+            ? find_rate_beyond_timeout(&why, settings->wait_ms)
             : NULL;
     int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot,
                                        late != NULL ? 0 : (int)settings->wait_ms, -1);
@@ -307,7 +307,7 @@ static int run(const struct command *self, int argc, char **argv) {
         return command_usage(self, "name the connection: --binding, --domain, --host");
     }
     settings.place.config = text_full_path(settings.place.config);
-    const int result = open_place(&settings.place, &handle, error, sizeof error);
+    const int result = open_segment_at(&settings.place, &handle, error, sizeof error);
     if (result != SLOTSHARE_OK) {
         return command_fail(self->program, result, error);
     }
