@@ -6,14 +6,14 @@
 #include "tools/slotshare-gate/smtp_tracker.h"
 
 static void report(void *arg, const char *line) {
-    const struct talk *talk = arg;
+    const struct smtp_tracker *talk = arg;
     must(!talk->in_tls && strlen(line) < sizeof talk->reply.text, "a report of no reply");
 }
 
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
-    struct talk talk = {0};
+    struct smtp_tracker talk = {0};
     bool receives = true;
-    talk_begin(&talk);
+    smtp_tracker_begin(&talk);
     for (const char *at = (const char *)data, *end = at + size; at < end;) {
         const char *bar = memchr(at, '|', (size_t)(end - at));
         size_t part = (size_t)((bar != NULL ? bar : end) - at);
@@ -21,14 +21,14 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
             receives = !receives;
             part = 1;
         } else if (receives) {
-            talk_receive(&talk, at, part, report, &talk);
+            smtp_tracker_on_reply(&talk, at, part, report, &talk);
         } else {
-            const size_t followed = talk_send(&talk, at, part);
+            const size_t followed = smtp_tracker_on_command(&talk, at, part);
             must(followed > 0 && followed <= part, "no progress");
             part = followed;
         }
         at += part;
-        must(!talk_can_move(&talk) || talk.hello.length == 0 ||
+        must(!smtp_tracker_can_reconnect(&talk) || talk.hello.length == 0 ||
                  talk.hello.text[talk.hello.length - 1] == '\n',
              "half a hello would be repeated");
     }

@@ -5,7 +5,7 @@
 #include "tests/run.h"
 #include "tools/slotshare-gate/smtp_tracker.h"
 
-static struct talk talk;
+static struct smtp_tracker talk;
 static int reports;
 
 static void report(void *arg, const char *line) {
@@ -17,9 +17,9 @@ static void report(void *arg, const char *line) {
 /* Follow the parts of a script, between which is '|', in pieces of this size. The receiver begins,
  * and the sides take turns. */
 static void play(const char *script, size_t piece) {
-    talk = (struct talk){0};
+    talk = (struct smtp_tracker){0};
     reports = 0;
-    talk_begin(&talk);
+    smtp_tracker_begin(&talk);
     for (bool receives = true; *script != '\0';) {
         const size_t left = strcspn(script, "|");
         size_t size = left < piece ? left : piece;
@@ -27,9 +27,9 @@ static void play(const char *script, size_t piece) {
             receives = !receives;
             size = 1;
         } else if (receives) {
-            talk_receive(&talk, script, size, report, NULL);
+            smtp_tracker_on_reply(&talk, script, size, report, NULL);
         } else {
-            size = talk_send(&talk, script, size);
+            size = smtp_tracker_on_command(&talk, script, size);
         }
         script += size;
     }
@@ -41,38 +41,38 @@ static void play(const char *script, size_t piece) {
 TEST(phases) {
     static const struct {
         const char *script;
-        enum talk_phase phase;
+        enum smtp_phase phase;
         bool can_move;
         int messages, reports;
     } cases[] = {
-        {"220-mx\r\n", TALK_BUSY, false, 0, 0},
-        {"421-too\r\n421 many\r\n", TALK_BETWEEN, true, 0, 2},
-        {HELLO, TALK_BETWEEN, true, 0, 0},
-        {HELLO "mail FROM:<>\r\n|250 Ok\r\n", TALK_IN_MAIL, false, 1, 0},
-        {HELLO "MAIL FROM:<>\r\n|450 No\r\n|RSET\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 1},
-        {HELLO "NO", TALK_IN_MAIL, false, 0, 0},
-        {DATA "MAIL is a word\r\n..\r\n", TALK_BUSY, false, 1, 0},
-        {DATA "a.\r\n.b\r\n\r\nc.\r\n|451 Early\r\n", TALK_UNKNOWN, false, 1, 1},
-        {DATA "a.\r\n.b\r\n\r\nc.\r\n.\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 0},
-        {DATA "text\r\n.\r\n", TALK_BUSY, false, 1, 0},
-        {DATA "text\r\n.\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 0},
-        {DATA "text\r\n.\r\nMAIL FROM:<>\r\n|250 Ok\r\n", TALK_BUSY, false, 2, 0},
-        {DATA "text\n.\n", TALK_BUSY, false, 1, 0},
-        {DATA "text\n.\n|250 Ok\n|MAIL FROM:<>\n|250 Ok\n", TALK_IN_MAIL, false, 2, 0},
-        {DATA "text\n.\nMAIL is a word\r\n.\r\n|250 Ok\r\n", TALK_BETWEEN, true, 1, 0},
-        {HELLO "DATA\n|354 Go\n|text\n.\nMAIL FROM:<>\n|250 Ok\n", TALK_BUSY, false, 1, 0},
-        {HELLO "AUTH PLAIN eA==\r\n|235 Ok\r\n", TALK_BETWEEN, false, 0, 0},
-        {HELLO "STARTTLS\r\n|454 No\r\n", TALK_BETWEEN, false, 0, 1},
-        {HELLO "STARTTLS\r\n|220 Go\r\n|MAIL\n|421 x\n", TALK_UNKNOWN, false, 0, 0},
-        {"|\x16\x03|421 x\n|x", TALK_BUSY, false, 0, 0},
-        {HELLO "BDAT 5 LAST\r\nMAIL\n|451 No\r\n", TALK_UNKNOWN, false, 0, 1},
-        {HELLO "|250 unasked\r\n", TALK_UNKNOWN, false, 0, 0},
+        {"220-mx\r\n", SMTP_BUSY, false, 0, 0},
+        {"421-too\r\n421 many\r\n", SMTP_IDLE, true, 0, 2},
+        {HELLO, SMTP_IDLE, true, 0, 0},
+        {HELLO "mail FROM:<>\r\n|250 Ok\r\n", SMTP_IN_MAIL, false, 1, 0},
+        {HELLO "MAIL FROM:<>\r\n|450 No\r\n|RSET\r\n|250 Ok\r\n", SMTP_IDLE, true, 1, 1},
+        {HELLO "NO", SMTP_IN_MAIL, false, 0, 0},
+        {DATA "MAIL is a word\r\n..\r\n", SMTP_BUSY, false, 1, 0},
+        {DATA "a.\r\n.b\r\n\r\nc.\r\n|451 Early\r\n", SMTP_UNKNOWN, false, 1, 1},
+        {DATA "a.\r\n.b\r\n\r\nc.\r\n.\r\n|250 Ok\r\n", SMTP_IDLE, true, 1, 0},
+        {DATA "text\r\n.\r\n", SMTP_BUSY, false, 1, 0},
+        {DATA "text\r\n.\r\n|250 Ok\r\n", SMTP_IDLE, true, 1, 0},
+        {DATA "text\r\n.\r\nMAIL FROM:<>\r\n|250 Ok\r\n", SMTP_BUSY, false, 2, 0},
+        {DATA "text\n.\n", SMTP_BUSY, false, 1, 0},
+        {DATA "text\n.\n|250 Ok\n|MAIL FROM:<>\n|250 Ok\n", SMTP_IN_MAIL, false, 2, 0},
+        {DATA "text\n.\nMAIL is a word\r\n.\r\n|250 Ok\r\n", SMTP_IDLE, true, 1, 0},
+        {HELLO "DATA\n|354 Go\n|text\n.\nMAIL FROM:<>\n|250 Ok\n", SMTP_BUSY, false, 1, 0},
+        {HELLO "AUTH PLAIN eA==\r\n|235 Ok\r\n", SMTP_IDLE, false, 0, 0},
+        {HELLO "STARTTLS\r\n|454 No\r\n", SMTP_IDLE, false, 0, 1},
+        {HELLO "STARTTLS\r\n|220 Go\r\n|MAIL\n|421 x\n", SMTP_UNKNOWN, false, 0, 0},
+        {"|\x16\x03|421 x\n|x", SMTP_BUSY, false, 0, 0},
+        {HELLO "BDAT 5 LAST\r\nMAIL\n|451 No\r\n", SMTP_UNKNOWN, false, 0, 1},
+        {HELLO "|250 unasked\r\n", SMTP_UNKNOWN, false, 0, 0},
     };
     for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
         for (size_t piece = 1; piece <= strlen(cases[i].script); piece++) {
             play(cases[i].script, piece);
-            assert_int_equal(talk_phase(&talk), cases[i].phase);
-            assert_int_equal(talk_can_move(&talk), cases[i].can_move);
+            assert_int_equal(smtp_phase(&talk), cases[i].phase);
+            assert_int_equal(smtp_tracker_can_reconnect(&talk), cases[i].can_move);
             assert_int_equal(talk.messages, cases[i].messages);
             assert_int_equal(reports, cases[i].reports);
         }
@@ -82,8 +82,8 @@ TEST(phases) {
 TEST(stops_before_the_next_message) {
     static const char both[] = ".\r\nMAIL FROM:<>\r\n";
     play(DATA, SIZE_MAX);
-    assert_int_equal(talk_send(&talk, both, strlen(both)), 3);
-    assert_int_equal(talk_find_step(&talk, both + 3, strlen(both + 3)), STEP_MAIL);
+    assert_int_equal(smtp_tracker_on_command(&talk, both, strlen(both)), 3);
+    assert_int_equal(smtp_tracker_find_step(&talk, both + 3, strlen(both + 3)), STEP_MAIL);
     assert_string_equal(talk.hello.text, "EHLO me\r\n");
 }
 
@@ -91,12 +91,12 @@ TEST(stops_when_all_recipients_are_known) {
     static const char all[] = "MAIL FROM:<>\r\nRCPT TO:<a>\r\nrcpt TO:<b>\r\nDATA\r\n";
     play(DATA "RCPT is a word\r\n.\r\n|250 Ok\r\n", SIZE_MAX);
     assert_int_equal(talk.recipients, 1);
-    const char *rest = all + talk_send(&talk, all, strlen(all));
+    const char *rest = all + smtp_tracker_on_command(&talk, all, strlen(all));
     assert_string_equal(rest, "DATA\r\n");
-    assert_int_equal(talk_find_step(&talk, rest, strlen(rest)), STEP_TEXT);
+    assert_int_equal(smtp_tracker_find_step(&talk, rest, strlen(rest)), STEP_TEXT);
     assert_int_equal(talk.recipients, 2);
     play("", 1);
-    assert_int_equal(talk_find_step(&talk, "\x16\x03\x01\x02", 4), STEP_TEXT);
+    assert_int_equal(smtp_tracker_find_step(&talk, "\x16\x03\x01\x02", 4), STEP_TEXT);
 }
 
 TEST(a_hello_that_is_too_long_is_not_repeated) {
@@ -104,6 +104,6 @@ TEST(a_hello_that_is_too_long_is_not_repeated) {
     memset(script + strlen(script), 'x', 1000);
     memcpy(script + strlen(script), "\r\n|250 Ok\r\n", sizeof "\r\n|250 Ok\r\n");
     play(script, 100);
-    assert_int_equal(talk_phase(&talk), TALK_BETWEEN);
-    assert_false(talk_can_move(&talk));
+    assert_int_equal(smtp_phase(&talk), SMTP_IDLE);
+    assert_false(smtp_tracker_can_reconnect(&talk));
 }

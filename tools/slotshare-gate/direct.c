@@ -27,7 +27,7 @@ static bool is_probe(const struct packet *packet) {
 }
 
 static void answer_probe(struct queued *queued) {
-    struct flow_state state = flow_describe(&queued->packet.tuple, &queued->packet.tuple.from);
+    struct flow_state state = flow_initial_state(&queued->packet.tuple, &queued->packet.tuple.from);
     state.isn = queued->packet.seq;
     packet_drop(&queued->ticket);
     probe.is_queued = true;
@@ -187,17 +187,17 @@ static bool take_over(int kept) {
             slots[count++] = flow->state.slot;
         }
     }
-    int result = slotshare_take_over(supply.handle, kept, slots, count);
+    int result = slotshare_take_over(gate_segment.handle, kept, slots, count);
     /* A gate that was killed just now may not have ended completely. */
     for (int i = 0; i < TRIES && result == SLOTSHARE_ESYSTEM && errno == EBUSY; i++) {
         (void)poll(NULL, 0, PAUSE_MS);
-        result = slotshare_take_over(supply.handle, kept, slots, count);
+        result = slotshare_take_over(gate_segment.handle, kept, slots, count);
     }
     count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->had_slot && result >= 0 && slots[count++].tag != 0) {
             flow->state.claim = CLAIM_HELD;
-            supply.uses++;
+            gate_segment.uses++;
             messages_catch_up(flow);
         }
     }
@@ -211,12 +211,12 @@ static void adopt(const struct tracked *entry) {
     if (!conntrack_is_open(entry) || flow_find(&entry->tuple) != NULL) {
         return;
     }
-    struct flow_state state = flow_describe(&entry->tuple, &entry->outer);
+    struct flow_state state = flow_initial_state(&entry->tuple, &entry->outer);
     state.stage = FLOW_OPEN;
     state.is_local = true;
     state.is_local = flow_socket(&state, &socket) && socket.state != 0;
-    if (state.is_local && supply.result == SLOTSHARE_OK) {
-        state.asker = askers_find(supply.handle, &state.tuple, 0);
+    if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
+        state.slot_owner = slot_owner_find(gate_segment.handle, &state.tuple, 0);
     }
     (void)flow_add(&state);
 }
@@ -318,9 +318,9 @@ static void stop(bool is_off) {
         }
     }
     if (is_off) {
-        supervisor_close(&supply);
+        supervisor_close(&gate_segment);
     } else {
-        supply_leave();
+        gate_segment_hand_over();
     }
 }
 

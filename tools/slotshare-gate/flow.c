@@ -34,7 +34,7 @@ struct flow *flow_find(const struct tuple *tuple) {
     return *find_link(tuple);
 }
 
-struct flow_state flow_describe(const struct tuple *tuple, const union address *outer) {
+struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer) {
     struct flow_state state = {.tuple = *tuple, .outer = *outer, .active_at = clock_ms()};
     gate_name_binding(outer, state.binding);
     ip_write(tuple->to.any.sa_family, ip_bytes(&tuple->to.any), state.host);
@@ -54,7 +54,7 @@ struct flow *flow_add(const struct flow_state *state) {
     return flow;
 }
 
-void flow_enter(struct flow *flow, enum flow_stage stage) {
+void flow_set_stage(struct flow *flow, enum flow_stage stage) {
     flow->state.stage = (uint8_t)stage;
     flow->since = clock_ms();
     flow->is_dirty = true;
@@ -62,11 +62,11 @@ void flow_enter(struct flow *flow, enum flow_stage stage) {
 
 void flow_release(struct flow *flow, enum flow_claim claim) {
     if (flow->state.claim == CLAIM_QUEUED) {
-        (void)slotshare_queue_cancel(supply.queue, flow);
-        supply.uses--;
+        (void)slotshare_queue_cancel(gate_segment.queue, flow);
+        gate_segment.uses--;
     } else if (flow->state.claim == CLAIM_HELD) {
-        (void)slotshare_release(supply.handle, flow->state.slot);
-        supply.uses--;
+        (void)slotshare_release(gate_segment.handle, flow->state.slot);
+        gate_segment.uses--;
     }
     flow->state.claim = (uint8_t)claim;
     flow->is_dirty = true;
@@ -140,8 +140,8 @@ struct slotshare_connection flow_connection(const struct flow *flow) {
 const struct slotshare_explanation *flow_limits(const struct flow *flow) {
     static struct slotshare_explanation limits;
     const struct slotshare_connection connection = flow_connection(flow);
-    return supply.result == SLOTSHARE_OK &&
-                   slotshare_explain(supply.handle, &connection, &limits) == SLOTSHARE_OK
+    return gate_segment.result == SLOTSHARE_OK &&
+                   slotshare_explain(gate_segment.handle, &connection, &limits) == SLOTSHARE_OK
                ? &limits
                : NULL;
 }

@@ -62,7 +62,7 @@ struct flow_state {
     uint8_t is_opaque;         /**< TLS or BDAT: commands cannot be seen any more */
     uint8_t in_message;        /**< it seems to be within a mail transaction, AUTH or a reply */
     uint8_t is_fin_acked;      /**< the receiver has confirmed the gate's FIN */
-    int32_t asker;             /**< the process that has the connection and own slots; 0: none */
+    int32_t slot_owner;        /**< the process that has the connection and own slots; 0: none */
     int64_t active_at;         /**< when data last passed, in ms */
     uint64_t borrowed_counter; /**< hash of the counter that the borrowed slot must have; 0: any */
     slotshare_slot slot;
@@ -104,7 +104,7 @@ struct flow {
     int64_t spared_until;    /**< no FIN before, because the last one got no answer */
     struct held_packet held; /**< its SYN, or a command that waits for a rate limit */
     int result;              /**< of its last request for a slot */
-    int doubts;              /**< looks in a row at which `asker` had too few slots */
+    int doubts;              /**< looks in a row at which `slot_owner` had too few slots */
     int reports;             /**< of replies, since the program has sent */
     uint32_t turns;          /**< of the conversation, since it is opaque */
     uint64_t rules;          /**< segment_facts.rules when its limits were last read */
@@ -172,9 +172,9 @@ struct flow *flow_find(const struct tuple *tuple);
 struct flow *flow_add(const struct flow_state *state);
 
 /** Return the state of a new flow, with its binding. Its names are the receiver's address. */
-struct flow_state flow_describe(const struct tuple *tuple, const union address *outer);
+struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer);
 
-void flow_enter(struct flow *flow, enum flow_stage stage);
+void flow_set_stage(struct flow *flow, enum flow_stage stage);
 
 /** Release its slot, or leave the queue. Then it has this claim. */
 void flow_release(struct flow *flow, enum flow_claim claim);
@@ -223,10 +223,10 @@ bool refuse_syn(const struct flow_state *state, const char *reason);
 void flow_refuse(struct flow *flow, const char *reason);
 
 /** Close an idle connection so that a reply which the receiver still owes reaches the program. */
-void flow_leave(struct flow *flow, const char *reason);
+void flow_half_close(struct flow *flow, const char *reason);
 
 /** Reset a connection. with_reply: the program gets a 421 instead of a reset */
-void flow_cut(struct flow *flow, const char *reason, bool with_reply);
+void flow_reset(struct flow *flow, const char *reason, bool with_reply);
 
 /** Give the verdict for a packet of a flow that is leaving or cut.
  * @return false: the flow is open again, and the packet still waits */

@@ -49,7 +49,7 @@ static void grant(struct flow *flow, enum flow_claim claim) {
     const bool is_new = flow->state.stage == FLOW_WAITING;
     flow->state.claim = (uint8_t)claim;
     if (is_new) {
-        flow_enter(flow, FLOW_CONNECTING);
+        flow_set_stage(flow, FLOW_CONNECTING);
         flow->state.active_at = flow->since;
         flow->check_at = flow->since + CHECK_MS / 4;
     }
@@ -73,11 +73,11 @@ struct lender {
     uint64_t found; /* hash of a counter with a slot to spare */
 };
 
-static int64_t count_borrowers(pid_t asker, uint64_t counter) {
+static int64_t count_borrowers(pid_t slot_owner, uint64_t counter) {
     const struct flow *flow;
     int64_t count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        count += flow->state.claim == CLAIM_BORROWED && flow->state.asker == asker &&
+        count += flow->state.claim == CLAIM_BORROWED && flow->state.slot_owner == slot_owner &&
                  (counter == 0 || flow->state.borrowed_counter == counter);
     }
     return count;
@@ -114,7 +114,7 @@ static int try_counter(const struct slotshare_counter_stat *counter, void *arg) 
             const uint64_t hash = counter_hash(counter->name);
             lender->counter = counter->index;
             lender->slots = 0;
-            (void)slotshare_stat_slots(supply.handle, count_slot, lender);
+            (void)slotshare_stat_slots(gate_segment.handle, count_slot, lender);
             lender->found = lender->slots > count_borrowers(lender->pid, hash) ? hash : 0;
             return lender->found != 0;
         }
@@ -122,15 +122,15 @@ static int try_counter(const struct slotshare_counter_stat *counter, void *arg) 
     return 0;
 }
 
-static int64_t count_spare(pid_t asker) {
-    return askers_count_slots(supply.handle, asker) - count_borrowers(asker, 0);
+static int64_t count_spare(pid_t slot_owner) {
+    return slot_owner_count_slots(gate_segment.handle, slot_owner) - count_borrowers(slot_owner, 0);
 }
 
 static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
 static bool borrow(struct flow *flow) {
-    struct lender lender = {.pid = flow->state.asker};
+    struct lender lender = {.pid = flow->state.slot_owner};
     bool has_own_limit = false;
     if (lender.pid == 0 || count_spare(lender.pid) <= 0) {
         exhausted_asker = lender.pid;
@@ -141,7 +141,7 @@ static bool borrow(struct flow *flow) {
         has_own_limit = has_own_limit || limits_destination(&lender.limits->counter[i]);
     }
     if (has_own_limit) {
-        (void)slotshare_stat_counters(supply.handle, try_counter, &lender);
+        (void)slotshare_stat_counters(gate_segment.handle, try_counter, &lender);
         if (lender.found == 0) {
             return false;
         }
@@ -155,9 +155,9 @@ static bool borrow(struct flow *flow) {
 /* If the program has released the slot or has ended, its connection needs one of the gate. Look
  * twice, because the gate may not know yet that another connection has ended. */
 static void check_borrowed(struct flow *flow, int64_t now) {
-    if (now >= flow->look_at && supply.result == SLOTSHARE_OK && flow->ends_at == 0) {
+    if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
         flow->look_at = now + CHECK_MS;
-        flow->doubts = count_spare(flow->state.asker) < 0 ? flow->doubts + 1 : 0;
+        flow->doubts = count_spare(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
         if (flow->doubts > 1) {
             flow->doubts = 0;
             flow_release(flow, CLAIM_MISSING);
@@ -170,9 +170,9 @@ static void check_borrowed(struct flow *flow, int64_t now) {
 static void take_result(struct flow *flow, int result) {
     flow->result = result;
     flow->state.claim = CLAIM_MISSING;
-    supply_note(result);
+    gate_segment_note_result(result);
     if (result == SLOTSHARE_OK) {
-        supply.uses++;
+        gate_segment.uses++;
         grant(flow, CLAIM_HELD);
     }
 }
@@ -192,7 +192,8 @@ static bool is_exempt(const struct flow *flow, const struct slotshare_explanatio
 static bool use_credit(struct flow *flow) {
     const struct slotshare_connection to = flow_connection(flow);
     slotshare_slot slot;
-    if (!booking_has_credit(flow) || slotshare_acquire(supply.handle, &to, &slot) != SLOTSHARE_OK) {
+    if (!booking_has_credit(flow) ||
+        slotshare_acquire(gate_segment.handle, &to, &slot) != SLOTSHARE_OK) {
         return false;
     }
     flow_release(flow, CLAIM_MISSING);
@@ -207,7 +208,7 @@ static bool use_credit(struct flow *flow) {
 static bool book(struct flow *flow, const struct slotshare_explanation *limits) {
     const struct slotshare_connection to = flow_connection(flow);
     struct message_rates rates;
-    message_rates_read(supply.handle, &to, limits, &rates);
+    message_rates_read(gate_segment.handle, &to, limits, &rates);
     flow->booking.key = rates.key;
     if (use_credit(flow)) {
         return true;
@@ -219,7 +220,7 @@ static bool book(struct flow *flow, const struct slotshare_explanation *limits) 
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
-    if (slotshare_acquire(supply.handle, &to, &flow->state.slot) != SLOTSHARE_OK) {
+    if (slotshare_acquire(gate_segment.handle, &to, &flow->state.slot) != SLOTSHARE_OK) {
         return false;
     }
     booking_reserve(flow, &rates);
@@ -256,20 +257,21 @@ static void acquire(struct flow *flow) {
         return;
     }
     take_counted(flow, flow->counts_first
-                           ? slotshare_acquire_for(supply.handle, &to, 1, slot, 0, -1)
-                           : slotshare_acquire(supply.handle, &to, slot));
+                           ? slotshare_acquire_for(gate_segment.handle, &to, 1, slot, 0, -1)
+                           : slotshare_acquire(gate_segment.handle, &to, slot));
     if (flow->result == SLOTSHARE_FULL &&
-        (flow->counts_first ? slotshare_queue_add_for(supply.queue, &to, 1, flow, -1)
-                            : slotshare_queue_add(supply.queue, &to, flow, -1)) == SLOTSHARE_OK) {
-        supply.uses++;
+        (flow->counts_first
+             ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
+             : slotshare_queue_add(gate_segment.queue, &to, flow, -1)) == SLOTSHARE_OK) {
+        gate_segment.uses++;
         flow->state.claim = CLAIM_QUEUED;
     }
 }
 
 static bool choose_names(struct flow *flow) {
     struct names names;
-    if (!flow->is_named &&
-        naming_choose(supply.handle, flow->state.binding, &flow->state.tuple.to, &names)) {
+    if (!flow->is_named && reverse_names_choose(gate_segment.handle, flow->state.binding,
+                                                &flow->state.tuple.to, &names)) {
         memcpy(flow->state.domain, names.domain, NAME_BYTES);
         memcpy(flow->state.host, names.host, NAME_BYTES);
         flow->is_named = true;
@@ -278,20 +280,20 @@ static bool choose_names(struct flow *flow) {
 }
 
 static void request(struct flow *flow) {
-    flow->result = supply.result;
-    if (supply.result == SLOTSHARE_ENOSEGMENT) {
+    flow->result = gate_segment.result;
+    if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         grant(flow, CLAIM_NEEDLESS); /* there are no limits */
-    } else if (supply.result == SLOTSHARE_OK && choose_names(flow) && !borrow(flow)) {
+    } else if (gate_segment.result == SLOTSHARE_OK && choose_names(flow) && !borrow(flow)) {
         acquire(flow);
     }
 }
 
 void admission_fetch(void) {
     struct slotshare_ready ready;
-    while (slotshare_queue_next(supply.queue, &ready) == SLOTSHARE_OK) {
+    while (slotshare_queue_next(gate_segment.queue, &ready) == SLOTSHARE_OK) {
         struct flow *flow = ready.cookie;
         flow->state.slot = ready.slot;
-        supply.uses--;
+        gate_segment.uses--;
         take_counted(flow, ready.result);
     }
 }
@@ -322,7 +324,7 @@ static const struct tuple *find_note(const struct packet *syn) {
 
 static void begin_flow(const struct tuple *tuple, struct queued *queued) {
     enum { BEFORE_FIRST_TIMEOUT_MS = 700 };
-    struct flow_state state = flow_describe(tuple, &queued->packet.tuple.from);
+    struct flow_state state = flow_initial_state(tuple, &queued->packet.tuple.from);
     state.route = queued->route;
     state.is_local = queued->is_local;
     state.isn = queued->packet.seq;
@@ -338,8 +340,8 @@ static void begin_flow(const struct tuple *tuple, struct queued *queued) {
     flow->has_fast_clock = queued->is_local;
     flow->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
     flow_hold(flow, queued);
-    if (state.is_local && supply.result == SLOTSHARE_OK) {
-        flow->state.asker = askers_find(supply.handle, tuple, state.route.device);
+    if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
+        flow->state.slot_owner = slot_owner_find(gate_segment.handle, tuple, state.route.device);
     }
     request(flow);
 }
@@ -439,7 +441,7 @@ void admission_sweep(struct flow *flow, int64_t now) {
     if (state->stage == FLOW_WAITING && now >= flow->check_at) {
         check_waiting(flow, now);
     }
-    if (state->claim == CLAIM_QUEUED && supply.result != SLOTSHARE_OK) {
+    if (state->claim == CLAIM_QUEUED && gate_segment.result != SLOTSHARE_OK) {
         flow_release(flow, CLAIM_MISSING);
     }
     if (state->claim == CLAIM_QUEUED && flow->counts_first) {
@@ -449,15 +451,15 @@ void admission_sweep(struct flow *flow, int64_t now) {
         request(flow);
     } else if (state->claim == CLAIM_HELD) {
         booking_sweep(flow, now);
-    } else if (state->claim == CLAIM_QUEUED && state->asker != exhausted_asker) {
+    } else if (state->claim == CLAIM_QUEUED && state->slot_owner != exhausted_asker) {
         (void)borrow(flow);
     } else if (state->claim == CLAIM_BORROWED) {
         check_borrowed(flow, now);
     }
     const int64_t left_ms = flow->since + settings.syn_wait_ms - now;
     if (state->stage == FLOW_WAITING && (left_ms <= 0 || is_hopeless(flow, now, left_ms))) {
-        flow_refuse(flow, flow->result >= SLOTSHARE_OK    ? no_slot
-                          : flow->result == supply.result ? supply.reason
-                                                          : slotshare_strerror(flow->result));
+        flow_refuse(flow, flow->result >= SLOTSHARE_OK          ? no_slot
+                          : flow->result == gate_segment.result ? gate_segment.reason
+                                                                : slotshare_strerror(flow->result));
     }
 }

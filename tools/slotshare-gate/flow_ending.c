@@ -77,9 +77,9 @@ static void send_fin(const struct flow *flow) {
                                                flow->state.received, NULL});
 }
 
-void flow_leave(struct flow *flow, const char *reason) {
+void flow_half_close(struct flow *flow, const char *reason) {
     log_end(&flow->state, reason);
-    flow_enter(flow, FLOW_LEAVING);
+    flow_set_stage(flow, FLOW_LEAVING);
     flow->state.is_fin_acked = false;
     flow->check_at = flow->since + CHECK_MS;
     flow_store_write(flow);
@@ -88,7 +88,7 @@ void flow_leave(struct flow *flow, const char *reason) {
 }
 
 static void stay(struct flow *flow) {
-    flow_enter(flow, FLOW_OPEN);
+    flow_set_stage(flow, FLOW_OPEN);
     conntrack_reopen(&flow->state.tuple);
     flow_label(flow);
 }
@@ -154,7 +154,7 @@ static bool inspect_leaving_request(struct flow *flow, struct queued *queued) {
         return true;
     }
     if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == state->acked) {
-        flow_enter(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
+        flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
         flow->ends_at = flow->has_receiver_fin ? clock_ms() : 0;
         flow_label(flow);
         return false;
@@ -178,7 +178,7 @@ static bool inspect_leaving_request(struct flow *flow, struct queued *queued) {
 
 /* ---- cutting ---- */
 
-void flow_cut(struct flow *flow, const char *reason, bool with_reply) {
+void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     const struct flow_state *state = &flow->state;
     const struct packet *held = &flow->held.packet;
     const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : state->sent;
@@ -188,7 +188,7 @@ void flow_cut(struct flow *flow, const char *reason, bool with_reply) {
     log_end(state, reason);
     write_reply(text, "4.4.2", state, reason);
     flow_drop_held(flow);
-    flow_enter(flow, FLOW_CUT);
+    flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;
     flow->has_got_421 = with_reply;
     flow_label(flow);

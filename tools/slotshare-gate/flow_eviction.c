@@ -62,7 +62,7 @@ static bool leave(struct flow *flow) {
     if (flow_socket(&flow->state, &socket) && socket.unacked > 0) {
         return false;
     }
-    flow_leave(flow, "others need this idle connection");
+    flow_half_close(flow, "others need this idle connection");
     return true;
 }
 
@@ -71,11 +71,11 @@ static bool leave(struct flow *flow) {
 /* Return the time until the connection must be closed, in ms; INT64_MAX: there is no such time. */
 static int64_t time_left(struct flow *flow, int64_t now) {
     uint64_t deadline = UINT64_MAX;
-    if (supply.result != SLOTSHARE_OK) {
-        return segment_facts.is_clustered ? supply.failed_at + LOST_MS - now : INT64_MAX;
+    if (gate_segment.result != SLOTSHARE_OK) {
+        return segment_facts.is_clustered ? gate_segment.failed_at + LOST_MS - now : INT64_MAX;
     }
     const bool is_excess =
-        slotshare_excess(supply.handle, flow->state.slot, &deadline) == SLOTSHARE_EXCESS;
+        slotshare_excess(gate_segment.handle, flow->state.slot, &deadline) == SLOTSHARE_EXCESS;
     flow->excess_at = !is_excess ? 0 : flow->excess_at != 0 ? flow->excess_at : now;
     return is_excess && deadline != UINT64_MAX
                ? (int64_t)deadline - clock_of(CLOCK_BOOTTIME) - EARLY_MS
@@ -87,7 +87,7 @@ static void keep_deadline(struct flow *flow, int64_t now) {
     const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgent_ms();
     const bool is_quiet = can_leave(flow, now) && now - flow->state.active_at >= CHECK_MS;
     if (left_ms <= 0) {
-        flow_cut(flow, "the slot of this connection has ended, try again later", false);
+        flow_reset(flow, "the slot of this connection has ended, try again later", false);
     } else if ((left_ms <= CLOSE_MS && is_quiet) ||
                ((is_wanted || left_ms <= AHEAD_MS) && is_idle(flow, now))) {
         (void)leave(flow);
@@ -123,7 +123,7 @@ static bool is_demanded(const struct flow *flow) {
         }
     }
     /* A lost segment is replaced only when all its slots are free. */
-    return supply.result != SLOTSHARE_OK && total_demand > 0;
+    return gate_segment.result != SLOTSHARE_OK && total_demand > 0;
 }
 
 /* The counters at which other workers have waited for long. */
@@ -161,11 +161,11 @@ static bool count_demand(int64_t now) {
             add_demand(flow, 1);
         }
     }
-    if (supply.result == SLOTSHARE_OK) {
-        (void)slotshare_stat_owners(supply.handle, note_waiter, &others);
+    if (gate_segment.result == SLOTSHARE_OK) {
+        (void)slotshare_stat_owners(gate_segment.handle, note_waiter, &others);
     }
     if (others.count > 0) {
-        (void)slotshare_stat_counters(supply.handle, add_waiters, &others);
+        (void)slotshare_stat_counters(gate_segment.handle, add_waiters, &others);
     }
     const bool has_demand = total_demand > 0 || others.count > 0;
     cds_list_for_each_entry(flow, &flows, place) {
@@ -188,8 +188,8 @@ static bool serve_waiters(int64_t now) {
             continue;
         }
         if (is_dead(flow, now)) {
-            flow_cut(flow, "others need this connection, which has been silent for too long",
-                     false);
+            flow_reset(flow, "others need this connection, which has been silent for too long",
+                       false);
             add_demand(flow, -1);
         } else if (leave(flow)) {
             add_demand(flow, -1);

@@ -10,7 +10,7 @@
 #include "tools/slotshare-gate/smtp_tracker.h"
 
 struct inspection {
-    struct talk talk;
+    struct smtp_tracker smtp;
     bool is_in_step;   /* `followed` is known */
     uint32_t followed; /* the program's next sequence number that has not passed */
     uint32_t heard;    /* the same of the receiver, if is_hearing */
@@ -36,7 +36,7 @@ void messages_note_opaque(const struct flow *flow, bool is_likely_over) {
 
 void messages_catch_up(struct flow *flow) {
     if (flow->state.owes_message && flow->state.claim == CLAIM_HELD) {
-        (void)slotshare_message(supply.handle, flow->state.slot, NULL);
+        (void)slotshare_message(gate_segment.handle, flow->state.slot, NULL);
     }
     booking_settle(flow);
 }
@@ -47,12 +47,12 @@ void messages_begin(struct flow *flow, bool is_new) {
     if (is_needed && flow->inspection == NULL) {
         struct inspection *inspection = flow->inspection = calloc(1, sizeof *inspection);
         if (inspection != NULL) {
-            talk_begin(&inspection->talk);
-            inspection->talk.only_counts = true;
-            inspection->talk.awaited = is_new;
-            inspection->talk.messages = !is_new; /* it may be within one that was counted */
-            inspection->talk.in_mail = !is_new;
-            inspection->talk.code = !is_new;
+            smtp_tracker_begin(&inspection->smtp);
+            inspection->smtp.only_counts = true;
+            inspection->smtp.awaited = is_new;
+            inspection->smtp.messages = !is_new; /* it may be within one that was counted */
+            inspection->smtp.in_mail = !is_new;
+            inspection->smtp.code = !is_new;
             inspection->is_in_step = is_new;
             inspection->followed = flow->state.isn + 1;
         }
@@ -68,19 +68,19 @@ void messages_begin(struct flow *flow, bool is_new) {
 
 /* Count the message that begins with this step, if a limit counts it there. TLS counts as one.
  * @return as slotshare_message_for() */
-static int count_message(struct flow *flow, enum talk_step step) {
+static int count_message(struct flow *flow, enum smtp_step step) {
     struct inspection *inspection = flow->inspection;
-    const struct talk *talk = &inspection->talk;
-    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !talk->in_mail);
+    const struct smtp_tracker *smtp = &inspection->smtp;
+    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
     int result = SLOTSHARE_OK;
     if (flow->has_recipient_limit ? step != STEP_TEXT : !begins) {
         return SLOTSHARE_OK;
     }
     if (flow->has_recipient_limit) {
-        result = slotshare_message_for(supply.handle, flow->state.slot,
-                                       recipients_counted(talk->recipients), NULL);
+        result = slotshare_message_for(gate_segment.handle, flow->state.slot,
+                                       recipients_counted(smtp->recipients), NULL);
     } else if (!inspection->is_paid && flow->booking.paid_at == 0) {
-        result = slotshare_message(supply.handle, flow->state.slot, NULL);
+        result = slotshare_message(gate_segment.handle, flow->state.slot, NULL);
     }
     if (result == SLOTSHARE_OK) {
         inspection->is_paid = !flow->has_recipient_limit && step != STEP_MAIL; /* TLS can fail */
@@ -92,7 +92,7 @@ static int count_message(struct flow *flow, enum talk_step step) {
 /* A 421 must not take the place of a reply that the receiver owes, which may accept a message. */
 static bool can_refuse(const struct flow *flow) {
     const struct inspection *inspection = flow->inspection;
-    return inspection->talk.awaited == 0 || inspection->talk.messages == 0 ||
+    return inspection->smtp.awaited == 0 || inspection->smtp.messages == 0 ||
            clock_ms() - inspection->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
 }
 
@@ -105,8 +105,11 @@ static void pass_commands(struct flow *flow) {
     size_t at = old;
     int result = SLOTSHARE_OK;
     while (at < size && result == SLOTSHARE_OK) {
-        result = count_message(flow, talk_find_step(&inspection->talk, data + at, size - at));
-        at += result == SLOTSHARE_OK ? talk_send(&inspection->talk, data + at, size - at) : 0;
+        result =
+            count_message(flow, smtp_tracker_find_step(&inspection->smtp, data + at, size - at));
+        at += result == SLOTSHARE_OK
+                  ? smtp_tracker_on_command(&inspection->smtp, data + at, size - at)
+                  : 0;
     }
     if (at > old || result == SLOTSHARE_OK) {
         const bool is_shortened = result != SLOTSHARE_OK && packet_is_editable(packet);
@@ -115,7 +118,7 @@ static void pass_commands(struct flow *flow) {
         }
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
         inspection->paused_at = 0;
-        if (inspection->talk.messages > 0) { /* a MAIL that came in pieces was no step */
+        if (inspection->smtp.messages > 0) { /* a MAIL that came in pieces was no step */
             messages_catch_up(flow);
         }
         flow_accept_held(flow, is_shortened);
@@ -124,10 +127,10 @@ static void pass_commands(struct flow *flow) {
     inspection->paused_at = inspection->paused_at != 0 ? inspection->paused_at : clock_ms();
     if (result == SLOTSHARE_ERECIPIENTS && can_refuse(flow)) {
         char reason[256];
-        explain_recipients(supply.handle, reason, sizeof reason);
-        flow_cut(flow, reason, true);
+        explain_recipients(gate_segment.handle, reason, sizeof reason);
+        flow_reset(flow, reason, true);
     } else if (clock_ms() - inspection->paused_at >= settings.wait_ms && can_refuse(flow)) {
-        flow_cut(flow, "a limit for messages or recipients has no room, try again later", true);
+        flow_reset(flow, "a limit for messages or recipients has no room, try again later", true);
     }
 }
 
@@ -145,13 +148,14 @@ static void follow_reply(struct inspection *inspection, const struct packet *pac
     const size_t old = inspection->heard - packet->seq;
     if (old < size) {
         inspection->heard = packet->seq + packet->data_size;
-        talk_receive(&inspection->talk, (const char *)packet->bytes + packet->data_at + old,
-                     size - old, ignore_reply, NULL);
+        smtp_tracker_on_reply(&inspection->smtp,
+                              (const char *)packet->bytes + packet->data_at + old, size - old,
+                              ignore_reply, NULL);
     }
 }
 
 static void stop_if_opaque(struct flow *flow) {
-    if (flow->inspection->talk.is_lost && flow->held.packet.bytes == NULL &&
+    if (flow->inspection->smtp.is_lost && flow->held.packet.bytes == NULL &&
         flow->state.stage <= FLOW_OPEN) {
         flow->state.is_opaque = true;
         flow->is_dirty = true;
@@ -195,7 +199,7 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
 
 void messages_sweep(struct flow *flow) {
     if (flow->rules != segment_facts.rules && flow->state.claim == CLAIM_HELD &&
-        supply.result == SLOTSHARE_OK) {
+        gate_segment.result == SLOTSHARE_OK) {
         messages_note_limits(flow, flow_limits(flow));
         messages_begin(flow, false);
         flow_label(flow);

@@ -41,7 +41,7 @@ static void withdraw(struct flow *flow) {
     struct tracked entry;
     conntrack_label(&flow->state.tuple, IS_CHOSEN);
     if (conntrack_find(&flow->state.tuple, &entry) && conntrack_is_open(&entry)) {
-        flow_enter(flow, FLOW_OPEN);
+        flow_set_stage(flow, FLOW_OPEN);
         flow_label(flow);
     } else {
         flow_end(flow);
@@ -56,7 +56,7 @@ static void check_connecting(struct flow *flow, const struct tracked *entry, int
     const bool is_known = flow_socket(&flow->state, &socket);
     const int64_t waited_ms = now - flow->since;
     if ((entry != NULL && conntrack_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
-        flow_enter(flow, FLOW_OPEN);
+        flow_set_stage(flow, FLOW_OPEN);
     } else if (is_reset || (entry != NULL && entry->state != TCP_CONNTRACK_SYN_SENT) ||
                (is_known ? socket.state != TCP_SYN_SENT : waited_ms >= CONNECT_MS) ||
                (waited_ms >= CLOSE_MS && !flow->awaits_syn && flow->state.claim != CLAIM_NEEDLESS &&
@@ -183,7 +183,7 @@ static void report_lines(struct flow *flow, const char *text, size_t size) {
             char copy[PACKET_TEXT_MAX];
             (void)snprintf(copy, sizeof copy, "%.*s", (int)length, line);
             flow->reports++;
-            (void)slotshare_report(supply.handle, flow->state.slot, copy);
+            (void)slotshare_report(gate_segment.handle, flow->state.slot, copy);
         }
         at += length;
     }
@@ -258,7 +258,7 @@ static void follow_numbers(struct flow *flow, const struct packet *packet, bool 
 void watch_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
     const bool is_reset = (packet->flags & FLAG_RST) != 0;
     if (flow->state.stage == FLOW_CONNECTING && is_reply && !is_reset) {
-        flow_enter(flow, FLOW_OPEN);
+        flow_set_stage(flow, FLOW_OPEN);
         flow->check_at = flow->since + CHECK_MS;
     }
     if (flow->state.stage == FLOW_OPEN && !is_reset && (packet->flags & FLAG_ACK) != 0) {

@@ -197,33 +197,33 @@ static inline bool limit_names_destination(const struct slotshare_limit *limit) 
 /* ---- names (reverse_names.c) ---- */
 
 /** Begin to collect names. @return false, after a message */
-bool naming_start(void);
+bool reverse_names_start(void);
 
 /** Look up the names in the limits of this segment, if these have changed. Call this often. */
-void naming_follow(slotshare *handle);
+void reverse_names_refresh(slotshare *handle);
 
 /** Choose the names for a connection. @return false: they may be known in a moment */
-bool naming_choose(slotshare *handle, const char *binding, const union address *to,
-                   struct names *out);
+bool reverse_names_choose(slotshare *handle, const char *binding, const union address *to,
+                          struct names *out);
 
 /* ---- programs that have acquired a slot themselves (slot_owner.c) ---- */
 
 /** Start a process that may look into others, and give up that right. @return false, and errno */
-bool askers_start(void);
+bool slot_owner_start(void);
 
 /** Find the process with slots that has a connection: itself, in a child, or in a client.
  * @param tuple   as the program sees it
  * @param device  to which its socket may be bound; 0: none
  * @return 0: there is none */
-pid_t askers_find(slotshare *handle, const struct tuple *tuple, uint32_t device);
+pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device);
 
 /** Return how many connections of a process have slots. */
-uint32_t askers_count_slots(slotshare *handle, pid_t pid);
+uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid);
 
 /* ---- the segment (segment.c) ---- */
 
 /** Its `uses` are the slots that the gate holds, and its requests in the queue. */
-extern struct supervisor supply;
+extern struct supervisor gate_segment;
 
 struct segment_facts {
     uint64_t rules; /**< changes when the limits do */
@@ -232,13 +232,13 @@ struct segment_facts {
 extern struct segment_facts segment_facts;
 
 /** Note the result of a call, which can mean that the segment is lost. */
-void supply_note(int result);
+void gate_segment_note_result(int result);
 
 /**
  * Open the segment, or close it if it is lost and no longer used. Call this often.
  * @return false: another version needs a new segment, so start again
  */
-bool supply_tend(const struct mode *mode);
+bool gate_segment_maintain(const struct mode *mode);
 
 /** Close the segment, and leave the slots to the next gate. */
-void supply_leave(void);
+void gate_segment_hand_over(void);

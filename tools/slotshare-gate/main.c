@@ -208,7 +208,7 @@ static int serve(void) {
         if (!firewall_restore()) {
             return EX_OSERR;
         }
-        if (!supply_tend(mode)) {
+        if (!gate_segment_maintain(mode)) {
             return EX_TEMPFAIL;
         }
         if (clock_ms() >= rules_at) {
@@ -249,12 +249,12 @@ static bool switch_on(enum gate_mode chosen) {
     keeper_inherit();
     epoll = epoll_create1(EPOLL_CLOEXEC);
     signals = signalfd(-1, &ends, SFD_CLOEXEC);
-    if (!askers_start() || !gate_watch(signals, EPOLLIN, &watcher)) {
+    if (!slot_owner_start() || !gate_watch(signals, EPOLLIN, &watcher)) {
         service_log("cannot start: %s", strerror(errno));
         return false;
     }
-    return naming_start() && mode->start() && firewall_update() && status_publish(chosen) &&
-           supply_tend(mode) && (mode->check_path == NULL || mode->check_path());
+    return reverse_names_start() && mode->start() && firewall_update() && status_publish(chosen) &&
+           gate_segment_maintain(mode) && (mode->check_path == NULL || mode->check_path());
 }
 
 static int remove_all(void) {
@@ -409,7 +409,7 @@ int main(int argc, char **argv) {
     if (!switch_on(choose_mode(&previous))) {
         status_withdraw();
         if (previous.state == GATE_OFF && firewall_is_loaded()) {
-            supervisor_close(&supply);
+            supervisor_close(&gate_segment);
             (void)remove_all();
         }
         return was_holding ? await_stop(EX_OSERR) : EX_OSERR;

@@ -103,7 +103,7 @@ static void *look_up_all(void *arg) {
     return arg;
 }
 
-void naming_follow(slotshare *handle) {
+void reverse_names_refresh(slotshare *handle) {
     enum { AGAIN_MS = 60000 };
     static uint64_t followed;
     struct slotshare_segment_stat stat;
@@ -139,7 +139,7 @@ static void read_answers(struct watcher *self, uint32_t events) {
     packet_log_read(answers, learn_packet);
 }
 
-bool naming_start(void) {
+bool reverse_names_start(void) {
     static struct watcher watcher = {read_answers};
     struct stat file;
     const int fd = gate_open_file("names", S_IRUSR | S_IWUSR);
@@ -186,8 +186,8 @@ static int rate(slotshare *handle, const char *binding, const struct names *name
     return points;
 }
 
-bool naming_choose(slotshare *handle, const char *binding, const union address *to,
-                   struct names *out) {
+bool reverse_names_choose(slotshare *handle, const char *binding, const union address *to,
+                          struct names *out) {
     enum { EACH = 16, PATIENCE_MS = 5000 };
     static const struct dns_cache none;
     struct names all[3 * EACH + 1];

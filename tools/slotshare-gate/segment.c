@@ -67,42 +67,43 @@ static const struct supervisor_policy policy = {.open_every_ms = 500,
                                                 .closing = prepare_close,
                                                 .changed = log_result};
 
-struct supervisor supply = {.policy = &policy, .result = SLOTSHARE_EGONE};
+struct supervisor gate_segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
 
 /* The keeper has a descriptor already. But after an exec() this process has the same pid, so the
  * segment must know that it no longer has the slots. */
-void supply_leave(void) {
-    gate_unwatch(slotshare_queue_fd(supply.queue));
-    slotshare_queue_close(supply.queue);
-    (void)close(slotshare_leave(supply.handle));
-    supply.queue = NULL;
-    supply.handle = NULL;
+void gate_segment_hand_over(void) {
+    gate_unwatch(slotshare_queue_fd(gate_segment.queue));
+    slotshare_queue_close(gate_segment.queue);
+    (void)close(slotshare_leave(gate_segment.handle));
+    gate_segment.queue = NULL;
+    gate_segment.handle = NULL;
 }
 
-void supply_note(int result) {
-    if (supply.result == SLOTSHARE_OK && supervisor_is_loss(result)) {
-        supervisor_retire(&supply, result, clock_ms());
+void gate_segment_note_result(int result) {
+    if (gate_segment.result == SLOTSHARE_OK && supervisor_is_loss(result)) {
+        supervisor_retire(&gate_segment, result, clock_ms());
     }
 }
 
-bool supply_tend(const struct mode *chosen) {
+bool gate_segment_maintain(const struct mode *chosen) {
     const int64_t now = clock_ms();
     struct slotshare_segment_stat stat;
     mode = chosen;
-    if (now >= supply.due_at && supervisor_is_retiring(&supply) && supply.uses == 0) {
-        supervisor_close(&supply);
-        if (supply.result == SLOTSHARE_EBUSY) {
+    if (now >= gate_segment.due_at && supervisor_is_retiring(&gate_segment) &&
+        gate_segment.uses == 0) {
+        supervisor_close(&gate_segment);
+        if (gate_segment.result == SLOTSHARE_EBUSY) {
             return false;
         }
     }
-    if (supervisor_tend(&supply, now) && supply.result == SLOTSHARE_OK) {
-        const int result = slotshare_stat_segment(supply.handle, &stat);
-        supply_note(result);
+    if (supervisor_tend(&gate_segment, now) && gate_segment.result == SLOTSHARE_OK) {
+        const int result = slotshare_stat_segment(gate_segment.handle, &stat);
+        gate_segment_note_result(result);
         if (result == SLOTSHARE_OK) {
             segment_facts =
                 (struct segment_facts){stat.incarnation + stat.rules, stat.clustered != 0};
         }
-        naming_follow(supply.handle);
+        reverse_names_refresh(gate_segment.handle);
     }
     return true;
 }

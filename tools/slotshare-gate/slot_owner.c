@@ -147,7 +147,7 @@ static void warn_if_forbidden(void) {
     (void)close(self);
 }
 
-bool askers_start(void) {
+bool slot_owner_start(void) {
     const uint32_t rights = 1U << CAP_SYS_PTRACE | 1U << CAP_DAC_READ_SEARCH;
     struct __user_cap_header_struct self = {.version = _LINUX_CAPABILITY_VERSION_3};
     struct __user_cap_data_struct caps[_LINUX_CAPABILITY_U32S_3] = {0};
@@ -221,7 +221,7 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
     return search->question.pid != 0;
 }
 
-pid_t askers_find(slotshare *handle, const struct tuple *tuple, uint32_t device) {
+pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device) {
     struct search search = {.tuple = tuple, .device = device};
     (void)slotshare_stat_owners(handle, try_owner, &search);
     return search.question.pid;
@@ -238,7 +238,7 @@ static int add_slots(const struct slotshare_owner_stat *owner, void *arg) {
     return 0;
 }
 
-uint32_t askers_count_slots(slotshare *handle, pid_t pid) {
+uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid) {
     struct sum sum = {.pid = pid};
     (void)slotshare_stat_owners(handle, add_slots, &sum);
     return sum.held;

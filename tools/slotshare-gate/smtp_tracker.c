@@ -20,60 +20,61 @@ static size_t add_to_line(struct line *line, const char *data, size_t size, bool
     return used;
 }
 
-void talk_begin(struct talk *talk) {
-    const struct line hello = talk->hello;
-    *talk = (struct talk){.awaited = 1, .hello = hello};
+void smtp_tracker_begin(struct smtp_tracker *smtp) {
+    const struct line hello = smtp->hello;
+    *smtp = (struct smtp_tracker){.awaited = 1, .hello = hello};
 }
 
 static bool is_verb(const char *text, const char *verb) {
     return strncasecmp(text, verb, VERB) == 0;
 }
 
-static void follow_command(struct talk *talk) {
-    const struct line *line = &talk->command;
-    talk->awaited++;
+static void follow_command(struct smtp_tracker *smtp) {
+    const struct line *line = &smtp->command;
+    smtp->awaited++;
     if (is_verb(line->text, "EHLO") || is_verb(line->text, "HELO")) {
-        talk->hello = *line;
-        talk->is_unique = talk->is_unique || line->text[line->length - 1] != '\n';
-        talk->in_mail = false;
+        smtp->hello = *line;
+        smtp->is_unique = smtp->is_unique || line->text[line->length - 1] != '\n';
+        smtp->in_mail = false;
     } else if (is_verb(line->text, "MAIL")) {
-        talk->in_mail = true;
-        talk->messages++;
-        talk->recipients = 0;
+        smtp->in_mail = true;
+        smtp->messages++;
+        smtp->recipients = 0;
     } else if (is_verb(line->text, "RCPT")) {
-        talk->recipients += talk->recipients < UINT32_MAX;
+        smtp->recipients += smtp->recipients < UINT32_MAX;
     } else if (is_verb(line->text, "RSET")) {
-        talk->in_mail = false;
+        smtp->in_mail = false;
     } else if (is_verb(line->text, "DATA")) {
-        talk->uses_bare_lf = strchr(line->text, '\r') == NULL;
+        smtp->uses_bare_lf = strchr(line->text, '\r') == NULL;
     } else if (!is_verb(line->text, "NOOP")) {
-        talk->is_unique = true;
-        talk->asks_tls = strncasecmp(line->text, "STARTTLS", strlen("STARTTLS")) == 0;
-        talk->is_lost = is_verb(line->text, "BDAT"); /* any bytes follow */
+        smtp->is_unique = true;
+        smtp->asks_tls = strncasecmp(line->text, "STARTTLS", strlen("STARTTLS")) == 0;
+        smtp->is_lost = is_verb(line->text, "BDAT"); /* any bytes follow */
     }
 }
 
 /* Many receivers take a dot with a bare LF for the end of the text. If the program ends its
  * commands with CRLF, only a reply shows that. */
-static void follow_text(struct talk *talk) {
-    const bool is_bare_dot = strcmp(talk->command.text, ".\n") == 0;
-    talk->may_have_ended = is_bare_dot && !talk->uses_bare_lf;
-    if (strcmp(talk->command.text, ".\r\n") == 0 || (is_bare_dot && talk->uses_bare_lf)) {
-        talk->in_data = talk->in_mail = false;
-        talk->awaited++;
+static void follow_text(struct smtp_tracker *smtp) {
+    const bool is_bare_dot = strcmp(smtp->command.text, ".\n") == 0;
+    smtp->may_have_ended = is_bare_dot && !smtp->uses_bare_lf;
+    if (strcmp(smtp->command.text, ".\r\n") == 0 || (is_bare_dot && smtp->uses_bare_lf)) {
+        smtp->in_data = smtp->in_mail = false;
+        smtp->awaited++;
     }
 }
 
-static bool begins_tls(const struct talk *talk, const char *data, size_t size) {
-    return talk->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE;
+static bool begins_tls(const struct smtp_tracker *smtp, const char *data, size_t size) {
+    return smtp->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE;
 }
 
-enum talk_step talk_find_step(const struct talk *talk, const char *data, size_t size) {
-    if (talk->is_lost || talk->in_data || talk->command.length > 0 || size < VERB) {
+enum smtp_step smtp_tracker_find_step(const struct smtp_tracker *smtp, const char *data,
+                                      size_t size) {
+    if (smtp->is_lost || smtp->in_data || smtp->command.length > 0 || size < VERB) {
         return STEP_NONE;
     }
     if (is_verb(data, "DATA") || is_verb(data, "BDAT") || is_verb(data, "STARTTLS") ||
-        begins_tls(talk, data, size)) {
+        begins_tls(smtp, data, size)) {
         return STEP_TEXT;
     }
     return is_verb(data, "MAIL") ? STEP_MAIL : STEP_NONE;
@@ -90,46 +91,46 @@ static size_t skip_text(const char *data, size_t size) {
     return end != NULL ? (size_t)(end - data) + 1 : 0;
 }
 
-size_t talk_send(struct talk *talk, const char *data, size_t size) {
-    if (begins_tls(talk, data, size)) {
-        talk->in_tls = talk->is_lost = true;
+size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size_t size) {
+    if (begins_tls(smtp, data, size)) {
+        smtp->in_tls = smtp->is_lost = true;
     }
-    talk->is_answered = false;
-    for (size_t at = 0; at < size && !talk->is_lost;) {
+    smtp->is_answered = false;
+    for (size_t at = 0; at < size && !smtp->is_lost;) {
         bool is_whole;
-        if (at > 0 && talk_find_step(talk, data + at, size - at) != STEP_NONE) {
+        if (at > 0 && smtp_tracker_find_step(smtp, data + at, size - at) != STEP_NONE) {
             return at;
         }
-        at += talk->in_data && talk->command.length == 0 ? skip_text(data + at, size - at) : 0;
-        at += add_to_line(&talk->command, data + at, size - at, &is_whole);
-        if (is_whole && !talk->in_data) {
-            follow_command(talk);
+        at += smtp->in_data && smtp->command.length == 0 ? skip_text(data + at, size - at) : 0;
+        at += add_to_line(&smtp->command, data + at, size - at, &is_whole);
+        if (is_whole && !smtp->in_data) {
+            follow_command(smtp);
         } else if (is_whole) {
-            follow_text(talk);
+            follow_text(smtp);
         }
-        talk->command.length = is_whole ? 0 : talk->command.length;
+        smtp->command.length = is_whole ? 0 : smtp->command.length;
     }
     return size;
 }
 
-static void follow_reply(struct talk *talk) {
-    const char digits[] = {talk->reply.text[0], talk->reply.text[1], talk->reply.text[2], '\0'};
-    talk->code = (int)strtol(digits, NULL, 10);
-    if (talk->in_data && talk->may_have_ended) {
-        talk->in_mail = talk->may_have_ended = false;
-        talk->awaited++;
+static void follow_reply(struct smtp_tracker *smtp) {
+    const char digits[] = {smtp->reply.text[0], smtp->reply.text[1], smtp->reply.text[2], '\0'};
+    smtp->code = (int)strtol(digits, NULL, 10);
+    if (smtp->in_data && smtp->may_have_ended) {
+        smtp->in_mail = smtp->may_have_ended = false;
+        smtp->awaited++;
     }
-    talk->in_data = talk->code == SEND_DATA;
-    talk->in_tls = talk->asks_tls && talk->code == READY;
-    talk->is_lost = talk->is_lost || talk->in_tls || (talk->awaited == 0 && !talk->only_counts);
-    talk->awaited -= talk->awaited > 0;
+    smtp->in_data = smtp->code == SEND_DATA;
+    smtp->in_tls = smtp->asks_tls && smtp->code == READY;
+    smtp->is_lost = smtp->is_lost || smtp->in_tls || (smtp->awaited == 0 && !smtp->only_counts);
+    smtp->awaited -= smtp->awaited > 0;
 }
 
-void talk_receive(struct talk *talk, const char *data, size_t size,
-                  void (*report)(void *arg, const char *line), void *arg) {
-    struct line *line = &talk->reply;
-    talk->is_answered = true;
-    for (size_t at = 0; at < size && !talk->in_tls;) {
+void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t size,
+                           void (*report)(void *arg, const char *line), void *arg) {
+    struct line *line = &smtp->reply;
+    smtp->is_answered = true;
+    for (size_t at = 0; at < size && !smtp->in_tls;) {
         bool is_whole;
         at += add_to_line(line, data + at, size - at, &is_whole);
         if (!is_whole) {
@@ -139,22 +140,22 @@ void talk_receive(struct talk *talk, const char *data, size_t size,
             report(arg, line->text);
         }
         if (line->length >= VERB && line->text[VERB - 1] != '-') {
-            follow_reply(talk);
+            follow_reply(smtp);
         }
         line->length = 0;
     }
 }
 
-enum talk_phase talk_phase(const struct talk *talk) {
-    if (talk->is_lost) {
-        return talk->is_answered ? TALK_UNKNOWN : TALK_BUSY;
+enum smtp_phase smtp_phase(const struct smtp_tracker *smtp) {
+    if (smtp->is_lost) {
+        return smtp->is_answered ? SMTP_UNKNOWN : SMTP_BUSY;
     }
-    if (talk->awaited > 0 || (talk->in_data && !talk->is_answered)) {
-        return TALK_BUSY;
+    if (smtp->awaited > 0 || (smtp->in_data && !smtp->is_answered)) {
+        return SMTP_BUSY;
     }
-    return talk->in_mail || talk->command.length > 0 ? TALK_IN_MAIL : TALK_BETWEEN;
+    return smtp->in_mail || smtp->command.length > 0 ? SMTP_IN_MAIL : SMTP_IDLE;
 }
 
-bool talk_can_move(const struct talk *talk) {
-    return talk_phase(talk) == TALK_BETWEEN && !talk->is_unique;
+bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp) {
+    return smtp_phase(smtp) == SMTP_IDLE && !smtp->is_unique;
 }

@@ -14,7 +14,7 @@ struct line {
     char text[512];
 };
 
-struct talk {
+struct smtp_tracker {
     uint32_t awaited;    /**< replies that the receiver owes */
     uint32_t messages;   /**< that have begun */
     uint32_t recipients; /**< that the program has named since MAIL */
@@ -34,35 +34,36 @@ struct talk {
 };
 
 /** What the conversation is doing. */
-enum talk_phase {
-    TALK_BUSY,    /**< the receiver owes a reply, or a message is being sent */
-    TALK_IN_MAIL, /**< the program has begun a message, and must continue */
-    TALK_UNKNOWN, /**< the receiver has sent last; nothing more is known */
-    TALK_BETWEEN  /**< no message has begun */
+enum smtp_phase {
+    SMTP_BUSY,    /**< the receiver owes a reply, or a message is being sent */
+    SMTP_IN_MAIL, /**< the program has begun a message, and must continue */
+    SMTP_UNKNOWN, /**< the receiver has sent last; nothing more is known */
+    SMTP_IDLE     /**< no message has begun */
 };
 
 /** Begin a connection, which waits for its greeting. This keeps `hello`. */
-void talk_begin(struct talk *talk);
+void smtp_tracker_begin(struct smtp_tracker *smtp);
 
 /** The places at which a message can be counted. */
-enum talk_step {
+enum smtp_step {
     STEP_NONE,
     STEP_MAIL, /**< a message begins */
     STEP_TEXT  /**< its text or TLS begins, so no further recipient of it can be seen */
 };
 
 /** Return the step that begins with this data of the program. */
-enum talk_step talk_find_step(const struct talk *talk, const char *data, size_t size);
+enum smtp_step smtp_tracker_find_step(const struct smtp_tracker *smtp, const char *data,
+                                      size_t size);
 
 /** Follow data of the program, but stop before a step that begins later in it.
  * @return the bytes that were followed; at least one of any */
-size_t talk_send(struct talk *talk, const char *data, size_t size);
+size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size_t size);
 
 /** Follow data of the receiver. report: called for each line that begins with 4 or 5 */
-void talk_receive(struct talk *talk, const char *data, size_t size,
-                  void (*report)(void *arg, const char *line), void *arg);
+void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t size,
+                           void (*report)(void *arg, const char *line), void *arg);
 
-enum talk_phase talk_phase(const struct talk *talk);
+enum smtp_phase smtp_phase(const struct smtp_tracker *smtp);
 
 /** Can the conversation continue in another connection, which begins with `hello`? */
-bool talk_can_move(const struct talk *talk);
+bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp);
