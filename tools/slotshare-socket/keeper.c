@@ -74,11 +74,11 @@ static void close_service(struct service *service) {
     slotshare_close(service->segment.handle);
 }
 
-static void await_connections(struct suspects *suspects, struct outgoings *all) {
-    while (survivors_left(suspects, all, service_clock())) {
+static void await_connections(struct candidates *candidates, struct outgoing_table *all) {
+    while (survivors_left(candidates, all, service_clock())) {
         (void)poll(NULL, 0, POLL_MS);
     }
-    free(suspects->row);
+    free(candidates->row);
 }
 
 /* Return when the slots can be reclaimed. line: closed by the end of the service */
@@ -86,10 +86,10 @@ static void run_keeper(struct service *service, int keep, int line,
                        void (*stand_in)(const struct service *ended)) {
     const struct holdings *holdings = service->holdings;
     struct pollfd ended = {.fd = line, .events = POLLIN};
-    struct suspects suspects;
+    struct candidates candidates;
     char stopped = 0;
     do {
-        (void)outgoings_read(&service->outgoings, service_clock());
+        (void)outgoing_table_read(&service->outgoing_table, service_clock());
     } while (poll(&ended, 1, SAMPLE_MS) <= 0);
     const bool killed = read(line, &stopped, 1) != 1;
     if (!killed && !stopped) {
@@ -106,10 +106,10 @@ static void run_keeper(struct service *service, int keep, int line,
         stand_in(service);
     } else if (holdings->leases > 0) {
         (void)poll(NULL, 0, CONNECT_MS);
-        survivors_find(&suspects, &service->outgoings, service_clock(), holdings->users,
+        survivors_find(&candidates, &service->outgoing_table, service_clock(), holdings->users,
                        holdings->since);
-        suspects.known = suspects.known && !holdings->far;
-        await_connections(&suspects, &service->outgoings);
+        candidates.known = candidates.known && !holdings->other_netns;
+        await_connections(&candidates, &service->outgoing_table);
     }
 }
 
@@ -124,16 +124,16 @@ struct holdings *keeper_open(struct service *service) {
         return holdings != MAP_FAILED ? holdings : NULL;
     }
     /* Nothing is known about its clients. So wait for the mail connections of all users. */
-    struct suspects suspects;
-    survivors_find(&suspects, &service->outgoings, service_clock(), UINT64_MAX, INT64_MAX);
+    struct candidates candidates;
+    survivors_find(&candidates, &service->outgoing_table, service_clock(), UINT64_MAX, INT64_MAX);
     const pid_t child = fork();
     if (child == 0) {
         become_keeper();
         close_output();
-        await_connections(&suspects, &service->outgoings);
+        await_connections(&candidates, &service->outgoing_table);
         _exit(0);
     }
-    free(suspects.row);
+    free(candidates.row);
     if (child > 0) {
         (void)close(FIRST_PASSED);
         store(-1);

@@ -316,12 +316,12 @@ enum {
 };
 
 /* A request for a slot. */
-struct wish {
-    struct wish *next;
+struct pending_lease {
+    struct pending_lease *next;
     struct client *client; /* gets the answer; NULL: it was refused, and will ask again */
     pid_t pid;
     int64_t since; /* when the client has asked */
-    int64_t until; /* then the client is refused, or the wish is over */
+    int64_t until; /* then the client is refused, or the pending lease is over */
     int64_t lasts; /* the lease, in ms */
     char id[sizeof((struct lease *)0)->id];
     uint64_t segment;        /* of the slots */
@@ -341,9 +341,10 @@ static bool may_wait(const struct service *service, pid_t pid) {
     return waiting == 0 || 2 * (waiting + 1) <= open;
 }
 
-/* Return the link to the wish of a client that was refused, or to NULL at the end. */
-static struct wish **find_wish(struct service *service, const char *name, pid_t pid) {
-    struct wish **link = &service->wishes;
+/* Return the link to the pending lease of a client that was refused, or to NULL at the end. */
+static struct pending_lease **find_pending_lease(struct service *service, const char *name,
+                                                 pid_t pid) {
+    struct pending_lease **link = &service->pending_leases;
     while (*link != NULL &&
            ((*link)->client != NULL || (*link)->pid != pid || strcmp((*link)->name, name) != 0)) {
         link = &(*link)->next;
@@ -351,26 +352,27 @@ static struct wish **find_wish(struct service *service, const char *name, pid_t 
     return link;
 }
 
-static void forget_wish(struct service *service, struct wish **link) {
-    struct wish *wish = *link;
-    *link = wish->next;
-    if (wish->segment == service->segment.generation && service->segment.handle != NULL) {
-        site_release(service->segment.handle, &wish->slots);
+static void forget_pending_lease(struct service *service, struct pending_lease **link) {
+    struct pending_lease *pending_lease = *link;
+    *link = pending_lease->next;
+    if (pending_lease->segment == service->segment.generation && service->segment.handle != NULL) {
+        site_release(service->segment.handle, &pending_lease->slots);
     }
-    free(wish);
+    free(pending_lease);
 }
 
-static int take_wish(struct service *service, struct wish *wish, int wanted) {
+static int take_pending_lease(struct service *service, struct pending_lease *pending_lease,
+                              int wanted) {
     if (service->end_at != 0) {
         return SLOTSHARE_FULL;
     }
-    if (wish->slots.count > 0 && wish->segment == service->segment.generation &&
+    if (pending_lease->slots.count > 0 && pending_lease->segment == service->segment.generation &&
         service->segment.handle != NULL) {
         return SLOTSHARE_OK;
     }
-    wish->slots.count = 0;
-    const int result = take_site(service, wish->name, wanted, &wish->slots);
-    wish->segment = service->segment.generation;
+    pending_lease->slots.count = 0;
+    const int result = take_site(service, pending_lease->name, wanted, &pending_lease->slots);
+    pending_lease->segment = service->segment.generation;
     return result;
 }
 
@@ -381,18 +383,21 @@ static bool is_refusal(int result) {
            (result < SLOTSHARE_OK && result != SLOTSHARE_EINVAL && !slotshare_is_full(result));
 }
 
-/* Answer the client of a wish. */
-static void answer_wish(struct service *service, struct wish *wish, int result) {
+/* Answer the client of a pending lease. */
+static void answer_pending_lease(struct service *service, struct pending_lease *pending_lease,
+                                 int result) {
     /* KumoMTA extends a lease before it connects. If it does not, it did not wait for the answer.
      */
     enum { USED_MS = 10000 };
-    struct client *client = wish->client;
+    struct client *client = pending_lease->client;
     const bool late = client->waits;
-    wish->client = NULL;
+    pending_lease->client = NULL;
     client->waits = false;
     if (result == SLOTSHARE_OK) {
-        const int64_t lasts = late && wish->lasts > USED_MS ? USED_MS : wish->lasts;
-        give_lease(service, client, wish->name, wish->id, lasts, &wish->slots);
+        const int64_t lasts =
+            late && pending_lease->lasts > USED_MS ? USED_MS : pending_lease->lasts;
+        give_lease(service, client, pending_lease->name, pending_lease->id, lasts,
+                   &pending_lease->slots);
     } else if (is_refusal(result)) {
         append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
     } else {
@@ -416,34 +421,36 @@ static int count_leases(struct service *service, const char *name) {
     return count;
 }
 
-/* Try to get the slots of a wish. KumoMTA usually wants more than the one that it has asked for, so
- * ask the cluster for as many as it has.
+/* Try to get the slots of a pending lease. KumoMTA usually wants more than the one that it has
+ * asked for, so ask the cluster for as many as it has.
  * @return false: it is over */
-static bool try_wish(struct service *service, struct wish *wish) {
-    const int result = take_wish(service, wish, 1 + count_leases(service, wish->name));
+static bool try_pending_lease(struct service *service, struct pending_lease *pending_lease) {
+    const int result =
+        take_pending_lease(service, pending_lease, 1 + count_leases(service, pending_lease->name));
     const int64_t now = service_clock();
-    if (wish->client != NULL && (result != SLOTSHARE_FULL || now >= wish->until)) {
+    if (pending_lease->client != NULL &&
+        (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
         struct slotshare_explanation why;
         if (result != SLOTSHARE_OK && service->end_at == 0) {
-            log_reason(service, wish->name, explain(service, result, &why));
+            log_reason(service, pending_lease->name, explain(service, result, &why));
         }
-        answer_wish(service, wish, result);
-        wish->until = now + (result == SLOTSHARE_FULL ? AGAIN_MS : 0);
+        answer_pending_lease(service, pending_lease, result);
+        pending_lease->until = now + (result == SLOTSHARE_FULL ? AGAIN_MS : 0);
     }
-    return now < wish->until;
+    return now < pending_lease->until;
 }
 
 int redis_try(struct service *service) {
     const int64_t now = service_clock();
-    if (service->wishes == NULL) {
+    if (service->pending_leases == NULL) {
         return INT_MAX;
     }
     if (now >= service->try_at) {
-        for (struct wish **link = &service->wishes; *link != NULL;) {
-            if (try_wish(service, *link)) {
+        for (struct pending_lease **link = &service->pending_leases; *link != NULL;) {
+            if (try_pending_lease(service, *link)) {
                 link = &(*link)->next;
             } else {
-                forget_wish(service, link);
+                forget_pending_lease(service, link);
             }
         }
         service->try_at = now + TRY_MS;
@@ -453,7 +460,7 @@ int redis_try(struct service *service) {
 
 void redis_forget(struct service *service, struct client *client, bool impatient) {
     const int64_t now = service_clock();
-    struct wish **link = &service->wishes;
+    struct pending_lease **link = &service->pending_leases;
     while ((*link)->client != client) {
         link = &(*link)->next;
     }
@@ -462,8 +469,8 @@ void redis_forget(struct service *service, struct client *client, bool impatient
         service->wait_ms = half > IMPATIENT_MS ? half : IMPATIENT_MS;
         service->patient_at = now + HOUR_MS;
     }
-    answer_wish(service, *link, SLOTSHARE_FULL);
-    forget_wish(service, link);
+    answer_pending_lease(service, *link, SLOTSHARE_FULL);
+    forget_pending_lease(service, link);
 }
 
 bool redis_end(struct service *service) {
@@ -473,8 +480,9 @@ bool redis_end(struct service *service) {
     if (service->end_at == 0) {
         service->end_at = now + END_MS;
         service->try_at = 0;
-        for (struct wish *wish = service->wishes; wish != NULL; wish = wish->next) {
-            wish->until = now;
+        for (struct pending_lease *pending_lease = service->pending_leases; pending_lease != NULL;
+             pending_lease = pending_lease->next) {
+            pending_lease->until = now;
         }
     }
     for (size_t i = 0; i < NAME_HASHES && !found; i++) {
@@ -488,26 +496,27 @@ bool redis_end(struct service *service) {
 /* Acquire slots for a lease. The client waits if there are none. */
 static void acquire_slots(struct service *service, struct client *client, const char *name,
                           const char *id, int64_t lasts) {
-    struct wish **link = find_wish(service, name, client->pid);
+    struct pending_lease **link = find_pending_lease(service, name, client->pid);
     if (*link == NULL && (*link = calloc(1, sizeof **link + strlen(name) + 1)) != NULL) {
         memcpy((*link)->name, name, strlen(name));
     }
-    struct wish *wish = *link;
-    if (wish == NULL) {
+    struct pending_lease *pending_lease = *link;
+    if (pending_lease == NULL) {
         append_error(client, "out of memory");
         return;
     }
-    wish->client = client;
-    wish->pid = client->pid;
-    wish->since = service_clock();
-    service->wait_ms = wish->since < service->patient_at ? service->wait_ms : WAIT_MS;
-    wish->until = wish->since + (may_wait(service, client->pid) ? service->wait_ms : 0);
-    wish->lasts = lasts;
-    memcpy(wish->id, id, sizeof wish->id);
-    if (!try_wish(service, wish)) {
-        forget_wish(service, link);
+    pending_lease->client = client;
+    pending_lease->pid = client->pid;
+    pending_lease->since = service_clock();
+    service->wait_ms = pending_lease->since < service->patient_at ? service->wait_ms : WAIT_MS;
+    pending_lease->until =
+        pending_lease->since + (may_wait(service, client->pid) ? service->wait_ms : 0);
+    pending_lease->lasts = lasts;
+    memcpy(pending_lease->id, id, sizeof pending_lease->id);
+    if (!try_pending_lease(service, pending_lease)) {
+        forget_pending_lease(service, link);
     } else {
-        client->waits = wish->client != NULL;
+        client->waits = pending_lease->client != NULL;
     }
 }
 
@@ -596,14 +605,14 @@ static void extend(struct service *service, struct client *client, char **word) 
     if (lease != NULL) {
         for (struct lease *other = limited->leases; other != NULL; other = other->next) {
             if (other->over) {
-                suspects_note_extension(&other->suspects, service_clock());
+                candidates_note_extension(&other->candidates, service_clock());
             }
         }
         lease->used_at = service_clock();
         lease->until = lease->used_at + (int64_t)(expires * 1000) - clock_of(CLOCK_REALTIME);
-        lease->search = lease->segment == 0                   ? SUSPECTS_NONE
-                        : lease->near && lease->slots.limited ? SUSPECTS_LATER
-                                                              : SUSPECTS_FOUND;
+        lease->search = lease->segment == 0                         ? CANDIDATES_NONE
+                        : lease->same_netns && lease->slots.limited ? CANDIDATES_LATER
+                                                                    : CANDIDATES_FOUND;
     }
     append_number(client, lease != NULL && !is_in_excess(service, limited, lease) &&
                               !lacks_domain(service, word[1], &lease->slots));
@@ -615,7 +624,7 @@ static void release(struct service *service, struct client *client, char **word)
     struct lease *lease = find_lease(service, word[1], word[2]);
     if (lease != NULL) {
         lease_end(lease);
-        service->outgoings.at = 0; /* read them again, even in the same millisecond */
+        service->outgoing_table.at = 0; /* read them again, even in the same millisecond */
         (void)lease_sweep(service, &(*find(service, word[1]))->leases);
     }
     append_number(client, lease != NULL);

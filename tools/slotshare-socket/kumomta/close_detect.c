@@ -24,7 +24,7 @@ static int by_cookie(const void *one, const void *other) {
     return a->cookie < b->cookie ? -1 : a->cookie > b->cookie;
 }
 
-static struct outgoing *find(const struct outgoings *all, uint64_t cookie) {
+static struct outgoing *find(const struct outgoing_table *all, uint64_t cookie) {
     const struct outgoing key = {.cookie = cookie};
     return all->count > 0 ? bsearch(&key, all->row, all->count, sizeof key, by_cookie) : NULL;
 }
@@ -40,13 +40,13 @@ static bool awaits_reply(const struct inet_diag_msg *found, const struct sock_di
 }
 
 struct reading {
-    const struct outgoings *before;
-    struct outgoings *now;
+    const struct outgoing_table *before;
+    struct outgoing_table *now;
 };
 
 static bool add(const struct inet_diag_msg *found, void *arg) {
     const struct reading *reading = arg;
-    struct outgoings *now = reading->now;
+    struct outgoing_table *now = reading->now;
     struct sock_diag_traffic use = {0};
     const uint16_t here = ntohs(found->id.idiag_sport), there = ntohs(found->id.idiag_dport);
     if (here <= there && here < CLIENT_PORTS) { /* an incoming one */
@@ -84,11 +84,11 @@ static bool add(const struct inet_diag_msg *found, void *arg) {
 
 /* Reading takes only a part of the processor time, on average. ahead_ms: how far this reading can
  * anticipate that part */
-static bool read_all(struct outgoings *all, int64_t now, int64_t ahead_ms) {
+static bool read_all(struct outgoing_table *all, int64_t now, int64_t ahead_ms) {
     struct inet_diag_req_v2 wanted = {.idiag_ext = 1 << (INET_DIAG_INFO - 1),
                                       .idiag_states = 1U << TCP_SYN_SENT | 1U << TCP_ESTABLISHED |
                                                       1U << TCP_FIN_WAIT1 | 1U << TCP_FIN_WAIT2};
-    struct outgoings fresh = {.at = now};
+    struct outgoing_table fresh = {.at = now};
     struct reading reading = {all, &fresh};
     if (all->at == now) {
         return all->known;
@@ -111,11 +111,11 @@ static bool read_all(struct outgoings *all, int64_t now, int64_t ahead_ms) {
     return all->known;
 }
 
-bool outgoings_read(struct outgoings *all, int64_t now) {
+bool outgoing_table_read(struct outgoing_table *all, int64_t now) {
     return read_all(all, now, 0);
 }
 
-static bool is_suspect(const struct outgoing *row, int64_t now, uid_t user, int64_t used_ms) {
+static bool is_candidate(const struct outgoing *row, int64_t now, uid_t user, int64_t used_ms) {
     if (row->closing != 0) {
         return now - row->closing < STALE_MS;
     }
@@ -125,9 +125,9 @@ static bool is_suspect(const struct outgoing *row, int64_t now, uid_t user, int6
             (row->idle_ms + SLACK_MS > used_ms && row->idle_ms < used_ms + SLACK_MS));
 }
 
-void suspects_find(struct suspects *out, struct outgoings *all, int64_t now, uid_t user,
-                   int64_t since, int64_t used_ms) {
-    *out = (struct suspects){.at = now};
+void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t now, uid_t user,
+                     int64_t since, int64_t used_ms) {
+    *out = (struct candidates){.at = now};
     /* Later is too late: without suspects, the slot is kept for the longest time. */
     if (!read_all(all, now, SLACK_MS)) {
         return;
@@ -136,68 +136,69 @@ void suspects_find(struct suspects *out, struct outgoings *all, int64_t now, uid
     out->known = out->row != NULL;
     for (size_t i = 0; i < all->count && out->known; i++) {
         const struct outgoing *row = &all->row[i];
-        if (row->since >= since && is_suspect(row, now, user, used_ms)) {
+        if (row->since >= since && is_candidate(row, now, user, used_ms)) {
             const bool was_active = (int64_t)row->idle_ms + STEP_MS < used_ms;
             out->row[out->count++] =
-                (struct suspect){row->cookie, row->sent, row->heard, row->unsure && was_active};
+                (struct candidate){row->cookie, row->sent, row->heard, row->unsure && was_active};
         }
     }
 }
 
 /* An extension that comes with the release may have begun before the queue was halted. */
-void suspects_note_extension(struct suspects *suspects, int64_t now) {
-    suspects->goes_on = suspects->goes_on || now - suspects->at >= STEP_MS;
+void candidates_note_extension(struct candidates *candidates, int64_t now) {
+    candidates->goes_on = candidates->goes_on || now - candidates->at >= STEP_MS;
 }
 
 /* KumoMTA sends QUIT at once, and then closes the connection. An unlikely suspect still counts if
  * it has sent QUIT, unless a reply shows that it was in the middle of a message. */
-static bool can_end(const struct suspect *suspect, const struct outgoing *row, int64_t past,
+static bool can_end(const struct candidate *candidate, const struct outgoing *row, int64_t past,
                     bool goes_on) {
-    const bool has_sent = row->sent > suspect->sent;
-    const bool quits = suspect->only_if_halted && goes_on ? has_sent && row->heard == suspect->heard
-                                                          : has_sent || past < SLACK_MS;
-    return row->closing != 0 || (quits && row->sent < suspect->sent + QUIT_BYTES);
+    const bool has_sent = row->sent > candidate->sent;
+    const bool quits = candidate->only_if_halted && goes_on
+                           ? has_sent && row->heard == candidate->heard
+                           : has_sent || past < SLACK_MS;
+    return row->closing != 0 || (quits && row->sent < candidate->sent + QUIT_BYTES);
 }
 
-bool suspects_left(struct suspects *suspects, struct outgoings *all, int64_t now) {
+bool candidates_left(struct candidates *candidates, struct outgoing_table *all, int64_t now) {
     size_t kept = 0;
-    if (!suspects->known || !outgoings_read(all, now)) {
+    if (!candidates->known || !outgoing_table_read(all, now)) {
         return true;
     }
-    for (size_t i = 0; i < suspects->count; i++) {
-        const struct suspect *suspect = &suspects->row[i];
-        const struct outgoing *row = find(all, suspect->cookie);
-        if (row != NULL && can_end(suspect, row, now - suspects->at, suspects->goes_on)) {
-            suspects->row[kept++] = *suspect;
+    for (size_t i = 0; i < candidates->count; i++) {
+        const struct candidate *candidate = &candidates->row[i];
+        const struct outgoing *row = find(all, candidate->cookie);
+        if (row != NULL && can_end(candidate, row, now - candidates->at, candidates->goes_on)) {
+            candidates->row[kept++] = *candidate;
         }
     }
-    suspects->count = kept;
+    candidates->count = kept;
     return kept > 0;
 }
 
 /* ---- after the end of the service ---- */
 
-void survivors_find(struct suspects *out, struct outgoings *all, int64_t now, uint64_t users,
+void survivors_find(struct candidates *out, struct outgoing_table *all, int64_t now, uint64_t users,
                     int64_t since) {
     all->next = 0;
-    *out = (struct suspects){.at = now};
-    out->row = outgoings_read(all, now) ? malloc((all->count + 1) * sizeof *out->row) : NULL;
+    *out = (struct candidates){.at = now};
+    out->row = outgoing_table_read(all, now) ? malloc((all->count + 1) * sizeof *out->row) : NULL;
     out->known = out->row != NULL;
     for (size_t i = 0; i < all->count && out->known; i++) {
         const struct outgoing *row = &all->row[i];
         /* The kernel does not name the user of a closed one. */
         if ((row->closing != 0 || (users & user_bit(row->user)) != 0) &&
             (port_is_for_mail(row->port) || row->since >= since)) {
-            out->row[out->count++] = (struct suspect){.cookie = row->cookie};
+            out->row[out->count++] = (struct candidate){.cookie = row->cookie};
         }
     }
 }
 
-bool survivors_left(const struct suspects *survivors, struct outgoings *all, int64_t now) {
+bool survivors_left(const struct candidates *survivors, struct outgoing_table *all, int64_t now) {
     enum { OTHER_MS = 30000, MAIL_MS = 600000 };
     const int64_t past = now - survivors->at;
     bool left = !survivors->known && past < OTHER_MS;
-    if (survivors->count > 0 && !outgoings_read(all, now)) {
+    if (survivors->count > 0 && !outgoing_table_read(all, now)) {
         return past < MAIL_MS;
     }
     for (size_t i = 0; i < survivors->count && !left; i++) {

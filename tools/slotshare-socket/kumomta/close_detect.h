@@ -33,7 +33,7 @@ struct outgoing {
 };
 
 /** All of them at one time. Initialise with zeros. */
-struct outgoings {
+struct outgoing_table {
     struct outgoing *row; /**< sorted by cookie */
     size_t count, room;
     int64_t at, next; /**< the times when they were read, and when they can be read again, in ms */
@@ -41,8 +41,8 @@ struct outgoings {
 };
 
 /** Connections, one of which can be that of a lease. */
-struct suspects {
-    struct suspect {
+struct candidates {
+    struct candidate {
         uint64_t cookie, sent, heard;
         bool only_if_halted; /**< it can be the one only if KumoMTA has halted the whole queue */
     } * row;
@@ -53,19 +53,19 @@ struct suspects {
 };
 
 /** Read the connections, unless that was done at this time. @return false: they are not known */
-bool outgoings_read(struct outgoings *all, int64_t now);
+bool outgoing_table_read(struct outgoing_table *all, int64_t now);
 
 /** Find the connections that can be that of a lease which is released now.
  * @param since    when the lease began, in ms
  * @param used_ms  since KumoMTA has last extended the lease */
-void suspects_find(struct suspects *out, struct outgoings *all, int64_t now, uid_t user,
-                   int64_t since, int64_t used_ms);
+void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t now, uid_t user,
+                     int64_t since, int64_t used_ms);
 
 /** Note that KumoMTA has extended another lease of the same queue. */
-void suspects_note_extension(struct suspects *suspects, int64_t now);
+void candidates_note_extension(struct candidates *candidates, int64_t now);
 
 /** Can the connection of the lease still count? */
-bool suspects_left(struct suspects *suspects, struct outgoings *all, int64_t now);
+bool candidates_left(struct candidates *candidates, struct outgoing_table *all, int64_t now);
 
 /** Return the bit of a user in a set of users. Several users have the same bit. */
 static inline uint64_t user_bit(uid_t user) {
@@ -78,9 +78,9 @@ static inline uint64_t user_bit(uid_t user) {
  * @param users  a set of user_bit()
  * @param since  when the oldest lease began, in ms
  */
-void survivors_find(struct suspects *out, struct outgoings *all, int64_t now, uint64_t users,
+void survivors_find(struct candidates *out, struct outgoing_table *all, int64_t now, uint64_t users,
                     int64_t since);
 
 /** Can any of them still count? One to a port for mail counts for at most 10 minutes. Others, and
  * those that are not known, count for at most 30 s, because they may never end. */
-bool survivors_left(const struct suspects *survivors, struct outgoings *all, int64_t now);
+bool survivors_left(const struct candidates *survivors, struct outgoing_table *all, int64_t now);
