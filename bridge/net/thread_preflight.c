@@ -15,8 +15,7 @@
 
 enum {
     THREADS = 7 + 5, /* of nng on any machine, and of the bridge itself */
-    TASKS_MAX =
-        16, /* further threads of nng: two per processor up to this, and one per processor */
+    TASKS_MAX = 16,  /* further threads of nng: two per CPU up to this, and one per CPU */
     TABLES = 4 << 20 /* bytes that the bridge needs besides, at least */
 };
 

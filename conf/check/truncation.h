@@ -21,6 +21,6 @@ bool conf_loses_limits(const struct conf *now, const struct conf *next);
 
 /**
  * Return whether the file has no text, so that it may just be being saved.
- * @param conf  from this file. It has limits if they are in its folder
+ * @param conf  from this file. It has limits if they are in its directory
  */
 bool conf_is_empty(const struct conf *conf, const char *path);

@@ -145,7 +145,7 @@ static bool parse(const unsigned char *file, size_t size, struct zone *out) {
 }
 
 int zone_read(const char *name, struct zone *out) {
-    const char *folder = secure_getenv("TZDIR");
+    const char *directory = secure_getenv("TZDIR");
     char path[1024];
     *out = (struct zone){.steps = 1};
     if (strcasecmp(name, "UTC") == 0) {
@@ -154,8 +154,8 @@ int zone_read(const char *name, struct zone *out) {
     if (!isalpha((unsigned char)*name) || strchr(name, '.') != NULL) {
         return EINVAL;
     }
-    (void)snprintf(path, sizeof path, "%s/%s", folder != NULL ? folder : "/usr/share/zoneinfo",
-                   name);
+    (void)snprintf(path, sizeof path, "%s/%s",
+                   directory != NULL ? directory : "/usr/share/zoneinfo", name);
     FILE *in = fopen(path, "rbe");
     if (in == NULL) {
         return errno;

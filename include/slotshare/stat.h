@@ -72,7 +72,7 @@ struct slotshare_counter_stat {
 struct slotshare_owner_stat {
     uint32_t index;  /**< of its record */
     uint32_t leader; /**< index of the first record of its process */
-    int32_t pid;     /**< in the pid namespace where it attached, for displays */
+    int32_t pid;     /**< in the pid namespace where it attached, for monitoring */
     int alive;       /**< nonzero: the process is alive */
     int bridge;      /**< nonzero: the bridge */
     uint32_t held;   /**< connections of the whole process that have slots (leaders only) */
@@ -130,7 +130,7 @@ SLOTSHARE_API int slotshare_stat_segment(slotshare *handle, struct slotshare_seg
 
 /**
  * Get the path of the configuration file whose limits are in force, "" without one. Further files
- * are in the folder PATH.d.
+ * are in the directory PATH.d.
  * @param size  of `path`; what does not fit is cut
  * @return SLOTSHARE_OK; SLOTSHARE_EINVAL: an argument is NULL or 0.
  */

@@ -78,7 +78,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     }
     struct counter *entry = entry_of(handle, counters, 0);
     struct acquire_result taken;
-    /* before the take, because another processor can have the cache line after it */
+    /* before the take, because another CPU can have the cache line after it */
     uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
     uint32_t record = self->stash[self->stashed - 1];
     recount_store_names(&handle->segment, counters, record);

@@ -104,7 +104,7 @@ static void link_slots(const struct segment *segment, const struct acquired_slot
     atomic_store_explicit(&segment->slots[out->record].word, out->tag, memory_order_release);
 }
 
-/* Count the takes for displays. */
+/* Count the takes for monitoring. */
 static void count_takes(slotshare *handle, const slotshare_counters *counters,
                         const struct acquired_slots *acquired) {
     for (uint32_t i = 0; i < counters->count; i++) {

@@ -137,7 +137,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     waiter->at = waiter->refused;
     self->pass.owner = owner;
     const uint32_t binding = fairness_hash_binding(recount_binding(counters));
-    /* relaxed: for the bridge, which counts waiters, for displays, and for a reaper */
+    /* relaxed: for the bridge, which counts waiters, for monitoring, and for a reaper */
     const uint64_t since = clock_boot();
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);
     for (;;) {

@@ -7,7 +7,7 @@
 #include "shm/system/clock.h"
 
 enum {
-    COST = 100, /* limits the processor time to 1/100 */
+    COST = 100, /* limits the CPU time to 1/100 */
     MOST_MS = 10000,
 };
 

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Repeat a task on a thread of its own until the process ends, with at most 1% of a processor, but
+/** Repeat a task on a thread of its own until the process ends, with at most 1% of a CPU, but
  * at least every 10 s. */
 #include <stdbool.h>
 #include <stdint.h>

@@ -197,10 +197,10 @@ bool text_of_process(pid_t pid, const char *name, char *out, size_t size) {
     return length > 0;
 }
 
-uint32_t text_socket_inode(int folder, const char *path) {
+uint32_t text_socket_inode(int directory, const char *path) {
     static const char start[] = "socket:[";
     char link[64] = "";
-    return readlinkat(folder, path, link, sizeof link - 1) > 0 &&
+    return readlinkat(directory, path, link, sizeof link - 1) > 0 &&
                    strncmp(link, start, strlen(start)) == 0
                ? (uint32_t)strtoul(link + strlen(start), NULL, 10)
                : 0;

@@ -64,7 +64,7 @@ struct short_text text_utc(int64_t seconds);
 bool text_of_process(pid_t pid, const char *name, char *out, size_t size);
 
 /** Read a link in /proc/PID/fd, as readlinkat() does. @return the inode; 0: it is no socket */
-uint32_t text_socket_inode(int folder, const char *path);
+uint32_t text_socket_inode(int directory, const char *path);
 
 /** Write the path of a file next to a segment.
  * @param segment  path of the segment, or of its admin socket

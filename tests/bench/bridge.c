@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* slot-bench-bridge DIRECTORY COUNTERS: measure how long a bridge's main loop is busy with its
  * segment, on a host with this many counters, some with slots in use. Prints a line for each call:
- * its name, and the longest time in nanoseconds of processor time. */
+ * its name, and the longest time in nanoseconds of CPU time. */
 #include <stdbool.h>
 #include <stdio.h>
 #include <stdlib.h>

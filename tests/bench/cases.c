@@ -157,7 +157,7 @@ int case_refusal(struct bench *bench, struct report *report, const struct bench_
     return ready_host(bench) == 0 ? compare(bench, report, &line, &slot, NULL) : -1;
 }
 
-/* With more processes than processors, an operation must cost the same as with two processes. */
+/* With more processes than CPUs, an operation must cost the same as with two processes. */
 int case_processes(struct bench *bench, struct report *report, const struct bench_case *self) {
     static const unsigned numbers[] = {1, 2, 4, 8, 16, 32};
     static const char *const names[] = {"processes-1", "processes-2",  "processes-4",

@@ -80,7 +80,7 @@ struct spread spread_of(double *values, unsigned count) {
 
 /* ---- in a worker ----------------------------------------------------------------------------- */
 
-/* Bind a process to a processor only if there are enough processors. Otherwise the scheduler should
+/* Bind a process to a CPU only if there are enough CPUs. Otherwise the scheduler should
  * choose. */
 static void pin(unsigned worker, unsigned processes) {
     cpu_set_t allowed;

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The measured segments, in the run's own folder. */
+/* The measured segments, in the run's own directory. */
 #include "tests/bench/bench.h"
 
 #include <errno.h>

@@ -164,8 +164,8 @@ static void released_meanwhile(void **state) {
     usage_destroy(totals);
 }
 
-/* For displays, a silent member has nothing in use. Each of its names is shown once more as 0, and
- * then dropped. */
+/* For monitoring, a silent member has nothing in use. Each of its names is shown once more as 0,
+ * and then dropped. */
 static void silence(void **state) {
     (void)state;
     struct usage_table *totals = usage_table_create();

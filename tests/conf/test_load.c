@@ -394,7 +394,7 @@ TEST(many_sections_are_read_fast) {
         fprintf(out, "[binding_group \"%d\"]\nbindings = a%d b%d\n", i, i, i);
     }
     assert_int_equal(fclose(out), 0);
-    /* Only processor time counts. Comparing each section with all others would take minutes. */
+    /* Only CPU time counts. Comparing each section with all others would take minutes. */
     (void)setitimer(ITIMER_VIRTUAL, &(struct itimerval){.it_value.tv_sec = 60}, NULL);
     assert_int_equal(support_conf(text)->limits, 60000);
     (void)setitimer(ITIMER_VIRTUAL, &(struct itimerval){0}, NULL);

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The JSON that a member sends for displays: reports of what is wrong (health_reports.c), and its
+/* The JSON that a member sends for monitoring: reports of what is wrong (health_reports.c), and its
  * audit log. A real bridge without its main loop receives each input as both, and makes all lists
  * of it. */
 #include <netinet/in.h>

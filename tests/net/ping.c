@@ -107,7 +107,7 @@ static int ask(const struct talk *talk, uint32_t rounds) {
         } else {
             count++;
         }
-        (void)poll(NULL, 0, 5); /* as rarely as bridges send, so that no processor stays warm */
+        (void)poll(NULL, 0, 5); /* as rarely as bridges send, so that no CPU stays warm */
     }
     if (count == 0) {
         (void)fprintf(stderr, "net_ping: no answer\n");

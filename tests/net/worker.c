@@ -68,7 +68,7 @@ static bool at_work(const struct thread *thread) {
 }
 
 /* Wait until this thread must change between working and pausing. It does not poll, because two
- * hundred threads of a host would take processor time from the bridges while these are measured. */
+ * hundred threads of a host would take CPU time from the bridges while these are measured. */
 static void stay(struct thread *thread, bool working) {
     struct worker *worker = thread->worker;
     (void)pthread_mutex_lock(&worker->lock);

@@ -340,7 +340,7 @@ PLACE_TEST(a_visit_after_the_session_finds_all_takes, clustered) {
     }
 }
 
-/* More threads than processors, so that each can be interrupted anywhere. */
+/* More threads than CPUs, so that each can be interrupted anywhere. */
 static void *watch_the_clock(void *jumps) {
     uint64_t last = control_now();
     const uint64_t end = last + 1000;

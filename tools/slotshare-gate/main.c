@@ -149,7 +149,7 @@ void gate_path(const char *ending, char out[PATH_MAX]) {
     text_path_beside(segment, ending, out);
 }
 
-/* Other users can write to the folder, so use only a file of this user. */
+/* Other users can write to the directory, so use only a file of this user. */
 int gate_open_file(const char *ending, mode_t mode) {
     enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
     char path[PATH_MAX];

@@ -330,7 +330,7 @@ struct pending_lease {
 };
 
 /* Can another client of this process wait? KumoMTA has few connections to this service, 4 on two
- * processors, and each carries one request at a time. So half of them stay free. */
+ * CPUs, and each carries one request at a time. So half of them stay free. */
 static bool may_wait(const struct service *service, pid_t pid) {
     unsigned open = 0, waiting = 0;
     for (const struct client *client = service->clients; client != NULL; client = client->next) {

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The changes that were made in a cluster, for displays. No limit depends on them.
+ * The changes that were made in a cluster, for monitoring. No limit depends on them.
  *
  * An entry is a JSON object with at least "id", "at_ms" and "kind". The node where a change is made
  * writes its entry, which never changes afterwards. So members agree by exchanging entries in any

@@ -42,11 +42,11 @@ static uint64_t age_of(const struct daemon *daemon, const struct state_record *r
 static bool is_first_boot(const char *config) {
     struct statx status = {0};
     struct timespec up;
-    char *folder = strdup(config);
+    char *directory = strdup(config);
     const bool known =
-        folder != NULL && statx(AT_FDCWD, dirname(folder), 0, STATX_BTIME, &status) == 0 &&
+        directory != NULL && statx(AT_FDCWD, dirname(directory), 0, STATX_BTIME, &status) == 0 &&
         (status.stx_mask & STATX_BTIME) != 0 && clock_gettime(CLOCK_BOOTTIME, &up) == 0;
-    free(folder);
+    free(directory);
     return known && status.stx_btime.tv_sec > time(NULL) - up.tv_sec;
 }
 

@@ -285,7 +285,7 @@ json_t *bypass_detect_once(const char *name, const char *directory, const struct
     return found;
 }
 
-/* ---- the result for displays ---- */
+/* ---- the result for monitoring ---- */
 
 int without_slot_count(const json_t *found) {
     const json_t *count = json_object_get(found, "count");

@@ -35,7 +35,7 @@
  */
 json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf);
 
-/** A thread that looks all the time, with at most 1% of a processor. */
+/** A thread that looks all the time, with at most 1% of a CPU. */
 struct bypass_detector;
 
 /** Start the thread, which runs until the process ends. As for bypass_detect_once(), but the

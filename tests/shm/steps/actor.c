@@ -190,7 +190,7 @@ static uint64_t address_of(const struct actor *actor, bool *call) {
 }
 
 /* Breakpoints like those of debuggers: an instruction that traps, in the actor's copy of the
- * program. (Some virtual machines silently ignore the processor's breakpoints.) */
+ * program. (Some virtual machines silently ignore the CPU's breakpoints.) */
 struct trap {
     uint64_t address; /* 0: none */
     long word;        /* the original instruction */

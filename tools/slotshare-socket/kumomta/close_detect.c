@@ -82,7 +82,7 @@ static bool add(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-/* Reading takes only a part of the processor time, on average. ahead_ms: how far this reading can
+/* Reading takes only a part of the CPU time, on average. ahead_ms: how far this reading can
  * anticipate that part */
 static bool read_all(struct outgoing_table *all, int64_t now, int64_t ahead_ms) {
     struct inet_diag_req_v2 wanted = {.idiag_ext = 1 << (INET_DIAG_INFO - 1),

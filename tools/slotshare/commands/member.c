@@ -214,10 +214,10 @@ static int change_all(const struct settings *settings, char **operand, bool addi
 
 /* Members remember the change, but a person reads the file. So change it, too, if it can be. */
 static void save_if_possible(const struct edit *edit, const char *program) {
-    char folder[4096];
-    (void)snprintf(folder, sizeof folder, "%.*s", (int)(strrchr(edit->path, '/') - edit->path + 1),
-                   edit->path);
-    if (access(folder, W_OK) != 0) {
+    char directory[4096];
+    (void)snprintf(directory, sizeof directory, "%.*s",
+                   (int)(strrchr(edit->path, '/') - edit->path + 1), edit->path);
+    if (access(directory, W_OK) != 0) {
         printf("%s: not changed (%s), and need not be\n", edit->path, strerror(errno));
     } else if (edit_save(edit, program) == EX_OK) {
         printf("%s: changed, too\n", edit->path);
