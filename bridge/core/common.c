@@ -90,17 +90,17 @@ bool core_action_queue_is_empty(const struct core *core) {
     return core->action_head == core->action_tail;
 }
 
-static bool has_room(const struct core *core, uint32_t spare) {
+static bool action_queue_has_room(const struct core *core, uint32_t spare) {
     return core->action_tail + spare < core->action_room;
 }
 
 void core_store_if_dirty(struct core *core) {
-    if (core->persistent_dirty && has_room(core, 0)) {
+    if (core->persistent_dirty && action_queue_has_room(core, 0)) {
         core->action[core->action_tail++] =
             (struct core_action){.type = CORE_STORE_PERSISTENT, .persistent = core->persistent};
         core->persistent_dirty = false;
     }
-    if (core->notes_dirty && core->stores && has_room(core, 0)) {
+    if (core->notes_dirty && core->stores && action_queue_has_room(core, 0)) {
         core->action[core->action_tail++] = (struct core_action){.type = CORE_STORE_NOTES};
         core->notes_dirty = false;
     }
@@ -110,12 +110,12 @@ bool core_push_action(struct core *core, struct core_action action) {
     /* core_create() has reserved room for these four. */
     if (action.type != CORE_SET_SHARE && action.type != CORE_DROP_RECORD &&
         action.type != CORE_COMMIT && action.type != CORE_READ) {
-        if (!has_room(core, 2 * core->keys + ACTIONS_SPARE / 2)) {
+        if (!action_queue_has_room(core, 2 * core->keys + ACTIONS_SPARE / 2)) {
             return false; /* the same as a lost message */
         }
         core_store_if_dirty(core);
     }
-    if (!has_room(core, 0)) {
+    if (!action_queue_has_room(core, 0)) {
         return false;
     }
     core->action[core->action_tail++] = action;

@@ -4,7 +4,7 @@
 
 /* ---- the two configurations of this node ---- */
 
-static bool config_good(const struct core_membership *m) {
+static bool membership_is_valid(const struct core_membership *m) {
     if (m->quarantined > CORE_MEMBERS_MAX || m->digest == 0 || m->reserve_percent > 100 ||
         m->members == 0 || m->members > CORE_MEMBERS_MAX) {
         return false;
@@ -36,7 +36,7 @@ static void fill_share_holders(struct share_holders *allocation,
                              rates ? membership->quarantined : 0);
 }
 
-static void fill_parts(struct core *core, struct division *parts, bool rates) {
+static void fill_division(struct core *core, struct division *parts, bool rates) {
     fill_share_holders(&parts->committed, &core->committed, rates);
     fill_share_holders(&parts->pending,
                        core->pending.members != 0 ? &core->pending : &core->committed, rates);
@@ -52,7 +52,8 @@ static void fill_parts(struct core *core, struct division *parts, bool rates) {
 }
 
 /* Count the members of both configurations. */
-static uint32_t count_both(const struct core_membership *a, const struct core_membership *b) {
+static uint32_t count_members_of_both(const struct core_membership *a,
+                                      const struct core_membership *b) {
     uint32_t count = a->members;
     for (uint32_t i = 0; i < b->members; i++) {
         count += core_has_member(a, b->member[i].hash) ? 0 : 1;
@@ -78,7 +79,7 @@ static void update_peer(const struct core *core, struct peer *peer) {
 }
 
 /* Add the members of a configuration to the peers. There is room for those of both. */
-static void enter_peers(struct core *core, const struct core_membership *membership) {
+static void add_peers(struct core *core, const struct core_membership *membership) {
     int at = 0;
 
     for (uint32_t i = 0; i < membership->members; i++) {
@@ -94,14 +95,14 @@ static void enter_peers(struct core *core, const struct core_membership *members
 }
 
 /* Update everything that depends on the two configurations. Rule 21. */
-static void take_effect(struct core *core, uint64_t now) {
-    fill_parts(core, &core->slots, false);
-    fill_parts(core, &core->rates, true);
+static void recompute_from_configs(struct core *core, uint64_t now) {
+    fill_division(core, &core->slots, false);
+    fill_division(core, &core->rates, true);
     for (int i = 0; i < core->peers; i++) {
         update_peer(core, &core->peer[i]);
     }
-    enter_peers(core, &core->committed);
-    enter_peers(core, &core->pending);
+    add_peers(core, &core->committed);
+    add_peers(core, &core->pending);
     core->holds = holds_shares(&core->committed, core->self);
     core->pending_holds = holds_shares(&core->pending, core->self);
     local_resend_records(core); /* records under the old ones count no more */
@@ -123,7 +124,7 @@ void config_start(struct core *core, const struct core_options *options, uint64_
     }
     core->raised_at = core->persistent.raised != 0 ? now : 0;
     core->lost_state = options->lost_state;
-    take_effect(core, now);
+    recompute_from_configs(core, now);
     quarantine_start(core, now);
     notes_restore(core, now, options->notes);
 }
@@ -132,13 +133,14 @@ bool config_options_are_valid(const struct core_options *options) {
     const struct core_membership *committed = &options->committed, *pending = &options->pending;
 
     if (committed->epoch == 0 ? committed->members != 0 || pending->members == 0
-                              : !config_good(committed)) {
+                              : !membership_is_valid(committed)) {
         return false;
     }
     if (pending->members == 0) {
         return !options->promised;
     }
-    return config_good(pending) && count_both(committed, pending) <= CORE_MEMBERS_MAX &&
+    return membership_is_valid(pending) &&
+           count_members_of_both(committed, pending) <= CORE_MEMBERS_MAX &&
            (!options->promised || pending->epoch > committed->epoch);
 }
 
@@ -157,7 +159,7 @@ static void end_session(struct core *core, uint64_t now) {
 }
 
 /* End the session, and step down. */
-static void keep_to_reserve(struct core *core, uint64_t now) {
+static void fall_back_to_reserve(struct core *core, uint64_t now) {
     coordinator_step_down(core);
     end_session(core, now);
 }
@@ -169,26 +171,26 @@ bool config_removes(const struct core *core, uint64_t hash) {
 /* ---- proposals ---- */
 
 /* Return true if others have committed this file after the promise of this node. */
-static bool superseded(const struct core *core, uint64_t digest) {
+static bool promise_is_superseded(const struct core *core, uint64_t digest) {
     return core->foreign.epoch >= core->pending.epoch && core->foreign.digest == digest;
 }
 
 enum core_config_result core_config_check(const struct core *core,
                                           const struct core_membership *config) {
-    if (!config_good(config)) {
+    if (!membership_is_valid(config)) {
         return CORE_CONFIG_BAD;
     }
     if (core->pending.members != 0 && core->pending.digest == config->digest) {
         return CORE_CONFIG_SAME;
     }
     bool bound = core->promised || core->promising || core->overtaken;
-    if (bound && !superseded(core, config->digest)) {
+    if (bound && !promise_is_superseded(core, config->digest)) {
         return CORE_CONFIG_PROMISED;
     }
     if (core->committed.epoch != 0 && core->committed.digest == config->digest) {
         return core->pending.members == 0 ? CORE_CONFIG_SAME : CORE_CONFIG_WITHDRAWN;
     }
-    uint32_t both = count_both(&core->committed, config);
+    uint32_t both = count_members_of_both(&core->committed, config);
     /* Without a common member, new nodes would not learn that a cluster exists, and would found
      * another one. */
     bool apart = core->committed.epoch != 0 && both == core->committed.members + config->members;
@@ -196,7 +198,7 @@ enum core_config_result core_config_check(const struct core *core,
 }
 
 /* The caps go down now. The last readings may be old, so count the old cap as used. */
-static void distrust_reads(struct core *core, uint64_t now) {
+static void invalidate_readings(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
@@ -207,7 +209,7 @@ static void distrust_reads(struct core *core, uint64_t now) {
 
 /* A proposal is replaced. Slots above its caps can be left from before it. Counters that are
  * watched were read since. */
-static void distrust_unwatched(struct core *core) {
+static void invalidate_unwatched_readings(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         counter->in_use = core_max(counter->in_use, counter->watch == 0 ? counter->base_share : 0);
@@ -215,7 +217,7 @@ static void distrust_unwatched(struct core *core) {
 }
 
 /* Read all counters that are reported. Others are read before they are reported. */
-static void read_again(struct core *core) {
+static void reread_reported_counters(struct core *core) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->watch != 0) {
@@ -254,12 +256,12 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
         }
     }
     if (core->held) {
-        distrust_reads(core, now); /* while the caps are those of the old proposal */
+        invalidate_readings(core, now); /* while the caps are those of the old proposal */
     }
 }
 
 /* Return true if core_config_freeze_shares() has stored all shares. */
-static bool is_held(const struct core *core, uint64_t now) {
+static bool shares_are_frozen(const struct core *core, uint64_t now) {
     return core->held && core->applying == 0 && core_in_session(core, now);
 }
 
@@ -271,15 +273,15 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
     if (result != CORE_CONFIG_PROPOSED && result != CORE_CONFIG_WITHDRAWN) {
         return result;
     }
-    if (!is_held(core, now)) {
+    if (!shares_are_frozen(core, now)) {
         if (core->pending.members != 0) {
-            keep_to_reserve(core, now); /* the cap of this node may rise */
+            fall_back_to_reserve(core, now); /* the cap of this node may rise */
         }
-        distrust_reads(core, now);
+        invalidate_readings(core, now);
     }
     core->held = false;
     if (core->pending.members != 0) {
-        distrust_unwatched(core);
+        invalidate_unwatched_readings(core);
     }
     /* Others count this node with what it has promised, or with what they have committed since.
      * This file is the latter. A third one might allow more than both. */
@@ -294,8 +296,8 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
     /* Only answers to later heartbeats refer to this proposal. */
     core->proposed_from = core->sequence + 1;
     core->scan = SCAN_NEEDED; /* earlier readings may be too low */
-    take_effect(core, now);
-    read_again(core);
+    recompute_from_configs(core, now);
+    reread_reported_counters(core);
     heartbeat_soon(core, now);
     return result;
 }
@@ -343,7 +345,7 @@ static bool store_commit(struct core *core, uint64_t epoch, const struct core_me
 
 /* Follow the segment. At a commit, all counters that change start again from their base shares. So
  * do counters without a record in the segment if their limit rises. Rule 23. */
-static void forget_changed(struct core *core) {
+static void drop_changed_records(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         bool absent = counter->record != RECORD_STORED;
@@ -372,7 +374,7 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     if (!store_commit(core, epoch, &core->pending)) {
         return false;
     }
-    forget_changed(core);
+    drop_changed_records(core);
     quarantine_commit(core, now, epoch);
     notes_commit(core);
     notes_new_epoch(core);
@@ -385,7 +387,7 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     for (uint32_t key = 0; key < core->keys; key++) {
         core->counter[key].limit = core->counter[key].pending;
     }
-    take_effect(core, now);
+    recompute_from_configs(core, now);
     heartbeat_soon(core, now);
     return true;
 }
@@ -394,15 +396,15 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
 
 /* Others have committed a configuration that is not loaded here. So this node cannot know its
  * share. Rule 25. */
-static void learn_foreign(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
-                          uint64_t digest) {
+static void note_foreign_config(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
+                                uint64_t digest) {
     if (epoch < core->foreign.epoch ||
         (core->foreign.epoch == epoch && core->foreign.digest == digest)) {
         return;
     }
     core->foreign.epoch = epoch;
     core->foreign.digest = digest;
-    keep_to_reserve(core, now);
+    fall_back_to_reserve(core, now);
     core_push_action(
         core, (struct core_action){.type = CORE_FOREIGN_CONFIG, .config = {from, epoch, digest}});
 }
@@ -443,10 +445,10 @@ void config_learn(struct core *core, uint64_t now, uint64_t from, uint64_t epoch
          * member did not promise it, so it was never committed. Another file can be loaded. */
         if (core->promised && epoch >= core->pending.epoch) {
             core->promised = false;
-            learn_foreign(core, now, from, epoch, digest);
+            note_foreign_config(core, now, from, epoch, digest);
         }
     } else {
-        learn_foreign(core, now, from, epoch, digest);
+        note_foreign_config(core, now, from, epoch, digest);
     }
 }
 

@@ -7,14 +7,14 @@ enum { DIFFER_MS = 10000 /* files can differ for this long while operators load 
 /* ---- heartbeats ---- */
 
 /* Return the digest of the file that a node has loaded. */
-static uint64_t file_of(uint64_t committed, uint64_t proposed) {
+static uint64_t loaded_digest(uint64_t committed, uint64_t proposed) {
     return proposed != 0 ? proposed : committed;
 }
 
 static void compare_files(struct core *core, uint64_t now, struct peer *peer) {
-    uint64_t theirs = file_of(peer->last.epoch_digest, peer->last.proposed);
+    uint64_t theirs = loaded_digest(peer->last.epoch_digest, peer->last.proposed);
 
-    if (theirs == file_of(core->committed.digest, core->pending.digest)) {
+    if (theirs == loaded_digest(core->committed.digest, core->pending.digest)) {
         peer->differs_since = 0;
         peer->warned = 0;
     } else if (peer->differs_since == 0) {
@@ -29,7 +29,8 @@ static void compare_files(struct core *core, uint64_t now, struct peer *peer) {
     }
 }
 
-static void learn_vouched(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
+static void learn_declared_dead(struct core *core, uint64_t now,
+                                const struct core_heartbeat *heartbeat) {
     for (uint32_t i = 0; i < heartbeat->vouched && heartbeat->epoch == core->committed.epoch; i++) {
         int at = core_find_peer(core, heartbeat->vouched_dead[i]);
         if (at >= 0 && core->peer[at].hash != core->self &&
@@ -50,7 +51,7 @@ void peers_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     peer->vouch_until = 0;
     core->led = heartbeat->echo_time != peer->last.echo_time ? now : core->led;
     peer->last = *heartbeat;
-    learn_vouched(core, now, heartbeat);
+    learn_declared_dead(core, now, heartbeat);
     compare_files(core, now, peer);
 }
 
@@ -116,40 +117,42 @@ bool peers_reach_more(const struct core *core, uint64_t now) {
 
 /* ---- agreement ---- */
 
-static bool is_other(const struct core *core, const struct peer *peer) {
+static bool is_other_member(const struct core *core, const struct peer *peer) {
     return peer->hash != 0 && peer->hash != core->self && !peer->vouched_dead;
 }
 
 /* Return true if this is so for all other members that are not declared dead. */
-static bool all_others(const struct core *core, uint64_t now,
-                       bool (*is_so)(const struct core *, uint64_t, const struct peer *)) {
+static bool holds_for_all_others(const struct core *core, uint64_t now,
+                                 bool (*is_so)(const struct core *, uint64_t,
+                                               const struct peer *)) {
     bool all = true;
 
     for (int i = 0; all && i < core->peers; i++) {
-        all = !is_other(core, &core->peer[i]) || is_so(core, now, &core->peer[i]);
+        all = !is_other_member(core, &core->peer[i]) || is_so(core, now, &core->peer[i]);
     }
     return all;
 }
 
-static bool founds(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool peer_can_found(const struct core *core, uint64_t now, const struct peer *peer) {
     return core_in_contact(core, now, peer) && peer->last.epoch == 0 &&
            peer->last.proposed == core->pending.digest;
 }
 
 bool peers_can_found(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && all_others(core, now, founds);
+    return core->pending.members != 0 && holds_for_all_others(core, now, peer_can_found);
 }
 
 /* Return true if this member has the same proposal, and was in contact lately. This is also enough
  * for a new node. */
-static bool agrees(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool peer_has_same_proposal(const struct core *core, uint64_t now, const struct peer *peer) {
     return peer->lead.proposed == core->pending.digest &&
            now <= peer->lead.proposed_at + core_add_clock_drift(core->timers.session);
 }
 
 /* Rule 46. */
 bool peers_agree(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && !core->partial && all_others(core, now, agrees);
+    return core->pending.members != 0 && !core->partial &&
+           holds_for_all_others(core, now, peer_has_same_proposal);
 }
 
 /* Return true if a member cannot propose what this node does, because its own file differs from
@@ -188,7 +191,7 @@ bool peers_outvote(const struct core *core, uint64_t now) {
 
 /* Return true if a raise can begin, because all members that lack it are not expected to propose it
  * soon (`gone`). Rule 45. */
-static bool raise_begins(const struct core *core, int have, int gone, int members) {
+static bool raise_can_begin(const struct core *core, int have, int gone, int members) {
     return coordinator_knows_all_members(core) && have + gone >= members && have < members;
 }
 
@@ -214,7 +217,7 @@ bool peers_allow_raise(const struct core *core, uint64_t now) {
     }
     bool most = 2 * have > members;
     return most && (core->persistent.raised == core->pending.digest ||
-                    raise_begins(core, have, gone, members));
+                    raise_can_begin(core, have, gone, members));
 }
 
 /* ---- members that an operator has declared dead ---- */
@@ -239,12 +242,12 @@ uint32_t peers_list_dead(struct core *core, uint64_t now) {
  * contact. Only one content can be promised, except by a new node, because the others can agree on
  * a file without it. So a new node counts only if no other member has promised. @return NULL: there
  * is none. Rule 22. */
-static const struct peer *promiser(const struct core *core, uint64_t now) {
+static const struct peer *find_promising_peer(const struct core *core, uint64_t now) {
     const struct peer *found = NULL;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_other(core, peer) && core_in_contact(core, now, peer) &&
+        if (is_other_member(core, peer) && core_in_contact(core, now, peer) &&
             peer->last.ready > core->committed.epoch && (found == NULL || found->last.epoch == 0)) {
             found = peer;
         }
@@ -254,7 +257,7 @@ static const struct peer *promiser(const struct core *core, uint64_t now) {
 
 uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
     bool open = core->pending.members != 0 && !core->promised;
-    const struct peer *other = open ? promiser(core, now) : NULL;
+    const struct peer *other = open ? find_promising_peer(core, now) : NULL;
 
     return other != NULL && other->last.ready_digest == core->pending.digest ? core->pending.digest
                                                                              : 0;
@@ -263,12 +266,12 @@ uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
 /* Return the digest that another member has promised. Members that this node does not know are
  * reported by others. @return 0: there is none. */
 static uint64_t promised_elsewhere(const struct core *core, uint64_t now) {
-    const struct peer *other = promiser(core, now);
+    const struct peer *other = find_promising_peer(core, now);
 
     for (int i = 0; other == NULL && i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         bool behind = peer->last.epoch != 0 && peer->last.epoch < core->committed.epoch;
-        if (is_other(core, peer) && !behind && core_in_contact(core, now, peer) &&
+        if (is_other_member(core, peer) && !behind && core_in_contact(core, now, peer) &&
             peer->last.ready == 0 && peer->last.ready_digest != 0) {
             other = peer;
         }
@@ -293,7 +296,7 @@ static bool has_not_committed(const struct core *core, uint64_t now, const struc
     return core_in_contact(core, now, peer) && peer->last.epoch_digest != core->pending.digest;
 }
 
-static bool proposes(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool peer_proposes_pending(const struct core *core, uint64_t now, const struct peer *peer) {
     (void)now;
     return peer->last.proposed == core->pending.digest;
 }
@@ -303,6 +306,7 @@ static bool proposes(const struct core *core, uint64_t now, const struct peer *p
  * promised it without being ready. Then this node returns to it later. */
 bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised && !core->overtaken &&
-           promised_elsewhere(core, now) == 0 && all_others(core, now, has_not_committed) &&
-           !all_others(core, now, proposes);
+           promised_elsewhere(core, now) == 0 &&
+           holds_for_all_others(core, now, has_not_committed) &&
+           !holds_for_all_others(core, now, peer_proposes_pending);
 }

@@ -192,7 +192,7 @@ void account_recall_reserve(struct core *core, struct account *account, const st
 /* ---- rate limits: events count even if no member reports them ---- */
 
 /* How long after its last acknowledgement can a member have more than its reserve in use? */
-static uint64_t account_expiry(const struct core *core, const struct counter *counter) {
+static uint64_t account_drain_timeout_ms(const struct core *core, const struct counter *counter) {
     return core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
 }
 
@@ -307,7 +307,7 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
 void account_reduce_to_reserve(const struct core *core, uint64_t now, const struct account *account,
                                const struct peer *peer) {
     struct account_entry *entry = account_entry(core, account, peer);
-    uint64_t until = peer->lead.ended + account_expiry(core, account->counter);
+    uint64_t until = peer->lead.ended + account_drain_timeout_ms(core, account->counter);
 
     entry->lingers = local_window_ms(account->counter) != 0 && now <= until;
     if (!entry->lingers) {
@@ -341,7 +341,7 @@ static bool was_at_base_share(const struct core *core, uint64_t now, const struc
                               const struct peer *peer) {
     if (peer->lead.state == PEER_GONE) { /* its events may still count */
         return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
-               now <= peer->lead.ended + account_expiry(core, counter);
+               now <= peer->lead.ended + account_drain_timeout_ms(core, counter);
     }
     return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !peer->lead.left);
 }
@@ -358,8 +358,8 @@ static int32_t own_unlent_rate_share(const struct account_entry *entry) {
 
 /* Count a member that has reported nothing about this counter, like all others.
  * @return the slots that are not part of `unaccounted` Rule 13. */
-static int32_t count_unreported(const struct core *core, uint64_t now,
-                                const struct counter *counter, struct account_entry *entry) {
+static int32_t account_for_unreported(const struct core *core, uint64_t now,
+                                      const struct counter *counter, struct account_entry *entry) {
     bool base_share = was_at_base_share(core, now, counter, entry->peer);
 
     entry->lingers = base_share && entry->peer->lead.state == PEER_GONE;
@@ -397,7 +397,8 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
             entry->base_share = member_base_share(core, counter, peer->hash, false);
             entry->reserve = member_reserve(core, counter, peer->hash, false);
             entry->peer = coordinator_is_unknown(peer) ? NULL : peer;
-            unaccounted -= entry->peer != NULL ? count_unreported(core, now, counter, entry) : 0;
+            unaccounted -=
+                entry->peer != NULL ? account_for_unreported(core, now, counter, entry) : 0;
             entry->held = core_min(entry->outstanding, account_base_share(core, account, peer));
         }
     }

@@ -25,9 +25,9 @@ struct table {
 
 /* Sort the demands. Equal ones keep their order, but begin with number `first`.
  * @return their number */
-static int sort(struct table *table, uint64_t first,
-                bool (*before)(const struct demand *, const struct demand *),
-                struct demand *sorted[]) {
+static int sort_demands(struct table *table, uint64_t first,
+                        bool (*before)(const struct demand *, const struct demand *),
+                        struct demand *sorted[]) {
     const int count = table->count;
 
     for (int i = 0; i < count; i++) {
@@ -52,7 +52,7 @@ typedef int32_t (*level)(const struct demand *demand);
 
 /* Divide what the levels before have left, by integer max-min fairness. No member could get more
  * unless another one with no more got less. @return the most that one member got. Rule 18. */
-static int32_t fill_level(struct table *table, level asks) {
+static int32_t fill_level_max_min(struct table *table, level asks) {
     struct demand *sorted[CORE_MEMBERS_MAX];
     int32_t each = 0;
     int64_t all = 0;
@@ -65,7 +65,7 @@ static int32_t fill_level(struct table *table, level asks) {
     if (all == 0 || table->left <= 0) {
         return 0;
     }
-    sort(table, 0, asks_less, sorted);
+    sort_demands(table, 0, asks_less, sorted);
     for (int i = 0; i < table->count; i++) {
         int64_t part = table->left / (table->count - i);
         bool full = i > 0 && each < sorted[i - 1]->asks;
@@ -120,14 +120,14 @@ static bool ranks_before(const struct demand *a, const struct demand *b) {
 }
 
 /* Give the odd slots of a level to the members that used one the longest ago. Rule 36.
- * @param each  from fill_level() */
-static void give_odd(const struct account *account, struct table *table, int32_t each) {
+ * @param each  from fill_level_max_min() */
+static void distribute_remainder(const struct account *account, struct table *table, int32_t each) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
     /* Of equal ranks, another one is first each time, but the same for all counters. All that use
      * an odd slot have equal ranks. */
     uint64_t first = account->turn / TURN_PARTS;
-    int count = sort(table, first, ranks_before, sorted);
+    int count = sort_demands(table, first, ranks_before, sorted);
     for (int i = 0; i < count && table->left > 0; i++) {
         if (sorted[i]->asks > each) {
             sorted[i]->target++;
@@ -139,7 +139,7 @@ static void give_odd(const struct account *account, struct table *table, int32_t
 
 /* ---- levels: the target of each member ---- */
 
-static int32_t level_first(const struct demand *demand) {
+static int32_t level_priority(const struct demand *demand) {
     return demand->entry->first;
 }
 
@@ -198,8 +198,8 @@ static struct demand *find_large_message(const struct account *account, struct t
 
 /* Divide the level of priority callers. If the others want slots, leave them a quarter. Of a
  * small limit, that is one slot after three turns without any. Rule 52. */
-static void fill_first(const struct core *core, uint64_t now, struct account *account,
-                       struct table *table) {
+static void fill_priority_level(const struct core *core, uint64_t now, struct account *account,
+                                struct table *table) {
     int64_t first = 0, others = 0, kept = table->cap / FIRST_PARTS;
 
     for (int i = 0; i < table->count; i++) {
@@ -218,7 +218,7 @@ static void fill_first(const struct core *core, uint64_t now, struct account *ac
         large->target = large->entry->first;
         table->left = table->left > large->target ? table->left - large->target : 0;
     }
-    give_odd(account, table, fill_level(table, level_first));
+    distribute_remainder(account, table, fill_level_max_min(table, level_priority));
     for (int i = 0; i < table->count; i++) {
         table->demand[i].first = table->demand[i].target;
     }
@@ -226,8 +226,8 @@ static void fill_first(const struct core *core, uint64_t now, struct account *ac
 
 /* Divide the level of all wants. Slots for priority callers are a part of a member's equal
  * share, and no addition. So divide again without each member that has more of these than such a
- * share. @return as fill_level(). Rules 18, 52. */
-static int32_t fill_wanted(struct table *table) {
+ * share. @return as fill_level_max_min(). Rules 18, 52. */
+static int32_t fill_demand_level(struct table *table) {
     int32_t each = 0;
 
     for (bool again = true; again;) {
@@ -237,7 +237,7 @@ static int32_t fill_wanted(struct table *table) {
             demand->target = demand->ends ? demand->first : 0;
             table->left -= demand->target;
         }
-        each = fill_level(table, level_wanted);
+        each = fill_level_max_min(table, level_wanted);
         again = false;
         for (int i = 0; i < table->count; i++) {
             struct demand *demand = &table->demand[i];
@@ -256,9 +256,9 @@ static void set_targets(const struct core *core, uint64_t now, struct account *a
     bool reported = true;
 
     begin_turn(core, now, account);
-    fill_first(core, now, account, table);
-    int32_t each = fill_wanted(table);
-    give_odd(account, table, each);
+    fill_priority_level(core, now, account, table);
+    int32_t each = fill_demand_level(table);
+    distribute_remainder(account, table, each);
     for (int i = 0; i < table->count; i++) {
         struct demand *demand = &table->demand[i];
         int32_t unwanted = demand->ends ? 0 : core_max(each - demand->asks, 0);
@@ -273,10 +273,10 @@ static void set_targets(const struct core *core, uint64_t now, struct account *a
     /* Near the limit, slots would only move to and fro. Before all have reported, the first idle
      * member would give them all. */
     if (table->left >= HEADROOM_MIN * users && reported) {
-        fill_level(table, level_headroom);
+        fill_level_max_min(table, level_headroom);
     }
-    fill_level(table, level_kept);
-    fill_level(table, level_reserve);
+    fill_level_max_min(table, level_kept);
+    fill_level_max_min(table, level_reserve);
 }
 
 /* ---- what is free ---- */
@@ -299,8 +299,8 @@ static int32_t limit_to_allocate(const struct core *core, const struct account *
 
 /* A raise that is allocated before its commit may be committed elsewhere. So count members with
  * what they have when they learn of that. Rule 45. */
-static int32_t counted(const struct core *core, const struct account *account,
-                       const struct account_entry *entry) {
+static int32_t slots_counted_for_member(const struct core *core, const struct account *account,
+                                        const struct account_entry *entry) {
     return account_raises_early(core, account->counter) ? account_after_raise(core, account, entry)
                                                         : entry->outstanding;
 }
@@ -313,7 +313,9 @@ int64_t account_free_slots(const struct core *core, const struct account *accoun
                    (account->unaccounted > unaccounted ? account->unaccounted : unaccounted);
 
     for (int i = 0; i < core->peers; i++) {
-        left -= account->entry[i].peer != NULL ? counted(core, account, &account->entry[i]) : 0;
+        left -= account->entry[i].peer != NULL
+                    ? slots_counted_for_member(core, account, &account->entry[i])
+                    : 0;
     }
     return left;
 }
@@ -330,13 +332,13 @@ int64_t account_grantable_slots(const struct core *core, const struct account *a
 
 /* Return true if the member certainly has a session. One that was just admitted may not know that
  * yet. */
-static bool takes_part(const struct peer *peer) {
+static bool has_certain_session(const struct peer *peer) {
     return peer->lead.state == PEER_LIVE && peer->lead.reported;
 }
 
 /* Rules 45, 50. */
-static void gather(const struct core *core, const struct account *account, int64_t left,
-                   struct table *table) {
+static void gather_demands(const struct core *core, const struct account *account, int64_t left,
+                           struct table *table) {
     int32_t limit = account->counter->limit.slots;
 
     int64_t lowered = table->lowered = account_lowered_free(core, account);
@@ -347,7 +349,7 @@ static void gather(const struct core *core, const struct account *account, int64
     table->cap = left;
     for (int i = 0; i < core->peers; i++) {
         struct account_entry *entry = &account->entry[i];
-        if (entry->peer == NULL || !takes_part(entry->peer)) {
+        if (entry->peer == NULL || !has_certain_session(entry->peer)) {
             continue;
         }
         int32_t most = entry->pending_cap;
@@ -366,7 +368,7 @@ static void gather(const struct core *core, const struct account *account, int64
         }
         table->demand[table->count++] =
             (struct demand){.entry = entry, .base_share = base_share, .most = most};
-        table->cap += counted(core, account, entry);
+        table->cap += slots_counted_for_member(core, account, entry);
         lowered += entry->held;
     }
     table->cap = lowered < table->cap ? lowered : table->cap;
@@ -374,7 +376,7 @@ static void gather(const struct core *core, const struct account *account, int64
 
 /* Divide only what a reply has left of the limit. Members without a session count against the whole
  * limit, not against this. Otherwise the reserve of a dead host could stop all mail. Rule 20. */
-static void keep_to_lowered(const struct account *account, struct table *table) {
+static void apply_throttle(const struct account *account, struct table *table) {
     int64_t most = account->counter->lowered != 0 ? account->counter->lowered - 1 : INT32_MAX;
 
     table->cap = most < table->cap ? most : table->cap;
@@ -418,7 +420,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        all = all && (peer->lead.state == PEER_NONE || takes_part(peer));
+        all = all && (peer->lead.state == PEER_NONE || has_certain_session(peer));
     }
     /* `unaccounted` can include events of former members. A new account would not know of them. */
     bool forgets = left < 0;
@@ -434,8 +436,8 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
 }
 
 /* Queue a grant. For a larger share, `outstanding` was raised before. */
-static void grant(struct core *core, struct account *account, struct account_entry *entry,
-                  int32_t share) {
+static void queue_grant(struct core *core, struct account *account, struct account_entry *entry,
+                        int32_t share) {
     entry->share = share;
     account_number_grant(core, account, entry);
     entry->resend = 0;
@@ -444,25 +446,25 @@ static void grant(struct core *core, struct account *account, struct account_ent
     core->stats.grants++;
 }
 
-static int32_t spare(const struct demand *demand) {
+static int32_t slots_above_target(const struct demand *demand) {
     return demand->entry->share - demand->target;
 }
 
 static bool spares_more(const struct demand *a, const struct demand *b) {
-    return spare(a) > spare(b);
+    return slots_above_target(a) > slots_above_target(b);
 }
 
 /* Reduce shares by what is missing, first where most can be spared. */
-static void shrink(struct core *core, struct account *account, struct table *table,
-                   int64_t missing) {
+static void shrink_shares(struct core *core, struct account *account, struct table *table,
+                          int64_t missing) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
-    sort(table, 0, spares_more, sorted);
-    for (int i = 0; i < table->count && missing > 0 && spare(sorted[i]) > 0; i++) {
-        int32_t most = spare(sorted[i]);
+    sort_demands(table, 0, spares_more, sorted);
+    for (int i = 0; i < table->count && missing > 0 && slots_above_target(sorted[i]) > 0; i++) {
+        int32_t most = slots_above_target(sorted[i]);
         int32_t less = most < missing ? most : (int32_t)missing;
         sorted[i]->entry->headroom -= less;
-        grant(core, account, sorted[i]->entry, sorted[i]->entry->share - less);
+        queue_grant(core, account, sorted[i]->entry, sorted[i]->entry->share - less);
         missing -= less;
     }
 }
@@ -470,7 +472,7 @@ static void shrink(struct core *core, struct account *account, struct table *tab
 /* If priority callers need slots that are in use, lower every other target by at least one.
  * Then they get the next slot that is released, on whichever member.
  * @return true: they do. Rule 52. */
-static bool ask_all(struct table *table, int64_t left) {
+static bool reclaim_for_priority(struct table *table, int64_t left) {
     int64_t needed = 0;
 
     for (int i = 0; i < table->count; i++) {
@@ -501,10 +503,11 @@ static bool grows_before(const struct demand *a, const struct demand *b) {
 
 /* Raise shares, but only from free slots: for priority callers, then the smallest.
  * `outstanding` rises before the grant is sent. Rules 15, 50. */
-static void grow(struct core *core, struct account *account, struct table *table, int64_t left) {
+static void grow_shares(struct core *core, struct account *account, struct table *table,
+                        int64_t left) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
-    sort(table, 0, grows_before, sorted);
+    sort_demands(table, 0, grows_before, sorted);
     for (int i = 0; i < table->count; i++) {
         struct account_entry *entry = sorted[i]->entry;
         /* If more is out than there is, some of `outstanding` may have drained already. No share
@@ -519,7 +522,7 @@ static void grow(struct core *core, struct account *account, struct table *table
                 left -= next - entry->outstanding;
                 entry->outstanding = (int32_t)next;
             }
-            grant(core, account, entry, (int32_t)next);
+            queue_grant(core, account, entry, (int32_t)next);
         }
     }
 }
@@ -543,7 +546,7 @@ static void count_over_allocated(struct core *core, struct account *account, int
 }
 
 /* Note how long a member takes to return slots. */
-static void note_drain(struct account *account, uint64_t now, struct account_entry *entry) {
+static void note_drain_time(struct account *account, uint64_t now, struct account_entry *entry) {
     if (entry->outstanding <= entry->share) {
         entry->draining = 0;
     } else if (entry->draining == 0) {
@@ -554,8 +557,8 @@ static void note_drain(struct account *account, uint64_t now, struct account_ent
 }
 
 /* Grant shares again that members have, but must store. Rules 43, 45, 47. */
-static void grant_again(struct core *core, struct account *account, const struct table *table,
-                        int64_t left) {
+static void regrant_unstored_shares(struct core *core, struct account *account,
+                                    const struct table *table, int64_t left) {
     bool rate = local_window_ms(account->counter) != 0;
     /* Other members can have what a commit would give to a member without a record: if a higher
      * limit is allocated before its commit, if the parts of a rate limit change, or if too many of
@@ -572,7 +575,7 @@ static void grant_again(struct core *core, struct account *account, const struct
         if ((all && entry->grant <= lead->grant_proposed) ||
             entry->grant_limit != account->grant_limit ||
             (less && entry->confirmed && lead->proposed == 0)) {
-            grant(core, account, entry, entry->share);
+            queue_grant(core, account, entry, entry->share);
         }
     }
 }
@@ -585,23 +588,25 @@ void account_allocate(struct core *core, uint64_t now, struct account *account) 
                             account->grant_limit != 0 && account_free_slots(core, account) >= 0);
     int64_t left = account_free_slots(core, account), room = account_grantable_slots(core, account);
     count_over_allocated(core, account, left);
-    gather(core, account, left, &table);
+    gather_demands(core, account, left, &table);
     account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
-    keep_to_lowered(account, &table);
+    apply_throttle(account, &table);
     set_targets(core, now, account, &table);
     if (return_to_base_shares(core, now, account, &table)) {
         return;
     }
-    bool all = ask_all(&table, table.lowered < room ? table.lowered : room) || table.recalls;
+    bool all =
+        reclaim_for_priority(&table, table.lowered < room ? table.lowered : room) || table.recalls;
     int64_t needed = 0, coming = left, lowered = table.lowered; /* free, or draining */
     for (int i = 0; i < table.count; i++) {
         struct account_entry *entry = table.demand[i].entry;
         needed += core_max(table.demand[i].target - entry->share, 0);
         coming += core_max(entry->outstanding - entry->share, 0);
         lowered += core_max(entry->held - entry->share, 0);
-        note_drain(account, now, entry);
+        note_drain_time(account, now, entry);
     }
-    shrink(core, account, &table, all ? INT64_MAX : needed - (lowered < coming ? lowered : coming));
-    grow(core, account, &table, room);
-    grant_again(core, account, &table, left);
+    shrink_shares(core, account, &table,
+                  all ? INT64_MAX : needed - (lowered < coming ? lowered : coming));
+    grow_shares(core, account, &table, room);
+    regrant_unstored_shares(core, account, &table, left);
 }

@@ -49,8 +49,8 @@ static void fill_grants(struct core *core, uint64_t now, const struct peer *peer
 }
 
 /* Rule 39. */
-static bool fill_part(struct core *core, uint64_t now, struct peer *peer, struct core_part *part,
-                      uint32_t *used) {
+static bool fill_member_part(struct core *core, uint64_t now, struct peer *peer,
+                             struct core_part *part, uint32_t *used) {
     uint32_t before = *used;
 
     if (peer->lead.held_back && !peer->lead.admit) {
@@ -90,15 +90,15 @@ static bool fill_part(struct core *core, uint64_t now, struct peer *peer, struct
 
 /* If the message is full, the next one begins with the next member. Otherwise members whose shares
  * change all the time could keep the last ones from getting any grant. Rule 15. */
-static void fill_parts(struct core *core, uint64_t now) {
+static void fill_member_parts(struct core *core, uint64_t now) {
     uint32_t used = 0;
     int first = core->part_first;
 
     for (int i = 0; i < core->peers; i++) {
         int at = (first + i) % core->peers;
         bool room = used < 2 * core->keys;
-        bool filled =
-            fill_part(core, now, &core->peer[at], &core->part[core->allocation.parts], &used);
+        bool filled = fill_member_part(core, now, &core->peer[at],
+                                       &core->part[core->allocation.parts], &used);
         core->allocation.parts += filled ? 1 : 0;
         if (room && used == 2 * core->keys) {
             core->part_first = at + 1;
@@ -199,7 +199,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
 
 /* Return the members that hold only their reserves, while shares can be parts of a higher limit.
  * Rule 48. */
-static uint64_t name_gone(struct core *core, uint64_t now) {
+static uint64_t gone_members_mask(struct core *core, uint64_t now) {
     uint64_t gone = 0, expiry = core_drain_timeout_ms(core);
     bool raised = core->raised_at != 0 && now <= core->raised_at + expiry && !core->minority;
 
@@ -226,7 +226,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
                                                 .since = core->since,
                                                 .epoch = core->committed.epoch,
                                                 .epoch_digest = core->committed.digest,
-                                                .gone = name_gone(core, now),
+                                                .gone = gone_members_mask(core, now),
                                                 .served = notes_served(core),
                                                 .minority = core->minority,
                                                 .starts_known = !core->minority &&
@@ -239,7 +239,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
     }
     offline_publish(core, now);
     check_accounts(core, now);
-    fill_parts(core, now);
+    fill_member_parts(core, now);
     core->publish_next = next_send_time(core, core->publish_next, now);
     if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
                                                      .allocation = &core->allocation})) {

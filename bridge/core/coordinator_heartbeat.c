@@ -6,7 +6,8 @@
 
 /* Return true if the sender has received a recent message of this leadership. Older heartbeats may
  * report slots that others have by now. Rule 14. */
-static bool fresh(const struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
+static bool echo_is_fresh(const struct core *core, uint64_t now,
+                          const struct core_heartbeat *heartbeat) {
     return core_compare_terms(&heartbeat->echo_term, &core->term) == 0 &&
            heartbeat->echo_time <= now && now - heartbeat->echo_time <= core->timers.fresh;
 }
@@ -44,8 +45,8 @@ static void learn_record(struct core *core, struct account_entry *entry, const s
 /* Return the least slots that a member counts with after its report. Without a proposal, its
  * reserve can be lent. But a proposal can be withdrawn, and then the member has back what it had
  * lowered. Only a promise makes this less. Rule 21. */
-static int32_t least(const struct core *core, const struct core_heartbeat *heartbeat,
-                     const struct account *account, const struct peer *peer) {
+static int32_t min_outstanding(const struct core *core, const struct core_heartbeat *heartbeat,
+                               const struct account *account, const struct peer *peer) {
     const struct account_entry *entry = account_entry(core, account, peer);
 
     if (heartbeat->proposed == 0) {
@@ -85,7 +86,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
             } else if (held > entry->pending_cap) {
                 entry->pending_cap = INT32_MAX;
             }
-            int32_t floor = least(core, heartbeat, account, peer);
+            int32_t floor = min_outstanding(core, heartbeat, account, peer);
             if (account_predates_segment(now, counter, peer)) {
                 floor = entry->outstanding; /* all of it can be in use */
             }
@@ -163,7 +164,7 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
                                   : entry->reserve;
     int32_t has = record != NULL ? held : valid ? account_base_share(core, account, peer) : 0;
 
-    int32_t floor = valid ? least(core, heartbeat, account, peer) : entry->reserve;
+    int32_t floor = valid ? min_outstanding(core, heartbeat, account, peer) : entry->reserve;
     bool behind = valid && heartbeat->epoch != core->committed.epoch;
     if (behind && floor < entry->base_share) {
         floor = entry->base_share; /* it has promised this configuration, and goes to its base share
@@ -199,8 +200,9 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
 }
 
 /* Count what a member holds of all contended counters, and of those that it reports. */
-static void count_all(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                      const struct peer *peer, bool new_boot) {
+static void count_held_in_all_accounts(struct core *core, uint64_t now,
+                                       const struct core_heartbeat *heartbeat,
+                                       const struct peer *peer, bool new_boot) {
     for (uint32_t i = 0; i < core->accounts; i++) {
         core->account[i].joins = NULL;
     }
@@ -214,8 +216,8 @@ static void count_all(struct core *core, uint64_t now, const struct core_heartbe
 
 /* Return the part of its reserve that the member has in its session. Others may have the rest.
  * Rule 39. */
-static int32_t own_part(const struct core_heartbeat *heartbeat, const struct account *account,
-                        const struct account_entry *entry) {
+static int32_t unlent_reserve(const struct core_heartbeat *heartbeat, const struct account *account,
+                              const struct account_entry *entry) {
     int32_t held = account->joins != NULL ? reported_part(account) : entry->base_share;
 
     if (heartbeat->join != CORE_JOIN_VALID) {
@@ -226,8 +228,9 @@ static int32_t own_part(const struct core_heartbeat *heartbeat, const struct acc
 
 /* Return the most that an admission gives of a lower grant limit: the new base share, if that is
  * free. In a session, the member keeps what it has, unless too much is out. Rule 50. */
-static int32_t lowered_part(const struct core *core, const struct account *account,
-                            const struct peer *peer) {
+static int32_t admission_share_under_lower_limit(const struct core *core,
+                                                 const struct account *account,
+                                                 const struct peer *peer) {
     int32_t held = account_entry(core, account, peer)->held,
             base_share = account_base_share(core, account, peer);
     int32_t own = peer->lead.reported ? core_min(held, base_share) : 0;
@@ -270,12 +273,13 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
              * drained and was granted again. So count it, but do not grant it. In a session, the
              * member keeps what it has of its reserve. */
             int64_t less = entry->outstanding + left;
-            int32_t own = own_part(heartbeat, &core->account[i], entry);
+            int32_t own = unlent_reserve(heartbeat, &core->account[i], entry);
             less = less > own ? less : own;
             entry->share = less < entry->outstanding ? (int32_t)less : entry->outstanding;
         }
         if (account_has_lower_grant_limit(&core->account[i])) {
-            entry->share = core_min(entry->share, lowered_part(core, &core->account[i], peer));
+            entry->share = core_min(
+                entry->share, admission_share_under_lower_limit(core, &core->account[i], peer));
         }
         if (core->account[i].counter->lowered != 0) {
             /* Its base share is a part of the whole limit, and others may have all that is left.
@@ -325,7 +329,7 @@ static void learn_gone(struct core *core, const struct core_heartbeat *heartbeat
 }
 
 /* Return true if a member in a session can still report this one as gone. Rule 48. */
-static bool passes_for_gone(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool may_be_reported_gone(const struct core *core, uint64_t now, const struct peer *peer) {
     uint64_t named = peer->lead.named;
     bool recent = named != 0 && now <= named + core_add_clock_drift(core->timers.session);
 
@@ -344,7 +348,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
     enum peer_state was = peer->lead.state;
 
     learn_gone(core, heartbeat);
-    count_all(core, now, heartbeat, peer, new_boot);
+    count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
     offline_on_join(core, now, heartbeat);
     peer->lead.joined = peer->lead.joined != CORE_JOIN_NO ? peer->lead.joined : heartbeat->join;
     if (coordinator_is_unknown(peer)) {
@@ -372,7 +376,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
         refuse_join(core, heartbeat, 13, "not all members are known since the take-over");
         return;
     }
-    if (passes_for_gone(core, now, peer)) {
+    if (may_be_reported_gone(core, now, peer)) {
         peer->lead.last_ack = now; /* so it is not named any more */
         refuse_join(core, heartbeat, 48, "a member can still report it as gone");
         return;
@@ -391,7 +395,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
 /* Return true if a new node could take the committed configuration for the newest one. What this
  * node has promised may be committed elsewhere, after an operator declared that new node's name
  * dead. So it gets no answer. Rule 25. */
-static bool is_behind(const struct core *core, const struct peer *peer) {
+static bool committed_may_be_outdated(const struct core *core, const struct peer *peer) {
     bool bound = core->promised || core->promising;
     return peer->lead.is_new && bound && core->committed.epoch != 0 &&
            peer->lead.proposed != core->pending.digest;
@@ -424,7 +428,7 @@ static void note_config(struct core *core, uint64_t now, const struct core_heart
         core->refusal = (struct core_refusal){"proposal", "its file is not that of the coordinator",
                                               heartbeat->from, 22};
     }
-    if (differs && !is_behind(core, peer)) {
+    if (differs && !committed_may_be_outdated(core, peer)) {
         peer->lead.hello = heartbeat->sequence;
     }
 }
@@ -440,13 +444,13 @@ static bool same_config(const struct core *core, const struct core_heartbeat *he
 /* A member without the committed configuration cannot be admitted. But a new node holds nothing,
  * and another one at most its reserve after that time. So it is known, and does not delay later
  * commits. */
-static void note_stranger(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                          struct peer *peer) {
+static void note_config_mismatch(struct core *core, uint64_t now,
+                                 const struct core_heartbeat *heartbeat, struct peer *peer) {
     const struct core_heartbeat nothing = {.join = CORE_JOIN_EXPIRED};
 
     if (peer->lead.state == PEER_UNKNOWN_GONE ||
         (peer->lead.state == PEER_UNKNOWN && heartbeat->epoch == 0)) {
-        count_all(core, now, &nothing, peer, false);
+        count_held_in_all_accounts(core, now, &nothing, peer, false);
         peer->lead.state = PEER_GONE;
         accounts_shrink_unaccounted(core, now);
     }
@@ -466,7 +470,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     struct peer *peer = &core->peer[at];
     bool known = peer->lead.boot != 0, same_boot = peer->lead.boot == heartbeat->boot;
     if ((known && same_boot && heartbeat->sequence <= peer->lead.sequence) ||
-        !fresh(core, now, heartbeat)) {
+        !echo_is_fresh(core, now, heartbeat)) {
         refuse_join(core, heartbeat, 14, "its heartbeat is old, or it does not receive deals");
         return;
     }
@@ -478,7 +482,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         return;
     }
     if (!same_config(core, heartbeat)) {
-        note_stranger(core, now, heartbeat, peer);
+        note_config_mismatch(core, now, heartbeat, peer);
         refuse_join(core, heartbeat, 25, "it has committed another configuration");
         return;
     }

@@ -9,20 +9,20 @@ struct counter *local_counter_find(const struct core *core, uint32_t key) {
 
 /* ---- base shares ---- */
 
-static const struct division *parts_of(const struct core *core, const struct counter *counter) {
+static const struct division *division_of(const struct core *core, const struct counter *counter) {
     return local_window_ms(counter) != 0 ? &core->rates : &core->slots;
 }
 
 int32_t member_base_share(const struct core *core, const struct counter *counter, uint64_t member,
                           bool pending) {
-    const struct division *parts = parts_of(core, counter);
+    const struct division *parts = division_of(core, counter);
     return base_share_of(pending ? &parts->pending : &parts->committed, member, counter->hash,
                          pending ? counter->pending.slots : counter->limit.slots);
 }
 
 int32_t member_reserve(const struct core *core, const struct counter *counter, uint64_t member,
                        bool pending) {
-    const struct division *parts = parts_of(core, counter);
+    const struct division *parts = division_of(core, counter);
     return base_reserve_of(pending ? &parts->pending : &parts->committed, member,
                            pending ? counter->pending.slots : counter->limit.slots);
 }
@@ -53,14 +53,14 @@ int32_t local_in_use(const struct core *core, uint64_t now, const struct counter
 bool local_limit_changes(const struct core *core, const struct counter *counter) {
     bool enforced = counter->limit.observed != counter->pending.observed;
     return core->pending.epoch != 0 &&
-           (parts_of(core, counter)->change || enforced ||
+           (division_of(core, counter)->change || enforced ||
             counter->limit.window_ms != counter->pending.window_ms ||
             (counter->limit.slots != counter->pending.slots && !local_limit_rises(core, counter)));
 }
 
 /* Rule 23. */
 bool local_limit_rises(const struct core *core, const struct counter *counter) {
-    const struct share_holders *members = &parts_of(core, counter)->committed;
+    const struct share_holders *members = &division_of(core, counter)->committed;
     return core->pending.epoch != 0 &&
            raise_keeps_shares(members, counter->limit.slots, counter->pending.slots);
 }
@@ -79,12 +79,12 @@ bool local_rate_keeps_shares(const struct core *core, const struct counter *coun
            local_limit_changes(core, counter);
 }
 
-static bool has_absent(const struct core *core) {
+static bool has_absent_members(const struct core *core) {
     return core->slots.present.count < core->slots.pending.count;
 }
 
 bool local_lowers_without_absent(const struct core *core, const struct counter *counter) {
-    return has_absent(core) && !core->slots.change &&
+    return has_absent_members(core) && !core->slots.change &&
            counter->pending.slots < counter->limit.slots && local_window_ms(counter) == 0 &&
            !counter->limit.observed && !counter->pending.observed;
 }
@@ -96,7 +96,7 @@ uint32_t local_window_ms(const struct counter *counter) {
 
 /* Rule 46. */
 void local_compute_base_shares(struct core *core, struct counter *counter) {
-    const struct division *parts = parts_of(core, counter);
+    const struct division *parts = division_of(core, counter);
     const struct share_holders *next =
         local_limit_changes(core, counter) ? &parts->present : &parts->pending;
 
@@ -111,8 +111,8 @@ void local_compute_base_shares(struct core *core, struct counter *counter) {
 /* Return what the node can take without a session: the part of its reserve that is not lent. It
  * regains the rest when no other node can have it any more. After a boot, all of it may be lent.
  * Rule 38. */
-static int32_t own_part(const struct core *core, uint64_t now, const struct counter *counter,
-                        int32_t share) {
+static int32_t sessionless_share(const struct core *core, uint64_t now,
+                                 const struct counter *counter, int32_t share) {
     uint64_t end = core->persistent.session_end;
     bool fresh = end == 0;
     uint64_t regain = core_regain_ms(&core->timers) + local_window_ms(counter);
@@ -124,15 +124,16 @@ static int32_t own_part(const struct core *core, uint64_t now, const struct coun
 }
 
 /* Return the cap as protocol.md defines it, for this share and its grant. Rules 21, 50. */
-static int32_t cap_with(const struct core *core, uint64_t now, const struct counter *counter,
-                        int32_t share, uint64_t grant) {
+static int32_t cap_for_share(const struct core *core, uint64_t now, const struct counter *counter,
+                             int32_t share, uint64_t grant) {
     bool valid = core_in_session(core, now);
-    int32_t cap = valid ? share : own_part(core, now, counter, share);
+    int32_t cap = valid ? share : sessionless_share(core, now, counter, share);
 
     /* A pending limit that is only observed lowers nothing. */
     if (local_limit_changes(core, counter) && pending_refuses(core, counter)) {
         int32_t grant_limit = grant_limit_of(grant);
-        bool part = grant_limit != 0 && grant_limit == counter->pending.slots && has_absent(core);
+        bool part =
+            grant_limit != 0 && grant_limit == counter->pending.slots && has_absent_members(core);
         int32_t most = part ? grant_limit : counter->pending_base_share;
         cap = core_min(cap, valid ? most : counter->pending_reserve);
     }
@@ -140,7 +141,7 @@ static int32_t cap_with(const struct core *core, uint64_t now, const struct coun
 }
 
 int32_t local_cap(const struct core *core, uint64_t now, const struct counter *counter) {
-    return cap_with(core, now, counter, counter->share, local_last_grant(core, counter));
+    return cap_for_share(core, now, counter, counter->share, local_last_grant(core, counter));
 }
 
 int32_t local_usable(const struct core *core, uint64_t now, const struct counter *counter) {
@@ -164,8 +165,8 @@ int32_t local_held(const struct core *core, uint64_t now, const struct counter *
     int32_t held = local_cap(core, now, counter);
 
     if (counter->applying) {
-        held =
-            core_max(held, cap_with(core, now, counter, counter->next_share, counter->next_grant));
+        held = core_max(
+            held, cap_for_share(core, now, counter, counter->next_share, counter->next_grant));
     }
     return core_max(held, local_in_use(core, now, counter));
 }
@@ -257,7 +258,7 @@ void local_abandon_unconfirmed(struct core *core, uint64_t now) {
 }
 
 /* Above its share, another node may wait for each slot. So read the counter soon. */
-static void expect_drain(struct core *core, uint64_t now, const struct counter *counter) {
+static void schedule_drain_reading(struct core *core, uint64_t now, const struct counter *counter) {
     uint64_t pause = DRAIN_READ_MS + local_window_ms(counter) / DRAIN_READS;
 
     if (local_in_use(core, now, counter) > local_cap(core, now, counter) &&
@@ -359,7 +360,7 @@ bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
         counter->last.in_use > cap && counter->in_use < counter->last.in_use && counter->watch != 0;
     bool read = counter->unread && counter->contended;
     counter->unread = false;
-    expect_drain(core, now, counter);
+    schedule_drain_reading(core, now, counter);
     if (!hungry && !drained && !read && !local_wants_less(core, now, counter)) {
         return false;
     }
@@ -380,7 +381,7 @@ bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
     counter->share = counter->next_share;
     counter->grant = grant;
     set_in_use(counter, in_use);
-    expect_drain(core, now, counter);
+    schedule_drain_reading(core, now, counter);
     local_update_watched(core, now, counter);
     heartbeat_soon(core, now);
     return true;

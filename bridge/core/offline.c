@@ -11,7 +11,7 @@
  * members outside it still confirm it. */
 #include "bridge/core/internal.h"
 
-static bool is_named(uint64_t members, const struct peer *peer) {
+static bool is_in_member_set(uint64_t members, const struct peer *peer) {
     return (members & peer->bit) != 0;
 }
 
@@ -32,7 +32,7 @@ void offline_forget(struct core *core) {
 
 /* Rule 56. */
 void offline_on_message_from(struct core *core, const struct peer *peer) {
-    if (is_named(core->offline.members, peer)) {
+    if (is_in_member_set(core->offline.members, peer)) {
         offline_forget(core);
     }
 }
@@ -41,7 +41,8 @@ void offline_on_message_from(struct core *core, const struct peer *peer) {
 static bool silent_since(const struct core *core, uint64_t members, uint64_t since) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (is_named(members, peer) && (peer->hash == core->self || peer->received >= since)) {
+        if (is_in_member_set(members, peer) &&
+            (peer->hash == core->self || peer->received >= since)) {
             return false;
         }
     }
@@ -107,7 +108,7 @@ bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_hea
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *other = &core->peer[i];
-        if (is_named(note->members, other)) {
+        if (is_in_member_set(note->members, other)) {
             named++;
         } else if (other->committed && other->lead.confirms != note->id) {
             return false;
@@ -136,7 +137,7 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
 }
 
 bool offline_covers(const struct core *core, const struct peer *peer) {
-    return core->inherited.complete && is_named(core->inherited.members, peer) &&
+    return core->inherited.complete && is_in_member_set(core->inherited.members, peer) &&
            peer->lead.joined == CORE_JOIN_NO;
 }
 
@@ -155,8 +156,9 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct accoun
         const struct peer *peer = &core->peer[i];
         if (peer->holds && offline_covers(core, peer)) {
             some = true;
-            bound += is_named(core->inherited.at_base_share, peer) ? account->entry[i].base_share
-                                                                   : account->entry[i].reserve;
+            bound += is_in_member_set(core->inherited.at_base_share, peer)
+                         ? account->entry[i].base_share
+                         : account->entry[i].reserve;
         }
     }
     return some && account->offline != 0 ? account->offline - 1 : bound;
@@ -208,7 +210,7 @@ void offline_publish(struct core *core, uint64_t now) {
         if (peer->holds) {
             const bool covered = offline_covers(core, peer);
             const bool base_share =
-                covered ? is_named(core->inherited.at_base_share, peer)
+                covered ? is_in_member_set(core->inherited.at_base_share, peer)
                         : coordinator_is_unknown(peer) || (!lead->left && lead->ended != 0);
             const int64_t since =
                 covered ? core->inherited.since : (int64_t)core_later(lead->ended, core->since);
@@ -222,7 +224,7 @@ void offline_publish(struct core *core, uint64_t now) {
     } else if (note.members != core->published.members) {
         bool same = note.members == core->inherited.members;
         for (int i = 0; i < core->peers; i++) {
-            same = same && (!is_named(note.members, &core->peer[i]) ||
+            same = same && (!is_in_member_set(note.members, &core->peer[i]) ||
                             offline_covers(core, &core->peer[i]));
         }
         note.id = same ? core->inherited.id : 1 + core_random(core, UINT64_MAX);
@@ -237,7 +239,7 @@ uint32_t offline_held(const struct core *core, const struct account *account) {
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && is_named(core->published.members, peer)) {
+        if (peer->holds && is_in_member_set(core->published.members, peer)) {
             held += account->entry[i].outstanding;
             unknown = unknown || account->entry[i].peer == NULL || offline_covers(core, peer);
         }

@@ -45,7 +45,7 @@ void quarantine_ages(const struct core *core, uint64_t now, struct core_quaranti
 }
 
 /* @return true: it is older by more than the delay of messages explains */
-static bool make_older(const struct core *core, uint64_t now, int64_t *since, uint64_t age) {
+static bool raise_age(const struct core *core, uint64_t now, int64_t *since, uint64_t age) {
     const uint64_t known = age_of(now, *since);
 
     age = core_earlier(age, for_ever);
@@ -57,8 +57,8 @@ static bool make_older(const struct core *core, uint64_t now, int64_t *since, ui
 void quarantine_learn(struct core *core, uint64_t now, const struct core_quarantine_age *ages) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         struct quarantine *part = &core->quarantine[i];
-        const bool changed = make_older(core, now, &part->changed, ages[i].changed);
-        const bool uncounted = make_older(core, now, &part->uncounted, ages[i].uncounted);
+        const bool changed = raise_age(core, now, &part->changed, ages[i].changed);
+        const bool uncounted = raise_age(core, now, &part->uncounted, ages[i].uncounted);
         core->notes_dirty = core->notes_dirty || changed || uncounted;
     }
 }
