@@ -89,13 +89,13 @@ static const struct command command = {
              "  78  the configuration has errors, and no good one is stored: correct it",
 };
 
-static int refuse(const char *option, const char *words, const char *value) {
+static int refuse_option(const char *option, const char *words, const char *value) {
     (void)fprintf(stderr, "slotshare-bridge: --%s is %s, not '%s'\n", option, words, value);
     return EXIT_USAGE;
 }
 
 /* @return -1: continue; otherwise the exit status. */
-static int parse(int argc, char **argv, struct arguments *out) {
+static int parse_arguments(int argc, char **argv, struct arguments *out) {
     const int status = command_parse(&command, argc, argv, out, NULL);
     struct log *log = &out->log;
     if (status >= 0) {
@@ -112,12 +112,12 @@ static int parse(int argc, char **argv, struct arguments *out) {
     out->options.config = text_full_path(out->options.config);
     log->fixed_level = out->level != NULL;
     if (log->fixed_level && !log_level_parse(out->level, &log->level)) {
-        return refuse("log-level", "error, warning, notice, info or debug", out->level);
+        return refuse_option("log-level", "error, warning, notice, info or debug", out->level);
     }
     log->fixed_sink = out->sink != NULL;
     log->to_syslog = log->fixed_sink && strcmp(out->sink, "syslog") == 0;
     if (log->fixed_sink && !log->to_syslog && strcmp(out->sink, "stderr") != 0) {
-        return refuse("log", "stderr or syslog", out->sink);
+        return refuse_option("log", "stderr or syslog", out->sink);
     }
     return -1;
 }
@@ -166,7 +166,7 @@ int main(int argc, char **argv) {
         (void)fprintf(stderr, "slotshare-bridge: cannot block signals: %s\n", strerror(errno));
         return EXIT_START;
     }
-    int status = parse(argc, argv, &arguments);
+    int status = parse_arguments(argc, argv, &arguments);
     if (status >= 0) {
         return status;
     }

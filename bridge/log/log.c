@@ -58,14 +58,14 @@ __attribute__((format(printf, 2, 3))) static void append(struct line *line, cons
     line->length += (size_t)length < room ? (size_t)length : room - 1;
 }
 
-static bool is_plain(unsigned char c) {
+static bool needs_no_quoting(unsigned char c) {
     return c > ' ' && c < 0x7f && c != '"' && c != '\\' && c != '=';
 }
 
 static void append_value(struct line *line, const char *value) {
     bool plain = *value != '\0';
     for (const char *c = value; *c != '\0'; c++) {
-        plain = plain && is_plain((unsigned char)*c);
+        plain = plain && needs_no_quoting((unsigned char)*c);
     }
     if (plain) {
         append(line, "%s", value);
@@ -85,7 +85,7 @@ static void append_value(struct line *line, const char *value) {
     append(line, "\"");
 }
 
-static bool is_kept(const struct log *log, enum log_level level, const char *event) {
+static bool is_kept_in_ring(const struct log *log, enum log_level level, const char *event) {
     return log->events != NULL && (level <= LOG_LEVEL_INFO || strcmp(event, grant_event) == 0);
 }
 
@@ -125,7 +125,7 @@ static void append_pair(struct line *line, const char *key, const char *value) {
     }
 }
 
-static void begin(struct line *line) {
+static void begin_line(struct line *line) {
     const struct log *log = line->log;
     const bool limited =
         log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG;
@@ -172,8 +172,8 @@ static void write_line(struct line *line) {
     }
 }
 
-static void end(struct line *line) {
-    if (is_kept(line->log, line->level, line->event)) {
+static void end_line(struct line *line) {
+    if (is_kept_in_ring(line->log, line->level, line->event)) {
         const size_t from = line->length > line->head ? line->head + 1 : line->head;
         event_ring_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
                        level_name[line->level], line->event, line->text + from,
@@ -185,17 +185,17 @@ static void end(struct line *line) {
 }
 
 void log_event(const struct log *log, enum log_level level, const char *event, ...) {
-    if (log == NULL || (level > log->level && !is_kept(log, level, event))) {
+    if (log == NULL || (level > log->level && !is_kept_in_ring(log, level, event))) {
         return;
     }
     struct line line = {.log = log, .level = level, .event = event};
     va_list pairs;
-    begin(&line);
+    begin_line(&line);
     va_start(pairs, event);
     for (const char *key = va_arg(pairs, const char *); key != NULL;
          key = va_arg(pairs, const char *)) {
         append_pair(&line, key, va_arg(pairs, const char *));
     }
     va_end(pairs);
-    end(&line);
+    end_line(&line);
 }

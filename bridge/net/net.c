@@ -52,7 +52,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
 }
 
 /* Return a number that changes when one of the files in use does. */
-static uint64_t sum_changes(const struct net *net) {
+static uint64_t certificate_files_stamp(const struct net *net) {
     uint64_t sum = 0;
     for (size_t i = 0; i < TLS_FILES; i++) {
         struct stat info = {0}; /* a file that is missing counts as zeros */
@@ -64,10 +64,10 @@ static uint64_t sum_changes(const struct net *net) {
 }
 
 /* Load the certificates again, and log the result. */
-static enum net_renewal renew(struct net *net, const char *const path[TLS_FILES], char *error,
-                              size_t error_size) {
+static enum net_renewal reload_certificates(struct net *net, const char *const path[TLS_FILES],
+                                            char *error, size_t error_size) {
     const enum net_renewal result = net_load_certificates(net, path, error, error_size);
-    net->watch.known = net->watch.seen = sum_changes(net);
+    net->watch.known = net->watch.seen = certificate_files_stamp(net);
     if (result == NET_RENEWAL_NEW) {
         log_event(net->log, LOG_LEVEL_INFO, "certificates_renewed", "certificate",
                   net->files.path[0], "note", "new connections use them; open ones keep theirs",
@@ -97,7 +97,7 @@ enum net_renewal net_renew(struct net *net, const struct conf *conf, char *error
         net->own = (struct net_own){.changed = true};
         (void)snprintf(net->own.url, sizeof net->own.url, "%s", url);
     }
-    return net_has_tls(net) ? renew(net, path, error, error_size) : NET_RENEWAL_NONE;
+    return net_has_tls(net) ? reload_certificates(net, path, error, error_size) : NET_RENEWAL_NONE;
 }
 
 /* Replacing the three files is not atomic, so wait until two checks find the same state. */
@@ -108,11 +108,11 @@ void net_watch_certificates(struct net *net, uint64_t now_ms) {
         return;
     }
     watch->next_ms = now_ms + WATCH_MS;
-    const uint64_t state = sum_changes(net);
+    const uint64_t state = certificate_files_stamp(net);
     const bool settled = state == watch->seen;
     watch->seen = state;
     if (state != watch->known && settled) {
-        (void)renew(net, (const char *const *)net->files.path, error, sizeof error);
+        (void)reload_certificates(net, (const char *const *)net->files.path, error, sizeof error);
     }
 }
 

@@ -29,7 +29,7 @@ struct net_probe {
     struct net_probe_result result;  /* the owner reads it when the state is FINISHED */
 };
 
-static void destroy(struct net_probe *probe) {
+static void destroy_probe(struct net_probe *probe) {
     mbedtls_ssl_free(&probe->session);
     mbedtls_net_free(&probe->socket);
     tls_side_close(probe->side);
@@ -39,7 +39,7 @@ static void destroy(struct net_probe *probe) {
     free(probe);
 }
 
-static bool fail(struct net_probe *probe, const char *reason) {
+static bool fail_probe(struct net_probe *probe, const char *reason) {
     if (probe->result.reason[0] == '\0') {
         (void)snprintf(probe->result.reason, sizeof probe->result.reason, "%s", reason);
     }
@@ -49,22 +49,23 @@ static bool fail(struct net_probe *probe, const char *reason) {
 static bool fail_socket(struct net_probe *probe, int error) {
     switch (error) {
     case ECONNREFUSED:
-        return fail(probe, "connection refused: no bridge runs there");
+        return fail_probe(probe, "connection refused: no bridge runs there");
     case EAGAIN:
     case EINPROGRESS:
     case ETIMEDOUT:
-        return fail(probe, "no answer: host down, packets filtered, or not a bridge");
+        return fail_probe(probe, "no answer: host down, packets filtered, or not a bridge");
     case EINTR:
-        return fail(probe, "no answer before this bridge was paused");
+        return fail_probe(probe, "no answer before this bridge was paused");
     case EHOSTUNREACH:
     case ENETUNREACH:
-        return fail(probe, "no route to its host");
+        return fail_probe(probe, "no route to its host");
     case ECONNRESET:
     case EPIPE:
-        return fail(probe, "connection ended by the other side: it may not accept our certificate, "
-                           "or not be a bridge");
+        return fail_probe(probe,
+                          "connection ended by the other side: it may not accept our certificate, "
+                          "or not be a bridge");
     default:
-        return fail(probe, strerror(error));
+        return fail_probe(probe, strerror(error));
     }
 }
 
@@ -110,14 +111,14 @@ static bool dial(struct net_probe *probe, const struct addrinfo *to) {
            fail_socket(probe, errno);
 }
 
-static bool shake_hands(struct net_probe *probe) {
+static bool tls_handshake(struct net_probe *probe) {
     const int code = probe->side != NULL ? mbedtls_ssl_handshake(&probe->session) : 0;
     return code == 0 || fail_transfer(probe, code);
 }
 
 /* Greet as a subscriber. The member is reached when its greeting arrives, because a publisher sends
  * it only after both certificates were accepted. */
-static bool greet(struct net_probe *probe) {
+static bool send_greeting(struct net_probe *probe) {
     uint8_t header[CONNECTION_HEADER];
     const bool tls = probe->side != NULL;
     int done = tls ? mbedtls_ssl_write(&probe->session, connection_subscriber, sizeof header)
@@ -130,7 +131,7 @@ static bool greet(struct net_probe *probe) {
         return fail_transfer(probe, done);
     }
     return (done == sizeof header && memcmp(header, connection_publisher, sizeof header) == 0) ||
-           fail(probe, "another program, not a bridge, answers there");
+           fail_probe(probe, "another program, not a bridge, answers there");
 }
 
 /* Find the addresses of the member. @return NULL: none; else call freeaddrinfo() */
@@ -147,7 +148,7 @@ static struct addrinfo *resolve(const struct net_probe *probe, int family, int f
 static void fail_name(struct net_probe *probe) {
     struct addrinfo *hidden = resolve(probe, AF_UNSPEC, 0);
     if (hidden == NULL) {
-        (void)fail(probe, "the host in its URL is not known: check the name and the DNS");
+        (void)fail_probe(probe, "the host in its URL is not known: check the name and the DNS");
         return;
     }
     const bool four = hidden->ai_family == AF_INET;
@@ -175,7 +176,7 @@ static void try_addresses(struct net_probe *probe) {
         }
         if (to != NULL) {
             tried = i == 0 ? to->ai_family : tried;
-            result->reached = dial(probe, to) && shake_hands(probe) && greet(probe);
+            result->reached = dial(probe, to) && tls_handshake(probe) && send_greeting(probe);
             result->family = family[i];
             freeaddrinfo(to);
         }
@@ -190,7 +191,7 @@ static void *run_thread(void *arg) {
         try_addresses(probe);
     }
     if (atomic_exchange(&probe->state, FINISHED) == ABANDONED) {
-        destroy(probe);
+        destroy_probe(probe);
     }
     return NULL;
 }
@@ -220,7 +221,7 @@ struct net_probe *net_probe_start(const struct conf_member *member,
     mbedtls_ssl_init(&probe->session);
     if ((files != NULL && value_url_tls(member->url) && !set_up_tls(probe, files)) ||
         pthread_create(&thread, NULL, run_thread, probe) != 0) {
-        destroy(probe);
+        destroy_probe(probe);
         return NULL;
     }
     (void)pthread_detach(thread);
@@ -239,6 +240,6 @@ const struct net_probe_result *net_probe_read(const struct net_probe *probe) {
 
 void net_probe_free(struct net_probe *probe) {
     if (probe != NULL && atomic_exchange(&probe->state, ABANDONED) == FINISHED) {
-        destroy(probe);
+        destroy_probe(probe);
     }
 }

@@ -79,7 +79,7 @@ static void close_ended(struct net *net, uint64_t now) {
     }
 }
 
-static size_t count_greeting(const struct net *net, const char *address) {
+static size_t count_in_handshake(const struct net *net, const char *address) {
     size_t count = 0;
     for (size_t i = 0; i < net->connections; i++) {
         const struct connection *c = net->connection[i];
@@ -90,12 +90,12 @@ static size_t count_greeting(const struct net *net, const char *address) {
 
 /* Make room: of the connections that have not greeted, close the oldest of the address that has
  * most of them. So a flood from one address takes no place from others. @return false: none */
-static bool close_greeting(struct net *net, uint64_t now) {
+static bool evict_oldest_handshake(struct net *net, uint64_t now) {
     struct connection *worst = NULL;
     size_t most = 0;
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
-        const size_t count = c->admitted ? 0 : count_greeting(net, c->address);
+        const size_t count = c->admitted ? 0 : count_in_handshake(net, c->address);
         if (count > most || (count == most && count > 0 && c->since_ms < worst->since_ms)) {
             worst = c;
             most = count;
@@ -120,7 +120,7 @@ static void serve_admitted(struct connection *c) {
 
 /* Admit a connection after its greeting, so that it receives published messages. A member has one
  * connection to us, and for a moment an old one next to it. With more, its oldest is closed. */
-static void admit(struct net *net, struct connection *c, uint64_t now) {
+static void admit_subscriber(struct net *net, struct connection *c, uint64_t now) {
     struct connection *oldest = NULL;
     size_t count = 0;
     for (size_t i = 0; i < net->connections; i++) {
@@ -145,7 +145,7 @@ static void admit(struct net *net, struct connection *c, uint64_t now) {
 
 /* Find the member that the connection's certificate names, and whether one of its names may join.
  */
-static void identify(struct net *net, struct connection *c) {
+static void identify_member(struct net *net, struct connection *c) {
     const mbedtls_x509_crt *certificate = mbedtls_ssl_get_peer_cert(&c->session);
     char name[REFUSAL_NAME_MAX + 1];
     if (certificate == NULL) {
@@ -167,26 +167,26 @@ static void identify(struct net *net, struct connection *c) {
 }
 
 /* Return true if the connection is from a node that may join, but is no member yet. */
-static bool is_waiting(const struct connection *c) {
+static bool awaits_membership(const struct connection *c) {
     return c->visitor[0] != '\0' && c->member == CONNECTION_NO_MEMBER;
 }
 
 /* Continue the handshake and the greeting of a connection, and admit it after them. */
-static void greet(struct net *net, struct connection *c, uint64_t now) {
+static void continue_handshake(struct net *net, struct connection *c, uint64_t now) {
     if (c->tls != NULL && c->member == CONNECTION_NO_MEMBER) {
         if (!connection_handshake(c)) {
             return;
         }
-        identify(net, c);
+        identify_member(net, c);
         if (c->member == CONNECTION_NO_MEMBER) {
-            if (!is_waiting(c)) {
+            if (!awaits_membership(c)) {
                 connection_refuse(c, REFUSAL_WRONG_NAME);
             }
             return;
         }
     }
     if (connection_greet(c)) {
-        admit(net, c, now);
+        admit_subscriber(net, c, now);
     }
 }
 
@@ -219,11 +219,12 @@ static bool accept_one(struct net *net, uint64_t now) {
     if (fd < 0) {
         const int code = errno;
         const bool used_up = code == EMFILE || code == ENFILE || code == ENOBUFS || code == ENOMEM;
-        return (used_up && close_greeting(net, now)) || code == ECONNABORTED || code == EINTR;
+        return (used_up && evict_oldest_handshake(net, now)) || code == ECONNABORTED ||
+               code == EINTR;
     }
     write_address(&from, address);
-    if (count_greeting(net, NULL) >= GREETING_MAX) {
-        (void)close_greeting(net, now);
+    if (count_in_handshake(net, NULL) >= GREETING_MAX) {
+        (void)evict_oldest_handshake(net, now);
     }
     if (net->connections == NET_CONNECTIONS_MAX) {
         close(fd);
@@ -240,13 +241,13 @@ static bool accept_one(struct net *net, uint64_t now) {
 
 /* ---- serving connections ---- */
 
-static void serve(struct net *net, struct connection *c, uint32_t events, uint64_t now) {
+static void serve_connection(struct net *net, struct connection *c, uint32_t events, uint64_t now) {
     if (c->admitted) {
         serve_admitted(c);
-    } else if (!is_waiting(c)) {
-        greet(net, c, now);
+    } else if (!awaits_membership(c)) {
+        continue_handshake(net, c, now);
     }
-    if (is_waiting(c) && (events & ENDED) != 0) {
+    if (awaits_membership(c) && (events & ENDED) != 0) {
         c->ended = true;
     }
 }
@@ -255,11 +256,11 @@ static void serve(struct net *net, struct connection *c, uint32_t events, uint64
 static void check_greetings(struct net *net, uint64_t now) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
-        if (!c->admitted && is_waiting(c)) {
-            greet(net, c, now);
+        if (!c->admitted && awaits_membership(c)) {
+            continue_handshake(net, c, now);
         }
         if (!c->admitted && !c->ended && now >= c->since_ms + GREETING_MS) {
-            connection_refuse(c, is_waiting(c) ? REFUSALS : REFUSAL_SILENT);
+            connection_refuse(c, awaits_membership(c) ? REFUSALS : REFUSAL_SILENT);
         }
     }
 }
@@ -268,7 +269,7 @@ static void check_greetings(struct net *net, uint64_t now) {
 void publisher_serve(struct net *net, uint64_t now) {
     struct epoll_event event;
     if (epoll_wait(net->epoll, &event, 1, 0) == 1 && event.data.ptr != NULL) {
-        serve(net, event.data.ptr, event.events, now);
+        serve_connection(net, event.data.ptr, event.events, now);
     }
     check_greetings(net, now);
     close_ended(net, now);
@@ -428,7 +429,7 @@ void publisher_rebind_if_moved(struct net *net, uint64_t now) {
 
 /* Return whether the other side has acknowledged data after this time. The connection from a
  * member's former address stays open for a while, but acknowledges nothing. */
-static bool lives_after(const struct connection *c, uint64_t time, uint64_t now) {
+static bool acknowledged_since(const struct connection *c, uint64_t time, uint64_t now) {
     struct tcp_info info;
     socklen_t size = sizeof info;
     return getsockopt(c->socket.fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
@@ -461,8 +462,8 @@ bool net_find_duplicate_member(const struct net *net, uint64_t now,
             const struct connection *b = net->connection[j];
             const uint64_t both = (a->since_ms > b->since_ms ? a->since_ms : b->since_ms) + TWIN_MS;
             if (b->admitted && a->member == b->member && strcmp(a->address, b->address) != 0 &&
-                lives_after(a, both, now) && lives_after(b, both, now) && have_same_end(a, b) &&
-                names_only_one(net, a)) {
+                acknowledged_since(a, both, now) && acknowledged_since(b, both, now) &&
+                have_same_end(a, b) && names_only_one(net, a)) {
                 *out = (struct net_duplicate_member){net->known[a->member].name,
                                                      {b->address, a->address}};
                 return true;

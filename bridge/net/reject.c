@@ -44,8 +44,8 @@ const char *refusal_reason(enum refusal why) {
 }
 
 /* Find the place of this reason and address. If there is none, use that of the oldest line. */
-static struct refusal_place *find_place(struct refusal_stats *book, enum refusal why,
-                                        const char *address) {
+static struct refusal_place *find_rate_limit_entry(struct refusal_stats *book, enum refusal why,
+                                                   const char *address) {
     struct refusal_place *oldest = book->place;
     for (struct refusal_place *place = book->place; place < book->place + REFUSAL_PLACES; place++) {
         if (place->why == why && strcmp(place->address, address) == 0) {
@@ -60,7 +60,7 @@ static struct refusal_place *find_place(struct refusal_stats *book, enum refusal
 
 void refusal_note(struct refusal_stats *book, enum refusal why, const char *address,
                   const char *name, uint64_t now_ms) {
-    struct log_rate *rate = &find_place(book, why, address)->rate;
+    struct log_rate *rate = &find_rate_limit_entry(book, why, address)->rate;
     book->count[why]++;
     if (log_rate_ok(rate, now_ms, REFUSAL_EVERY_MS)) {
         log_event(book->log, LOG_LEVEL_WARNING, "connection_refused", "from", address, "code",

@@ -30,8 +30,9 @@ struct series {
     int limit;                /* -1: it never had one */
     uint64_t takes, refusals; /* at the last reading */
     uint64_t used;            /* hour of the last connection, since 1970; 0: without a limit */
-    uint64_t worth;           /* worth_of() the whole week */
-    uint64_t prior, added;    /* worth_of() its counter when the series was added, and the hour */
+    uint64_t worth;           /* retention_score() the whole week */
+    uint64_t prior,
+        added; /* retention_score() its counter when the series was added, and the hour */
     struct hour hour[HISTORY_HOURS]; /* by the hour since 1970 % HISTORY_HOURS */
     struct recent {
         uint32_t reading; /* its number; 0: none */
@@ -73,15 +74,15 @@ struct history *history_create(void) {
 }
 
 /* Rank what a limit did. Holding mail back weighs more than any number of connections. */
-static uint64_t worth_of(uint64_t held_back, uint64_t sent) {
+static uint64_t retention_score(uint64_t held_back, uint64_t sent) {
     return (held_back << 32) + sent;
 }
 
-static void add_up_worth(struct series *series) {
+static void sum_retention_score(struct series *series) {
     series->worth = 0;
     for (unsigned i = 0; i < HISTORY_HOURS; i++) {
         const struct hour *hour = &series->hour[i];
-        series->worth += worth_of((uint64_t)hour->refused + hour->full_s, hour->sent);
+        series->worth += retention_score((uint64_t)hour->refused + hour->full_s, hour->sent);
     }
 }
 
@@ -110,7 +111,7 @@ void history_begin(struct history *history, uint64_t now_s) {
     }
     const bool new_hour = history->readings == 1 || before / HOUR_S != history->now / HOUR_S;
     for (size_t at = 0; new_hour && at < history->count; at++) {
-        add_up_worth(history->series[at]);
+        sum_retention_score(history->series[at]);
     }
     history->least = NULL;
 }
@@ -136,7 +137,7 @@ static uint64_t rank_of(const struct history *history, const struct series *seri
                                                      : series->worth;
 }
 
-static struct series *find_least(struct history *history) {
+static struct series *find_eviction_victim(struct history *history) {
     struct series *least = &history->room[0];
     for (size_t i = 1; i < HISTORY_COUNTERS; i++) {
         const uint64_t rank = rank_of(history, &history->room[i]), lowest = rank_of(history, least);
@@ -160,9 +161,9 @@ static struct series *make_series(struct history *history, uint64_t worth) {
         return NULL;
     }
     struct series *least = history->least =
-        history->least != NULL ? history->least : find_least(history);
+        history->least != NULL ? history->least : find_eviction_victim(history);
     const uint64_t rank = rank_of(history, least);
-    if (rank >= worth && (rank >= worth_of(1, 0) || least->used >= history->now / HOUR_S)) {
+    if (rank >= worth && (rank >= retention_score(1, 0) || least->used >= history->now / HOUR_S)) {
         return NULL;
     }
     memset(least, 0, sizeof *least);
@@ -196,7 +197,7 @@ static struct series *add_series(struct history *history,
     const struct seen before = seen->name == now.name ? *seen : (struct seen){0};
     const bool active =
         now.takes != before.takes || now.refusals != before.refusals || is_full(stat, 0);
-    const uint64_t worth = worth_of(stat->refusals + is_full(stat, 0), stat->takes);
+    const uint64_t worth = retention_score(stat->refusals + is_full(stat, 0), stat->takes);
     struct series *series = active ? make_series(history, limited ? worth : 0) : NULL;
     *seen = now;
     if (series == NULL) {
@@ -214,7 +215,7 @@ static struct series *add_series(struct history *history,
     return series;
 }
 
-static uint32_t grow(uint64_t now, uint64_t before) {
+static uint32_t increase_since(uint64_t now, uint64_t before) {
     return (uint32_t)(now >= before ? now - before : now); /* a new segment counts from 0 */
 }
 
@@ -225,8 +226,8 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
         return;
     }
     struct hour *hour = &series->hour[history->now / HOUR_S % HISTORY_HOURS];
-    const uint32_t sent = grow(stat->takes, series->takes);
-    const uint32_t refused = grow(stat->refusals, series->refusals);
+    const uint32_t sent = increase_since(stat->takes, series->takes);
+    const uint32_t refused = increase_since(stat->refusals, series->refusals);
     const int64_t wait = stat->longest_wait_ms < UINT32_MAX ? stat->longest_wait_ms : UINT32_MAX;
     hour->sent += sent;
     hour->refused += refused;
@@ -234,7 +235,7 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
         wait > (int64_t)hour->longest_wait_ms ? (uint32_t)wait : hour->longest_wait_ms;
     const uint32_t full_s = is_full(stat, refused) ? (uint32_t)history->step : 0;
     hour->full_s += full_s;
-    series->worth += worth_of((uint64_t)refused + full_s, sent);
+    series->worth += retention_score((uint64_t)refused + full_s, sent);
     history->least = history->least == series ? NULL : history->least;
     series->recent[history->readings % RECENT] =
         (struct recent){history->readings, refused, stat->in_use, stat->cluster_in_use};
@@ -398,8 +399,8 @@ static json_t *hour_json(const struct hour *hour) {
 }
 
 /* Add up the hours from `first`. by_hour: NULL: not wanted */
-static struct hour add_up(const struct series *series, uint64_t first, uint64_t last,
-                          json_t *by_hour) {
+static struct hour sum_hours(const struct series *series, uint64_t first, uint64_t last,
+                             json_t *by_hour) {
     struct hour sum = {0};
     for (uint64_t i = first; i <= last; i++) {
         const struct hour *hour = &series->hour[i % HISTORY_HOURS];
@@ -450,7 +451,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
         if (history->series[i]->limit >= 0 &&
             (!one || strcmp(history->series[i]->name, counter) == 0)) {
             sum[count].series = history->series[i];
-            sum[count++].hour = add_up(history->series[i], first, last, by_hour);
+            sum[count++].hour = sum_hours(history->series[i], first, last, by_hour);
         }
     }
     qsort(sum, count, sizeof *sum, by_refused);

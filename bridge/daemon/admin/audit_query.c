@@ -25,15 +25,15 @@ struct listing {
 };
 
 /* Copy a standing. A note has a beginning, and ends with another text. */
-static struct standing stands(const char *state, const char *note, const char *more) {
+static struct standing make_status(const char *state, const char *note, const char *more) {
     struct standing out = {.state = state};
     (void)snprintf(out.note, sizeof out.note, "%s%s", note, more);
     return out;
 }
 
-static struct standing stands_uncommitted(const struct listing *listing, bool in_force) {
-    return stands(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
-                  *listing->waits != '\0' ? listing->waits : "the coordinator");
+static struct standing uncommitted_status(const struct listing *listing, bool in_force) {
+    return make_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
+                       *listing->waits != '\0' ? listing->waits : "the coordinator");
 }
 
 /* ---- what has not ended ---- */
@@ -47,7 +47,8 @@ static void add_live(struct listing *listing, json_t *entry, struct standing sta
     (void)json_object_set_new(listing->live, field_text(entry, "id"), entry);
 }
 
-static bool is_in(const struct conf_changes *changes, const struct conf_override *override) {
+static bool override_is_in(const struct conf_changes *changes,
+                           const struct conf_override *override) {
     const struct conf_override *found = conf_override_find(changes, override);
     return found != NULL && !found->over && conf_stamp_order(&found->last, &override->last) == 0;
 }
@@ -63,27 +64,28 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
         const char *problem = conf_override_problem(committed, one);
         add_live(
             listing, audit_override_entry(daemon, one),
-            problem != NULL ? stands("without effect", problem, "")
-            : is_in(&committed->changes, one)
-                ? stands(CHANGE_IN_FORCE, "", "")
-                : stands_uncommitted(listing, daemon_limit_applied(daemon, one) == one->limit));
+            problem != NULL ? make_status("without effect", problem, "")
+            : override_is_in(&committed->changes, one)
+                ? make_status(CHANGE_IN_FORCE, "", "")
+                : uncommitted_status(listing, daemon_limit_applied(daemon, one) == one->limit));
     }
     /* The end of a lower limit is a raise, which can wait for long. */
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
         const struct conf_override *one = &committed->changes.override[i];
         const struct conf_override *next = conf_override_find(now, one);
-        if (!one->over && !is_in(now, one) && daemon_limit_applied(daemon, one) == one->limit &&
+        if (!one->over && !override_is_in(now, one) &&
+            daemon_limit_applied(daemon, one) == one->limit &&
             (next == NULL || next->over || next->limit != one->limit) && *listing->waits != '\0') {
             add_live(listing, audit_override_entry(daemon, one),
-                     stands(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
+                     make_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
         }
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_member *member = conf_member_find(committed, now->node[i].name);
         if (now->node[i].drained) {
             add_live(listing, audit_node_entry(daemon, &now->node[i], "drain"),
-                     member != NULL && member->drained ? stands(CHANGE_IN_FORCE, "", "")
-                                                       : stands_uncommitted(listing, true));
+                     member != NULL && member->drained ? make_status(CHANGE_IN_FORCE, "", "")
+                                                       : uncommitted_status(listing, true));
         }
     }
 }
@@ -96,19 +98,19 @@ static void add_throttles(struct listing *listing) {
         const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
         if (throttle_is_effective(one, control_limit(daemon->control, one->counter))) {
             add_live(listing, audit_override_entry(daemon, one),
-                     stands(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
-                            climbs ? log_int(one->limit).text : ""));
+                     make_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
+                                 climbs ? log_int(one->limit).text : ""));
         }
     }
 }
 
-static void find_live(struct listing *listing) {
+static void find_live_changes(struct listing *listing) {
     struct daemon *daemon = listing->daemon;
     const struct conf_changes *seen = &daemon->auditor->seen;
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
             add_live(listing, audit_override_entry(daemon, &seen->override[i]),
-                     stands(CHANGE_IN_FORCE, "", ""));
+                     make_status(CHANGE_IN_FORCE, "", ""));
         }
     }
     add_throttles(listing);
@@ -129,8 +131,8 @@ static void find_live(struct listing *listing) {
 /* ---- one entry ---- */
 
 /* Return the entry that came after this one about the same subject, and take its place. */
-static const json_t *swap_later(struct listing *listing, json_t *entry, const char *subject,
-                                const char *node) {
+static const json_t *swap_later_entry(struct listing *listing, json_t *entry, const char *subject,
+                                      const char *node) {
     char key[KEY_MAX];
     (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
     const json_t *later = json_object_get(listing->later, key); /* others have references, too */
@@ -139,11 +141,11 @@ static const json_t *swap_later(struct listing *listing, json_t *entry, const ch
 }
 
 /* Return the limit after or before a change, so that no limit is the highest. */
-static uint64_t height(const json_t *entry, const char *key) {
+static uint64_t comparable_limit(const json_t *entry, const char *key) {
     return json_object_get(entry, key) != NULL ? (uint64_t)field_number(entry, key) : UINT64_MAX;
 }
 
-static struct standing judge_file(struct listing *listing, json_t *entry) {
+static struct standing file_change_status(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = field_text(entry, "node");
     const bool limit = !field_equals(entry, "of", "");
@@ -152,77 +154,82 @@ static struct standing judge_file(struct listing *listing, json_t *entry) {
     uint64_t digest = 0;
     const bool contact = daemon_member_digest(daemon, member, &digest);
     const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
-    const json_t *here = swap_later(listing, entry, "file", node);
-    const json_t *anywhere = shared && committed ? swap_later(listing, entry, "commit", "") : NULL;
-    if (here != NULL || (anywhere != NULL && height(anywhere, "to") != height(entry, "to"))) {
-        return stands("replaced", limit ? "" : "by a later file, which may keep some of it", "");
+    const json_t *here = swap_later_entry(listing, entry, "file", node);
+    const json_t *anywhere =
+        shared && committed ? swap_later_entry(listing, entry, "commit", "") : NULL;
+    if (here != NULL ||
+        (anywhere != NULL && comparable_limit(anywhere, "to") != comparable_limit(entry, "to"))) {
+        return make_status("replaced", limit ? "" : "by a later file, which may keep some of it",
+                           "");
     }
     if (daemon->conf->clustered && member == NULL && (!shared || !committed)) {
-        return stands("ended", "that node is no member", "");
+        return make_status("ended", "that node is no member", "");
     }
     if (!committed && (!contact || digest != daemon->configs.committed.digest)) {
         if (!contact || !listing->agreed) {
             const bool known = contact || problem_list_find(&daemon->status.problems,
                                                             "files-differ", node, NULL) != NULL;
-            return stands("waiting", known ? "not all nodes have this file" : "no contact with ",
-                          known ? "" : node);
+            return make_status("waiting",
+                               known ? "not all nodes have this file" : "no contact with ",
+                               known ? "" : node);
         }
-        return stands_uncommitted(listing, core_raises(daemon->core) ||
-                                               height(entry, "to") < height(entry, "from"));
+        return uncommitted_status(listing,
+                                  core_raises(daemon->core) || comparable_limit(entry, "to") <
+                                                                   comparable_limit(entry, "from"));
     }
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
-    return stands(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
-                  cover != NULL && limit ? log_int(field_number(cover, "to")).text : "");
+    return make_status(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
+                       cover != NULL && limit ? log_int(field_number(cover, "to")).text : "");
 }
 
-static struct standing judge_override(struct listing *listing, json_t *entry) {
-    const json_t *later = swap_later(listing, entry, "override", "");
+static struct standing override_status(struct listing *listing, json_t *entry) {
+    const json_t *later = swap_later_entry(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
     if (field_equals(entry, "kind", "clear")) {
-        return later != NULL   ? stands("replaced", "", "")
-               : cover != NULL ? stands_uncommitted(listing, false)
-                               : stands(CHANGE_IN_FORCE, "", "");
+        return later != NULL   ? make_status("replaced", "", "")
+               : cover != NULL ? uncommitted_status(listing, false)
+                               : make_status(CHANGE_IN_FORCE, "", "");
     }
     if (later != NULL && field_number(later, "at_ms") / 1000 < until) {
-        return stands(field_equals(later, "kind", "clear") ? "cleared" : "replaced", "", "");
+        return make_status(field_equals(later, "kind", "clear") ? "cleared" : "replaced", "", "");
     }
-    return stands(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
+    return make_status(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
 }
 
-static struct standing judge_node(struct listing *listing, json_t *entry) {
+static struct standing node_change_status(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    if (swap_later(listing, entry, lists ? "member" : "drain", "") != NULL) {
-        return stands("replaced", "", "");
+    if (swap_later_entry(listing, entry, lists ? "member" : "drain", "") != NULL) {
+        return make_status("replaced", "", "");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
-        return stands("ended", "", ""); /* unless it is live */
+        return make_status("ended", "", ""); /* unless it is live */
     }
     const bool done = lists ? (member != NULL) == field_equals(entry, "kind", "add")
                             : member == NULL || !member->drained;
-    return done                                            ? stands(CHANGE_IN_FORCE, "", "")
-           : listing->daemon->configs.pending.conf != NULL ? stands_uncommitted(listing, false)
-                                                           : stands("ended", "", "");
+    return done                                            ? make_status(CHANGE_IN_FORCE, "", "")
+           : listing->daemon->configs.pending.conf != NULL ? uncommitted_status(listing, false)
+                                                           : make_status("ended", "", "");
 }
 
 /* Call it for all entries, the newest first. */
-static struct standing judge(struct listing *listing, json_t *entry) {
+static struct standing entry_status(struct listing *listing, json_t *entry) {
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
     const struct standing standing =
-        field_equals(entry, "kind", "file") ? judge_file(listing, entry)
+        field_equals(entry, "kind", "file") ? file_change_status(listing, entry)
         : field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
                 field_equals(entry, "kind", "clear")
-            ? judge_override(listing, entry)
-            : judge_node(listing, entry);
-    return live != NULL ? stands(field_text(live, "state"), field_text(live, "note"), "")
+            ? override_status(listing, entry)
+            : node_change_status(listing, entry);
+    return live != NULL ? make_status(field_text(live, "state"), field_text(live, "note"), "")
                         : standing;
 }
 
 /* ---- the list ---- */
 
-static json_t *describe(const json_t *entry) {
+static json_t *describe_entry(const json_t *entry) {
     static const char *const deeds[][2] = {{"drain", "drained"},
                                            {"resume", "resumed"},
                                            {"add", "added to the members"},
@@ -251,7 +258,7 @@ static json_t *make_row(const json_t *entry, const struct standing *standing) {
     static const char *const numbers[] = {"from", "to", "until"};
     json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at",
                             (json_int_t)(field_number(entry, "at_ms") / 1000), "kind",
-                            field_text(entry, "kind"), "what", describe(entry), "nodes",
+                            field_text(entry, "kind"), "what", describe_entry(entry), "nodes",
                             field_text(entry, "node"), "state", standing->state, "note",
                             text_json_given(standing->note));
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
@@ -288,7 +295,7 @@ static bool join_rows(json_t *rows, const json_t *row) {
 
 /* Return the entries of the audit log, and those of live changes that it lacks, the newest first.
  * These are too old, or from a member of an earlier version. free() the array. */
-static json_t **collect(const struct listing *listing, size_t *count) {
+static json_t **collect_entries(const struct listing *listing, size_t *count) {
     const struct audit_log *audit_log = &listing->daemon->auditor->audit_log;
     json_t **all = calloc(audit_log->count + json_object_size(listing->live) + 1, sizeof(json_t *));
     json_t *lacking = json_copy(listing->live);
@@ -309,7 +316,7 @@ static json_t **collect(const struct listing *listing, size_t *count) {
     return all;
 }
 
-static bool is_found(const json_t *entry, const char *find) {
+static bool matches_search(const json_t *entry, const char *find) {
     return strcasestr(field_text(entry, "of"), find) != NULL ||
            strcasestr(field_text(entry, "counter"), find) != NULL ||
            strcasestr(field_text(entry, "what"), find) != NULL;
@@ -323,16 +330,17 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     size_t count = 0;
     json_int_t left_out = 0;
     if (listing.daemon->auditor != NULL) {
-        find_live(&listing);
-        all = collect(&listing, &count);
+        find_live_changes(&listing);
+        all = collect_entries(&listing, &count);
     }
     for (size_t i = 0; i < count; i++) {
-        const struct standing standing = judge(&listing, all[i]);
+        const struct standing standing = entry_status(&listing, all[i]);
         const bool lasts =
             json_object_get(listing.live, field_text(all[i], "id")) != NULL ||
             strcmp(standing.state, "waiting") == 0 ||
             (field_equals(all[i], "kind", "drain") && strcmp(standing.state, CHANGE_IN_FORCE) == 0);
-        if ((!lasts && field_number(all[i], "at_ms") / 1000 < since) || !is_found(all[i], find)) {
+        if ((!lasts && field_number(all[i], "at_ms") / 1000 < since) ||
+            !matches_search(all[i], find)) {
             continue;
         }
         json_t *row = json_array_size(rows) < LISTED_MAX ? make_row(all[i], &standing) : NULL;

@@ -13,8 +13,8 @@
 /* Add the absolute path of the configuration, and of the file of a member that replaces it. */
 static void add_file(const struct daemon *daemon, bool pushed, json_t *reply) {
     char *path = realpath(daemon->config_path, NULL);
-    set(reply, "file", text_json(path != NULL ? path : daemon->config_path));
-    set(reply, "adopted", pushed ? text_json(state_path(daemon->state, STATE_PUSHED)) : NULL);
+    set_field(reply, "file", text_json(path != NULL ? path : daemon->config_path));
+    set_field(reply, "adopted", pushed ? text_json(state_path(daemon->state, STATE_PUSHED)) : NULL);
     free(path);
 }
 
@@ -24,7 +24,7 @@ static bool check_reverts(struct daemon *daemon, const json_t *request, json_t *
     if (!daemon_push_reverts(daemon, reverts, sizeof reverts)) {
         return true;
     }
-    set(reply, "reverts", text_json(reverts));
+    set_field(reply, "reverts", text_json(reverts));
     if (!field_is_true(request, "all") || field_is_true(request, "force")) {
         return true;
     }
@@ -51,21 +51,21 @@ static void add_outcome(const struct daemon *daemon, struct reload_outcome *outc
                                                [NET_RENEWAL_SAME] = "the same",
                                                [NET_RENEWAL_NEW] = "new",
                                                [NET_RENEWAL_BAD] = "refused"};
-    set(reply, "result", json_string(daemon_reload_word(outcome->result)));
+    set_field(reply, "result", json_string(daemon_reload_word(outcome->result)));
     add_file(daemon, outcome->pushed, reply);
-    set(reply, "digest", hex(outcome->digest));
-    set(reply, "changes", text_json(outcome->difference));
-    set(reply, "differences", json_integer(outcome->differences));
-    set(reply, "epoch", json_integer((json_int_t)daemon->configs.epoch));
-    set(reply, "certificates", json_string(certificates[outcome->certificates]));
-    set(reply, "certificates_error", text_json(outcome->certificates_error));
+    set_field(reply, "digest", hex_json(outcome->digest));
+    set_field(reply, "changes", text_json(outcome->difference));
+    set_field(reply, "differences", json_integer(outcome->differences));
+    set_field(reply, "epoch", json_integer((json_int_t)daemon->configs.epoch));
+    set_field(reply, "certificates", json_string(certificates[outcome->certificates]));
+    set_field(reply, "certificates_error", text_json(outcome->certificates_error));
     for (size_t i = 0; i < outcome->errors.count; i++) {
         admin_refuse(reply, "%s", outcome->errors.line[i]);
     }
     conf_errors_free(&outcome->errors);
 }
 
-static struct conf_note note_of(const json_t *request) {
+static struct conf_note note_from_request(const json_t *request) {
     struct conf_note note;
     conf_note_set(&note, field_text(request, "user"), field_text(request, "reason"));
     return note;
@@ -78,7 +78,7 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
     (void)request;
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
         conf_needs_restart(daemon->conf, file.conf, settings, sizeof settings)) {
-        set(reply, "settings", text_json(settings));
+        set_field(reply, "settings", text_json(settings));
     }
     config_version_free(&file);
 }
@@ -94,7 +94,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
                       .asked = true, .no_limits = field_is_true(request, "no_limits"), .own = all},
                   &outcome);
     if (outcome.result != RELOAD_REFUSED) {
-        const struct conf_note note = note_of(request);
+        const struct conf_note note = note_from_request(request);
         daemon_audit_file(daemon, &note, all ? "reload --all" : "");
     }
     if (all && outcome.result != RELOAD_REFUSED) {
@@ -120,7 +120,7 @@ static void answer_change(struct daemon *daemon, const json_t *request, json_t *
     }
 }
 
-static void answer_dead(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_declare_dead(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *name = json_string_value(json_object_get(request, "member"));
     const size_t length = name != NULL ? strlen(name) : 0;
     if (length > 0 && length <= SLOTSHARE_BINDING_MAX &&
@@ -129,7 +129,7 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
     }
     if (name != NULL && core_declare_dead(daemon->core, daemon->now, name_hash_text(name))) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "vouched_dead", "member", name, NULL);
-        set(reply, "member", text_json(name));
+        set_field(reply, "member", text_json(name));
         daemon_perform_actions(daemon);
         return;
     }
@@ -145,7 +145,8 @@ static void answer_dead(struct daemon *daemon, const json_t *request, json_t *re
 /* The latest log events: {"after": NUMBER}. */
 static void answer_events(struct daemon *daemon, const json_t *request, json_t *reply) {
     const int64_t after = field_number(request, "after");
-    set(reply, "events", event_ring_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
+    set_field(reply, "events",
+              event_ring_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
 }
 
 /* What the limits did in the last hours: {"hours": N, "counter": NAME, optional}. */
@@ -169,11 +170,11 @@ static void answer_changes(struct daemon *daemon, const json_t *request, json_t 
 }
 
 /* A command has changed the segment: {"kind", "of", "user", "reason"}, as in struct attribution. */
-static void answer_sign(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_attribute_change(struct daemon *daemon, const json_t *request, json_t *reply) {
     (void)reply;
-    daemon_audit_attribute(daemon,
-                           &(struct attribution){field_text(request, "kind"),
-                                                 field_text(request, "of"), note_of(request)});
+    daemon_audit_attribute(daemon, &(struct attribution){field_text(request, "kind"),
+                                                         field_text(request, "of"),
+                                                         note_from_request(request)});
 }
 
 static const struct {
@@ -185,14 +186,14 @@ static const struct {
     {"reload", answer_reload, false},
     {"reload-dry-run", answer_reload_dry, false},
     {"change", answer_change, false},
-    {"member-dead", answer_dead, false},
+    {"member-dead", answer_declare_dead, false},
     {"nodes", admin_answer_nodes, true},
     {"from", admin_answer_from, false},
     {"files", admin_answer_files, false},
     {"events", answer_events, true},
     {"history", answer_history, true},
     {"changes", answer_changes, true},
-    {"sign", answer_sign, true},
+    {"sign", answer_attribute_change, true},
     {"restart-needed", answer_restart_needed, true},
 };
 

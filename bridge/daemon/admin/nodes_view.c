@@ -30,10 +30,10 @@ static struct node read_node(const struct daemon *daemon, const struct member_st
 }
 
 static void add_usage(json_t *out, const struct member_usage *usage) {
-    set(out, "in_use", json_integer(usage->in_use));
-    set(out, "share", json_integer(usage->share));
-    set(out, "wants", json_integer(usage->wants));
-    set(out, "oldest_ms", json_integer((json_int_t)usage->oldest_ms));
+    set_field(out, "in_use", json_integer(usage->in_use));
+    set_field(out, "share", json_integer(usage->share));
+    set_field(out, "wants", json_integer(usage->wants));
+    set_field(out, "oldest_ms", json_integer((json_int_t)usage->oldest_ms));
 }
 
 static json_t *node_json(const struct daemon *daemon, const struct node *node) {
@@ -44,12 +44,12 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
     const struct member_status *status = node->status;
     const bool received = status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT;
     json_t *out = json_object();
-    set(out, "name", text_json(status->member->name));
-    set(out, "state", json_string(states[status->contact]));
-    set(out, "role", json_string(status->role));
-    set(out, "silent_ms",
-        json_integer(received ? (json_int_t)(daemon->now - status->protocol.received) : -1));
-    set(out, "session", json_boolean(status->session));
+    set_field(out, "name", text_json(status->member->name));
+    set_field(out, "state", json_string(states[status->contact]));
+    set_field(out, "role", json_string(status->role));
+    set_field(out, "silent_ms",
+              json_integer(received ? (json_int_t)(daemon->now - status->protocol.received) : -1));
+    set_field(out, "session", json_boolean(status->session));
     add_usage(out, &node->usage);
     return out;
 }
@@ -178,8 +178,8 @@ static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply
     if (daemon->conf->clustered) {
         add_cluster_waits(daemon, match.seconds == 0 ? match.limit : -1, wanting, asking, waits);
     }
-    set(reply, "nodes", nodes);
-    set(reply, "waits", waits);
+    set_field(reply, "nodes", nodes);
+    set_field(reply, "waits", waits);
 }
 
 void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply) {
@@ -234,7 +234,7 @@ void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *rep
     struct listing listing = {.list = json_array()};
     const struct node node = read_node(daemon, found, NULL);
     usage_each_of(daemon->totals, found->member->place, daemon->now, list_counter, &listing);
-    set(reply, "node", node_json(daemon, &node));
-    set(reply, "counters", listing.list);
-    set(reply, "left_out", json_integer((json_int_t)listing.left_out));
+    set_field(reply, "node", node_json(daemon, &node));
+    set_field(reply, "counters", listing.list);
+    set_field(reply, "left_out", json_integer((json_int_t)listing.left_out));
 }

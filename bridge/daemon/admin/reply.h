@@ -4,11 +4,11 @@
 #include "bridge/daemon/internal.h"
 
 /** Set a field, and take ownership of the value. value: NULL: set nothing */
-static inline void set(json_t *object, const char *key, json_t *value) {
+static inline void set_field(json_t *object, const char *key, json_t *value) {
     (void)json_object_set_new(object, key, value);
 }
 
-static inline json_t *hex(uint64_t number) {
+static inline json_t *hex_json(uint64_t number) {
     return json_string(text_hex(number).text);
 }
 

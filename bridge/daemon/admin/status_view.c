@@ -12,7 +12,7 @@ static int add_drain(const struct control_counter *counter, void *arg) {
     return json_array_size(list) >= DRAINS_MAX;
 }
 
-static json_t *pending_of(struct daemon *daemon, const struct core_config_state *state) {
+static json_t *pending_json(struct daemon *daemon, const struct core_config_state *state) {
     const struct configs *configs = &daemon->configs;
     char changes[1024] = "";
     json_t *drains = json_array();
@@ -22,65 +22,69 @@ static json_t *pending_of(struct daemon *daemon, const struct core_config_state 
     if (daemon->serving && !state->fits) {
         control_each_unfit(daemon->control, add_drain, drains);
     }
-    return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest", hex(state->pending_digest),
-                     "promised", (json_int_t)state->promised, "fits", state->fits, "raised",
-                     daemon->status.raises, "changes", text_json(changes), "waits_for",
-                     text_json(daemon->status.waits_for), "drains", drains);
+    return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest",
+                     hex_json(state->pending_digest), "promised", (json_int_t)state->promised,
+                     "fits", state->fits, "raised", daemon->status.raises, "changes",
+                     text_json(changes), "waits_for", text_json(daemon->status.waits_for), "drains",
+                     drains);
 }
 
-static json_t *member_of(const struct daemon *daemon, const struct member_status *status) {
+static json_t *member_json(const struct daemon *daemon, const struct member_status *status) {
     const struct member *member = status->member;
     const struct core_member_state *state = &status->protocol;
     json_t *out = json_pack("{s:o, s:o, s:b, s:b, s:b}", "name", text_json(member->name), "url",
                             text_json(member->url), "self", member->self, "member_now",
                             state->committed, "member_then", state->pending);
     if (!member->self) {
-        set(out, "connected", json_boolean(net_connected(daemon->net, member->net)));
-        set(out, "vouched_dead", json_boolean(state->vouched_dead));
+        set_field(out, "connected", json_boolean(net_connected(daemon->net, member->net)));
+        set_field(out, "vouched_dead", json_boolean(state->vouched_dead));
     }
     if (status->contact == CONTACT_CONNECTED || status->contact == CONTACT_SILENT) {
-        set(out, "silent_ms", json_integer((json_int_t)(daemon->now - state->received)));
-        set(out, "epoch", json_integer((json_int_t)state->epoch));
-        set(out, "digest", hex(state->epoch_digest));
-        set(out, "proposed", state->proposed != 0 ? hex(state->proposed) : NULL);
-        set(out, "ready", state->ready != 0 ? json_integer((json_int_t)state->ready) : NULL);
+        set_field(out, "silent_ms", json_integer((json_int_t)(daemon->now - state->received)));
+        set_field(out, "epoch", json_integer((json_int_t)state->epoch));
+        set_field(out, "digest", hex_json(state->epoch_digest));
+        set_field(out, "proposed", state->proposed != 0 ? hex_json(state->proposed) : NULL);
+        set_field(out, "ready", state->ready != 0 ? json_integer((json_int_t)state->ready) : NULL);
     }
     return out;
 }
 
-static json_t *members_of(const struct daemon *daemon) {
+static json_t *members_json(const struct daemon *daemon) {
     json_t *list = json_array();
     status_each_member(&daemon->status, each) {
-        (void)json_array_append_new(list, member_of(daemon, each));
+        (void)json_array_append_new(list, member_json(daemon, each));
     }
     return list;
 }
 
-static json_t *override_of(const struct daemon *daemon, const struct override_status *status) {
+static json_t *override_status_json(const struct daemon *daemon,
+                                    const struct override_status *status) {
     json_t *item = override_json(status->override);
-    set(item, "without_effect",
-        status->without_effect != NULL ? text_json(status->without_effect) : NULL);
-    set(item, "left_ms", json_integer((json_int_t)daemon_left_ms(daemon, status->override->ms)));
-    set(item, "by", text_json(status->author));
+    set_field(item, "without_effect",
+              status->without_effect != NULL ? text_json(status->without_effect) : NULL);
+    set_field(item, "left_ms",
+              json_integer((json_int_t)daemon_left_ms(daemon, status->override->ms)));
+    set_field(item, "by", text_json(status->author));
     return item;
 }
 
-static json_t *changes_of(const struct daemon *daemon) {
+static json_t *changes_json(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     const struct conf_changes *now = &daemon->changes.now;
     json_t *overrides = json_array();
     json_t *drained = json_array();
     json_t *drained_by = json_object();
     for (size_t i = 0; i < daemon->status.overrides; i++) {
-        (void)json_array_append_new(overrides, override_of(daemon, &daemon->status.override[i]));
+        (void)json_array_append_new(overrides,
+                                    override_status_json(daemon, &daemon->status.override[i]));
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_node *node = &now->node[i];
         if (node->drained) {
             (void)json_array_append_new(drained, text_json(node->name));
             json_t *note = override_note_json(&node->note);
-            set(note, "node", text_json(node->last.author));
-            set(drained_by, node->name, note);
+            set_field(note, "node", text_json(node->last.author));
+            set_field(drained_by, node->name, note);
         }
     }
     return json_pack("{s:I, s:I, s:o, s:o, s:o, s:O*}", "version", (json_int_t)now->version,
@@ -90,7 +94,7 @@ static json_t *changes_of(const struct daemon *daemon) {
 }
 
 /* Return only the reasons for which connections were refused. */
-static json_t *refusals_of(const struct daemon *daemon) {
+static json_t *refusals_json(const struct daemon *daemon) {
     json_t *all = net_refusals(daemon->net);
     for (enum refusal why = 0; why < REFUSALS; why++) {
         if (json_integer_value(json_object_get(all, refusal_code(why))) == 0) {
@@ -105,32 +109,32 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     uint64_t coordinator = daemon_coordinator(daemon);
     char error[1024];
     status_refresh(daemon);
-    set(reply, "node", text_json(daemon->conf->node));
-    set(reply, "cluster", text_json(daemon->conf->cluster));
+    set_field(reply, "node", text_json(daemon->conf->node));
+    set_field(reply, "cluster", text_json(daemon->conf->cluster));
     daemon_state_error(daemon, error, sizeof error);
-    set(reply, "state_error", text_json_given(error));
-    set(reply, "segment", json_boolean(daemon->serving));
-    set(reply, "epoch", json_integer((json_int_t)state.committed));
-    set(reply, "digest", hex(state.committed_digest));
+    set_field(reply, "state_error", text_json_given(error));
+    set_field(reply, "segment", json_boolean(daemon->serving));
+    set_field(reply, "epoch", json_integer((json_int_t)state.committed));
+    set_field(reply, "digest", hex_json(state.committed_digest));
     if (state.pending_digest != 0) {
-        set(reply, "pending", pending_of(daemon, &state));
+        set_field(reply, "pending", pending_json(daemon, &state));
     }
     if (state.foreign != 0) {
         const struct configs *configs = &daemon->configs;
         const bool same = configs->pending.conf == NULL && configs->foreign.conf != NULL &&
                           configs->foreign.digest == configs->committed.digest;
-        set(reply, "foreign",
-            json_pack("{s:I, s:o, s:b}", "epoch", (json_int_t)state.foreign, "digest",
-                      hex(state.foreign_digest), "same_file", same));
+        set_field(reply, "foreign",
+                  json_pack("{s:I, s:o, s:b}", "epoch", (json_int_t)state.foreign, "digest",
+                            hex_json(state.foreign_digest), "same_file", same));
     }
-    set(reply, "changes", changes_of(daemon));
-    set(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
-    set(reply, "coordinator",
-        coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
-    set(reply, "minority", json_boolean(core_minority(daemon->core, daemon->now)));
-    set(reply, "session", json_boolean(daemon_in_session(daemon)));
-    set(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));
-    set(reply, "refused", refusals_of(daemon));
-    set(reply, "without_slot", bypass_detector_read(daemon->detector));
-    set(reply, "members", members_of(daemon));
+    set_field(reply, "changes", changes_json(daemon));
+    set_field(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
+    set_field(reply, "coordinator",
+              coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
+    set_field(reply, "minority", json_boolean(core_minority(daemon->core, daemon->now)));
+    set_field(reply, "session", json_boolean(daemon_in_session(daemon)));
+    set_field(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));
+    set_field(reply, "refused", refusals_json(daemon));
+    set_field(reply, "without_slot", bypass_detector_read(daemon->detector));
+    set_field(reply, "members", members_json(daemon));
 }

@@ -38,7 +38,7 @@ static bool has_id(const struct audit_log *audit_log, const json_t *entry) {
 }
 
 /* Keep the sum positive, because JSON has signed numbers. */
-static uint64_t hash_of(const json_t *entry) {
+static uint64_t entry_hash(const json_t *entry) {
     return name_hash_text(field_text(entry, "id")) >> 1;
 }
 
@@ -48,12 +48,12 @@ static bool is_reply(const json_t *entry) {
 
 /* Remove the oldest entry of this class if there are too many. A night of replies must not displace
  * what operators did. @return its former index; journal->count: none was removed */
-static size_t trim(struct audit_log *audit_log, bool replies) {
+static size_t drop_oldest_if_full(struct audit_log *audit_log, bool replies) {
     size_t count = 0;
     for (size_t i = 0; i < audit_log->count; i++) {
         count += is_reply(audit_log->entry[i]) == replies;
         if (count > AUDIT_LOG_KEPT) {
-            audit_log->sum ^= hash_of(audit_log->entry[i]);
+            audit_log->sum ^= entry_hash(audit_log->entry[i]);
             json_decref(audit_log->entry[i]);
             memmove(&audit_log->entry[i], &audit_log->entry[i + 1],
                     (--audit_log->count - i) * sizeof(json_t *));
@@ -75,8 +75,8 @@ bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
         audit_log->entry[place] = audit_log->entry[place - 1];
     }
     audit_log->entry[place] = json_incref(entry);
-    audit_log->sum ^= hash_of(entry);
-    const bool kept = trim(audit_log, is_reply(entry)) != place;
+    audit_log->sum ^= entry_hash(entry);
+    const bool kept = drop_oldest_if_full(audit_log, is_reply(entry)) != place;
     audit_log->unstored = audit_log->unstored || kept;
     return kept;
 }

@@ -27,7 +27,7 @@ enum {
 
 /* ---- entries ---- */
 
-static void set(json_t *entry, const char *key, json_t *value) {
+static void set_field(json_t *entry, const char *key, json_t *value) {
     (void)json_object_set_new(entry, key, value); /* NULL sets nothing */
 }
 
@@ -73,13 +73,13 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
                    conf_override_section(override, of), node,
                    version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
     write_counter(override, counter);
-    set(entry, "counter", text_json_given(counter));
-    set(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_field(entry, "counter", text_json_given(counter));
+    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
     set_note(entry, &override->note);
     if (!override->over) {
-        set(entry, "to", json_integer(override->limit));
-        set(entry, "until", json_integer((json_int_t) override->until));
-        set(entry, "reply", reply ? text_json(override->lowered.reply) : NULL);
+        set_field(entry, "to", json_integer(override->limit));
+        set_field(entry, "until", json_integer((json_int_t) override->until));
+        set_field(entry, "reply", reply ? text_json(override->lowered.reply) : NULL);
     }
     return entry;
 }
@@ -89,7 +89,7 @@ json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *no
     const uint64_t version = node->last.version;
     json_t *entry = make_entry(kind, node->name,
                                version != 0 ? node->last.author : daemon->conf->node, version);
-    set(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
     set_note(entry, &node->note);
     return entry;
 }
@@ -135,7 +135,7 @@ static int64_t next_time_ms(const struct audit_log *audit_log) {
 static void add_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
     if (auditor != NULL) {
-        set(entry, "at_ms", json_integer(next_time_ms(&auditor->audit_log)));
+        set_field(entry, "at_ms", json_integer(next_time_ms(&auditor->audit_log)));
     }
     if (auditor != NULL && audit_log_add(&auditor->audit_log, entry)) {
         auditor->audit_log.differs = true;
@@ -148,7 +148,8 @@ static void add_entry(struct daemon *daemon, json_t *entry) {
 }
 
 /* Add an entry that has no stamp to make its id unique. */
-static void add_new(struct daemon *daemon, const char *kind, const char *of, json_t *fields) {
+static void add_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
+                                json_t *fields) {
     const uint64_t now = (uint64_t)next_time_ms(&daemon->auditor->audit_log);
     json_t *entry = make_entry(kind, of, daemon->conf->node, now);
     (void)json_object_update_missing(entry, fields);
@@ -201,7 +202,8 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
     for (uint32_t i = 0; i < new->overrides &&i < AUDIT_LOG_KEPT / 2; i++) {
         const struct conf_override *old = conf_override_find(before, &new->override[i]);
         json_t *entry = audit_override_entry(daemon, &new->override[i]);
-        set(entry, "from", limit_json(new->override[i].over &&old != NULL ? old->limit : from));
+        set_field(entry, "from",
+                  limit_json(new->override[i].over &&old != NULL ? old->limit : from));
         add_entry(daemon, entry);
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
@@ -217,7 +219,7 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
     /* An older one was found at the start, or is too old for the audit log. */
     if (!throttle->over && throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
         json_t *entry = audit_override_entry(daemon, throttle);
-        set(entry, "from", json_integer(throttle->lowered.before));
+        set_field(entry, "from", json_integer(throttle->lowered.before));
         add_entry(daemon, entry);
     }
 }
@@ -272,13 +274,13 @@ static bool record_limit(struct daemon *daemon, struct loaded *loaded, const str
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
     name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
-    set(fields, "counter", text_json_given(counter));
-    set(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
-    set(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
+    set_field(fields, "counter", text_json_given(counter));
+    set_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
+    set_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
     if (conf_is_local(limit->option)) {
         (void)json_object_del(fields, "epoch");
     }
-    add_new(daemon, "file", conf_limit_section(limit, of), fields);
+    add_unstamped_entry(daemon, "file", conf_limit_section(limit, of), fields);
     return true;
 }
 
@@ -310,7 +312,7 @@ static void record_limits(struct daemon *daemon, struct loaded *loaded, struct c
 }
 
 /* Give each limit the number that the file has for it, whatever its hours and warm_up allow now. */
-static void use_written(struct conf *conf) {
+static void use_limits_as_written(struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
         limit->limit = conf_warms_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
@@ -321,7 +323,7 @@ static void use_written(struct conf *conf) {
 
 /* Apply `member add` and `member remove`. They have entries of their own, and a file that gains or
  * lacks the line of such a node changes nothing. */
-static void use_listed(const struct daemon *daemon, struct conf *conf) {
+static void apply_member_changes(const struct daemon *daemon, struct conf *conf) {
     conf->changes.nodes = daemon->changes.now.nodes;
     memcpy(conf->changes.node, daemon->changes.now.node, sizeof conf->changes.node);
     changes_apply_members(conf);
@@ -332,14 +334,14 @@ static void record_difference(struct daemon *daemon, json_t *fields, struct conf
                               struct conf *new) {
     struct loaded loaded = {.fields = fields, .left = FILE_LIMITS};
     char rest[1000];
-    use_written(old);
-    use_written(new);
-    use_listed(daemon, old);
-    use_listed(daemon, new);
+    use_limits_as_written(old);
+    use_limits_as_written(new);
+    apply_member_changes(daemon, old);
+    apply_member_changes(daemon, new);
     record_limits(daemon, &loaded, old, new);
     if (conf_difference(old, new, rest, sizeof rest) > 0) {
-        set(fields, "what", text_json(rest));
-        add_new(daemon, "file", "", json_incref(fields));
+        set_field(fields, "what", text_json(rest));
+        add_unstamped_entry(daemon, "file", "", json_incref(fields));
     }
 }
 
@@ -375,11 +377,12 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
     json_t *fields = json_pack("{s:o*}", "how", text_json_given(how));
     set_note(fields, note);
     if (configs->queued.conf != NULL) { /* after the commit of another one */
-        set(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
+        set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
         record_text(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
-        set(fields, "epoch",
-            configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1) : NULL);
+        set_field(fields, "epoch",
+                  configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
+                                                : NULL);
         record_text(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
@@ -399,7 +402,7 @@ void daemon_audit_pushed(struct daemon *daemon) {
 
 /* Return the user that a process has logged in as, whatever su and sudo have changed since.
  * @return (uid_t)-1: it has no login, or has ended */
-static uid_t login_of(uint32_t pid) {
+static uid_t login_user_of(uint32_t pid) {
     char text[40];
     return text_of_process((pid_t)pid, "loginuid", text, sizeof text)
                ? (uid_t)strtoul(text, NULL, 10)
@@ -407,7 +410,7 @@ static uid_t login_of(uint32_t pid) {
 }
 
 struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
-    const uid_t login = login_of(signal->ssi_pid);
+    const uid_t login = login_user_of(signal->ssi_pid);
     const uid_t user = login != (uid_t)-1 ? login : signal->ssi_uid;
     struct conf_note note = {.user = ""};
     struct passwd entry;
@@ -439,29 +442,29 @@ static bool read_changes(const struct daemon *daemon, struct conf_changes *out) 
     return conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), out) == 0;
 }
 
-static void record_set(struct daemon *daemon, const struct conf_override *override) {
+static void record_override_set(struct daemon *daemon, const struct conf_override *override) {
     const struct conf_override *old = conf_override_find(&daemon->auditor->seen, override);
     const struct ruleset rules = control_rules(daemon->control);
     json_t *entry = audit_override_entry(daemon, override);
     struct ruleset_match match;
     if (old != NULL && old->ms > daemon->now) {
-        set(entry, "from", json_integer(old->limit));
+        set_field(entry, "from", json_integer(old->limit));
     } else if (ruleset_counter(&rules, field_text(entry, "counter"), &match) == SLOTSHARE_OK &&
                match.base >= 0) {
-        set(entry, "from", json_integer(match.base));
+        set_field(entry, "from", json_integer(match.base));
     }
     add_entry(daemon, entry);
 }
 
-static void record_cleared(struct daemon *daemon, const struct conf_override *old,
-                           const struct attribution *attribution) {
+static void record_override_cleared(struct daemon *daemon, const struct conf_override *old,
+                                    const struct attribution *attribution) {
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     write_counter(old, counter);
     json_t *fields =
         json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter", text_json_given(counter));
     set_note(fields, note_for(attribution, "clear", conf_override_section(old, of)));
-    add_new(daemon, "clear", of, fields);
+    add_unstamped_entry(daemon, "clear", of, fields);
 }
 
 /* Return whether the newest entry about this host's drain says that it is drained. */
@@ -487,27 +490,27 @@ static void record_segment(struct daemon *daemon, const struct attribution *attr
     for (uint32_t i = 0; i < now.overrides; i++) {
         const struct conf_override *old = conf_override_find(&auditor->seen, &now.override[i]);
         if (old == NULL || old->ms != now.override[i].ms) {
-            record_set(daemon, &now.override[i]);
+            record_override_set(daemon, &now.override[i]);
         }
     }
     for (uint32_t i = 0; i < auditor->seen.overrides; i++) {
         const struct conf_override *old = &auditor->seen.override[i];
         if (old->ms > daemon->now && conf_override_find(&now, old) == NULL) {
-            record_cleared(daemon, old, attribution);
+            record_override_cleared(daemon, old, attribution);
         }
     }
     const bool drained = now.nodes > 0 && now.node[0].drained;
     if (drained != was_drained(&auditor->audit_log)) {
         json_t *fields = json_object();
         set_note(fields, drained ? &now.node[0].note : note_for(attribution, "resume", ""));
-        add_new(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
+        add_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
     }
     conf_changes_free(&auditor->seen);
     auditor->seen = now;
 }
 
 /* Look at rules that have not changed for one tick. Their signature has arrived by then. */
-static void look_if_settled(struct daemon *daemon) {
+static void audit_segment_if_stable(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
@@ -569,7 +572,7 @@ void daemon_audit_tick(struct daemon *daemon) {
         if (daemon->conf->clustered) {
             send_audit_log(daemon);
         } else {
-            look_if_settled(daemon);
+            audit_segment_if_stable(daemon);
         }
     }
     if (auditor->audit_log.unstored &&

@@ -91,8 +91,8 @@ const char *daemon_files_compare(const struct daemon *daemon, struct member *mem
 }
 
 /* Compare the file that daemon_files_compare() has requested. */
-static void compare_for_displays(const struct daemon *daemon, struct member *member,
-                                 const struct wire_file *file) {
+static void compare_for_status(const struct daemon *daemon, struct member *member,
+                               const struct wire_file *file) {
     const struct conf *ours = daemon_latest_config(daemon)->conf;
     struct comparison *comparison = &member->comparison;
     struct config_version theirs;
@@ -115,7 +115,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     for (uint32_t i = 0; i < file->wanted; i++) {
         files->requested = files->requested || file->wanted_of[i] == daemon->self;
     }
-    compare_for_displays(daemon, member, file);
+    compare_for_status(daemon, member, file);
     if (files->promised != 0 && file->digest == files->promised && file->text[0] != '\0') {
         files->promised = 0; /* one attempt per request */
         if (daemon_files_parse(daemon, member, file, &theirs)) {

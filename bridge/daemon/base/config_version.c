@@ -69,7 +69,7 @@ int config_version_parse(struct config_version *out, const char *path, const cha
 }
 
 /* Parse a text that was checked before. @return 0; -1 */
-static int load_again(struct config_version *out, const struct conf *like, uint32_t defaults) {
+static int reparse(struct config_version *out, const struct conf *like, uint32_t defaults) {
     const int result =
         conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
     if (result == 0) {
@@ -80,8 +80,8 @@ static int load_again(struct config_version *out, const struct conf *like, uint3
 }
 
 /* Parse the file of `from` with these changes after it. */
-static int compose(struct config_version *out, const struct config_version *from,
-                   const char *changes, size_t size) {
+static int parse_with_changes(struct config_version *out, const struct config_version *from,
+                              const char *changes, size_t size) {
     const size_t whole = from->file_size + (size > 0) + size;
     *out = (struct config_version){.size = whole, .file_size = from->file_size};
     out->text = whole <= STATE_TEXT_MAX ? malloc(whole + 1) : NULL;
@@ -89,7 +89,7 @@ static int compose(struct config_version *out, const struct config_version *from
         memcpy(out->text, from->text, from->file_size);
         out->text[from->file_size] = '\n';
         memcpy(out->text + whole - size, changes, size);
-        if (load_again(out, from->conf, from->conf->defaults) == 0) {
+        if (reparse(out, from->conf, from->conf->defaults) == 0) {
             return 0;
         }
     }
@@ -101,14 +101,14 @@ int config_version_with_changes(struct config_version *out, const struct config_
                                 const struct conf_changes *changes) {
     char *text = conf_changes_text(changes, true);
     *out = (struct config_version){0};
-    const int result = text != NULL ? compose(out, from, text, strlen(text)) : -1;
+    const int result = text != NULL ? parse_with_changes(out, from, text, strlen(text)) : -1;
     free(text);
     return result;
 }
 
 int config_version_copy(struct config_version *out, const struct config_version *from) {
     const size_t changes = from->size - from->file_size;
-    return compose(out, from, from->text + from->file_size + 1, changes - (changes > 0));
+    return parse_with_changes(out, from, from->text + from->file_size + 1, changes - (changes > 0));
 }
 
 int config_version_use_defaults(struct config_version *config_version, uint32_t defaults) {
@@ -116,7 +116,7 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
     if (config_version->conf->defaults == defaults) {
         return 0;
     }
-    if (load_again(&again, config_version->conf, defaults) != 0) {
+    if (reparse(&again, config_version->conf, defaults) != 0) {
         return -1;
     }
     conf_free(config_version->conf);

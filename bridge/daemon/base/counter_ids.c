@@ -60,8 +60,8 @@ static int by_hash(const void *a, const void *b) {
 }
 
 /* Find the limit of a name in a rule set. @return `otherwise`: the set never counts this name. */
-static struct core_limit look_up(const struct ruleset *rules, const char *name,
-                                 struct core_limit otherwise) {
+static struct core_limit look_up_limit(const struct ruleset *rules, const char *name,
+                                       struct core_limit otherwise) {
     struct ruleset_match match;
     if (rules->size == 0 || ruleset_counter(rules, name, &match) != SLOTSHARE_OK) {
         return otherwise;
@@ -77,19 +77,19 @@ static struct core_limit look_up(const struct ruleset *rules, const char *name,
 /* Define a counter in the core with its current and its pending limit.
  * @param said  limit as the sender of the name states it; used if the current rule set has none
  * @return false: no limit is known, or the core refuses it. */
-static bool define(struct counter_ids *keys, uint32_t key, const char *name, uint64_t hash,
-                   int32_t said) {
+static bool define_in_core(struct counter_ids *keys, uint32_t key, const char *name, uint64_t hash,
+                           int32_t said) {
     struct ruleset rules = {0};
     struct ruleset pending_rules = {0};
     if (keys->control != NULL) {
         rules = control_rules(keys->control);
         pending_rules = control_pending(keys->control);
     }
-    struct core_limit now = look_up(&rules, name, (struct core_limit){.slots = -1});
+    struct core_limit now = look_up_limit(&rules, name, (struct core_limit){.slots = -1});
     if ((now.slots < 0 || now.slots == CONF_LIMIT_MAX) && said >= 0 && said <= CONF_LIMIT_MAX) {
         now.slots = said;
     }
-    const struct core_limit pending = look_up(&pending_rules, name, now);
+    const struct core_limit pending = look_up_limit(&pending_rules, name, now);
     now = now.slots >= 0 ? now : pending;
     if (!core_counter_define(keys->core, key, hash, &now, &pending)) {
         return false;
@@ -109,7 +109,7 @@ static struct key *add_key(struct counter_ids *keys, const char *name, uint64_t 
     const uint32_t next = entry->next;
     *entry = (struct key){.name = strdup(name), .hash = hash};
     if (entry->name == NULL || tsearch(entry, &keys->tree, by_hash) == NULL ||
-        !define(keys, key, name, hash, limit)) {
+        !define_in_core(keys, key, name, hash, limit)) {
         (void)tdelete(entry, &keys->tree, by_hash);
         free(entry->name);
         *entry = (struct key){.next = next};
@@ -203,7 +203,7 @@ void counter_ids_redefine(struct counter_ids *keys) {
     for (uint32_t key = 0; key < keys->fresh; key++) {
         const struct key *entry = &keys->entry[key];
         if (entry->name != NULL) {
-            (void)define(keys, key, entry->name, entry->hash, entry->limit);
+            (void)define_in_core(keys, key, entry->name, entry->hash, entry->limit);
         }
     }
 }

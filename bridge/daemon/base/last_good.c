@@ -43,8 +43,8 @@ void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *e
 /* ---- a start with a wrong file ---- */
 
 /* Parse a stored text as the file. A committed one may be that of another member. */
-static bool restore(const struct state *state, enum state_file which, const char *path,
-                    struct config_version *out) {
+static bool parse_stored_text(const struct state *state, enum state_file which, const char *path,
+                              struct config_version *out) {
     struct state_saved saved;
     const bool good = state_load(state, which, &saved, NULL, 0) == 1 &&
                       config_version_parse(out, path, saved.text, saved.size) == 0 &&
@@ -58,7 +58,7 @@ static bool restore(const struct state *state, enum state_file which, const char
 
 /* Parse only the lines of [node] that say which node this is, and where its state is. Without
  * access to the file, the defaults apply. */
-static int read_place(const char *path, struct config_version *out) {
+static int read_node_location(const char *path, struct config_version *out) {
     char place[4 * CONF_PATH_MAX] = "[node]\n";
     char *text = NULL;
     size_t size = 0;
@@ -86,13 +86,13 @@ bool daemon_last_good_restore(const struct daemon_options *options, struct confi
     struct state *state = NULL;
     /* A path that does not exist is a mistake in the command. */
     const bool good =
-        access(options->config, F_OK) == 0 && read_place(options->config, &place) == 0 &&
+        access(options->config, F_OK) == 0 && read_node_location(options->config, &place) == 0 &&
         access(place.conf->state, F_OK) == 0 &&
         state_open(&state, place.conf->state,
                    options->name != NULL ? options->name : place.conf->segment, "", "", NULL,
                    0) == 0 &&
-        (restore(state, STATE_LOADED, options->config, out) ||
-         restore(state, STATE_COMMITTED, options->config, out)) &&
+        (parse_stored_text(state, STATE_LOADED, options->config, out) ||
+         parse_stored_text(state, STATE_COMMITTED, options->config, out)) &&
         (place.conf->line.name == 0 || strcmp(place.conf->node, out->conf->node) == 0);
     if (!good) {
         config_version_free(out);
@@ -105,7 +105,7 @@ bool daemon_last_good_restore(const struct daemon_options *options, struct confi
 /* ---- a file that is cut off ---- */
 
 /* Return whether `next` lacks a limit of `now`, or a part of one that can follow its number. */
-static bool is_shorter(const struct conf *now, const struct conf *next) {
+static bool lacks_trailing_limits(const struct conf *now, const struct conf *next) {
     for (size_t i = 0; i < now->limits; i++) {
         const struct conf_limit *was = &now->limit[i];
         const struct conf_limit *is = section_find(next, next->limits, was);
@@ -151,7 +151,7 @@ void daemon_check_not_truncated(const struct daemon *daemon, const struct config
         config_version_parse(&last, daemon->config_path, own->text, strlen(own->text)) != 0) {
         return;
     }
-    if (is_shorter(last.conf, file->conf) && looks_truncated(&last, file)) {
+    if (lacks_trailing_limits(last.conf, file->conf) && looks_truncated(&last, file)) {
         conf_difference(last.conf, file->conf, changes, sizeof changes);
         config_error_add(
             errors, daemon->config_path,

@@ -21,7 +21,7 @@ static uint64_t hash_loaded(const struct daemon *daemon) {
 
 /* Return a number above those of earlier commands. If two operators send files at the same time,
  * all members use the one with the higher number. */
-static uint64_t next_number(const struct daemon *daemon) {
+static uint64_t next_push_number(const struct daemon *daemon) {
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t next = (daemon->push.number >> NODE_BITS) + 1;
     return (clock > next ? clock : next) << NODE_BITS | daemon->self >> (64 - NODE_BITS);
@@ -29,7 +29,7 @@ static uint64_t next_number(const struct daemon *daemon) {
 
 /* Note the last command, also for after a restart.
  * @param sent  hash of the file that this node sends for it; 0: none */
-static void set_command(struct daemon *daemon, uint64_t number, uint64_t sent) {
+static void store_push_command(struct daemon *daemon, uint64_t number, uint64_t sent) {
     daemon->push.number = number;
     daemon->push.sent = sent;
     (void)daemon_store_state(daemon, STATE_COMMAND, number, sent != 0 ? sent : SENT_NONE, "", 0);
@@ -39,7 +39,7 @@ void daemon_push_begin(struct daemon *daemon) {
     daemon->push.next = daemon->now;
     daemon->push.copies = COPIES;
     daemon_remove_state(daemon, STATE_REPLACED);
-    set_command(daemon, next_number(daemon), hash_loaded(daemon));
+    store_push_command(daemon, next_push_number(daemon), hash_loaded(daemon));
 }
 
 void daemon_push_resume(struct daemon *daemon) {
@@ -53,7 +53,8 @@ void daemon_push_resume(struct daemon *daemon) {
 
 /* Return whether the member is in contact, and neither proposes this configuration nor has
  * committed it. */
-static bool lacks(const struct daemon *daemon, const struct member *member, uint64_t digest) {
+static bool member_lacks_config(const struct daemon *daemon, const struct member *member,
+                                uint64_t digest) {
     struct core_member_state state = {0};
     return !member->self && core_member_state(daemon->core, member->hash, &state) &&
            daemon->now <= state.received + CONTACT_MS && state.proposed != digest &&
@@ -70,10 +71,10 @@ void daemon_push_tick(struct daemon *daemon) {
     push->next = daemon->now + AGAIN_MS;
     bool wanted = push->copies > 0;
     daemon_each_member(daemon, member) {
-        wanted = wanted || lacks(daemon, member, latest->digest);
+        wanted = wanted || member_lacks_config(daemon, member, latest->digest);
     }
     if (push->sent != hash_loaded(daemon) || (!wanted && daemon->configs.pending.conf == NULL)) {
-        set_command(daemon, push->number, 0);
+        store_push_command(daemon, push->number, 0);
     } else if (wanted && daemon->configs.queued.conf == NULL) {
         push->copies -= push->copies > 0;
         daemon_files_send(daemon, push->number);
@@ -111,7 +112,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
     const bool stored = good && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
     const bool again = good && !stored; /* the disk can have room when the member repeats this */
     if (!again) {
-        set_command(daemon, file->load, 0);
+        store_push_command(daemon, file->load, 0);
     }
     if (!again || log_rate_ok(&daemon->push.rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, stored ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR,

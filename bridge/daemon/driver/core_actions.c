@@ -108,7 +108,7 @@ static void log_refused_slot(struct daemon *daemon, const struct control_counter
 
 /* ---- perform actions ---- */
 
-static void perform(struct daemon *daemon, const struct core_action *action) {
+static void perform_action(struct daemon *daemon, const struct core_action *action) {
     uint32_t index;
     switch (action->type) {
     case CORE_STORE_PERSISTENT:
@@ -174,7 +174,7 @@ static void perform(struct daemon *daemon, const struct core_action *action) {
 static void perform_actions(struct daemon *daemon) {
     const struct core_action *action;
     while (!daemon->broken && (action = core_next_action(daemon->core)) != NULL) {
-        perform(daemon, action);
+        perform_action(daemon, action);
     }
 }
 
@@ -207,7 +207,7 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
 }
 
 /* Pass all counters above their reserve to the core. */
-static void scan(struct daemon *daemon) {
+static void scan_over_reserve(struct daemon *daemon) {
     daemon->due.scan = false;
     core_scan_begin(daemon->core, daemon->now);
     perform_actions(daemon);
@@ -224,6 +224,6 @@ void daemon_perform_actions(struct daemon *daemon) {
     perform_actions(daemon);
     /* Scan once per event. The core requests an incomplete scan again at its own pace. */
     if (daemon->due.scan) {
-        scan(daemon);
+        scan_over_reserve(daemon);
     }
 }

@@ -13,14 +13,14 @@ static bool is_admitted(const struct daemon *daemon) {
            memcmp(&memory->session.term, &memory->term, sizeof memory->term) == 0;
 }
 
-static void hold(struct daemon *daemon, uint32_t index) {
+static void hold_ceiling(struct daemon *daemon, uint32_t index) {
     control_ceiling_hold(daemon->control, index);
     daemon->throttles.held_at = daemon->now;
 }
 
 void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t share) {
     if (!is_admitted(daemon)) {
-        hold(daemon, index);
+        hold_ceiling(daemon, index);
     } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session) {
         /* Earlier, a new coordinator may be dividing the part of a member that has not joined. */
         control_ceiling_grant(daemon->control, index, share);
@@ -32,7 +32,7 @@ void daemon_ceilings_before_commit(struct daemon *daemon) {
     for (uint32_t next = 0;
          daemon->serving && control_next_throttle(daemon->control, &next, &found);) {
         if (control_ceiling_is_reset(daemon->control, found.index)) {
-            hold(daemon, found.index);
+            hold_ceiling(daemon, found.index);
         }
     }
 }
@@ -55,6 +55,6 @@ void daemon_ceiling_review(struct daemon *daemon, uint32_t index) {
         control_ceiling_reserve(daemon->control, index);
         state->held_at = daemon->now;
     } else {
-        hold(daemon, index);
+        hold_ceiling(daemon, index);
     }
 }

@@ -34,8 +34,8 @@ static struct conf_node make_entry(const struct daemon *daemon, const char *name
 }
 
 /* Change the list of members. @return false: refused, which was logged */
-static bool list_node(struct daemon *daemon, const char *name, enum conf_listed listed,
-                      const char *url, const char *why) {
+static bool change_member_list(struct daemon *daemon, const char *name, enum conf_listed listed,
+                               const char *url, const char *why) {
     const struct conf_changes new = {.nodes = 1, .node = {make_entry(daemon, name, listed, url)}};
     return daemon_changes_set(daemon, &new, why);
 }
@@ -76,7 +76,7 @@ void daemon_joins_start(struct daemon *daemon, const struct conf *file) {
 
 /* The others may have in their lists that this node has left, or could not join. A new node must
  * not propose that. */
-static void return_to_members(struct daemon *daemon) {
+static void rejoin_members(struct daemon *daemon) {
     const struct conf_node *entry = conf_node_find(&daemon->changes.now, daemon->conf->node);
     const bool in_file = daemon->conf->self != CONF_SELF_NONE;
     char url[CONF_URL_MAX + 1];
@@ -84,14 +84,15 @@ static void return_to_members(struct daemon *daemon) {
         (entry->listed == CONF_LISTED_REMOVED ||
          (entry->listed == CONF_LISTED_IN_FILE && !in_file)) &&
         may_join(daemon->configs.pending.conf, daemon->conf->node, url)) {
-        (void)list_node(daemon, daemon->conf->node, CONF_LISTED_MEMBER, url, "this node returns");
+        (void)change_member_list(daemon, daemon->conf->node, CONF_LISTED_MEMBER, url,
+                                 "this node returns");
     }
 }
 
 /* ---- the coordinator ---- */
 
 /* Remove nodes that have not joined in time: they have ended, or have another file. */
-static bool give_up(struct daemon *daemon) {
+static bool remove_overdue_joiners(struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     for (uint32_t i = 0; i < daemon->changes.now.nodes; i++) {
         struct conf_node *entry = &daemon->changes.now.node[i];
@@ -100,7 +101,7 @@ static bool give_up(struct daemon *daemon) {
             age_s(daemon, entry) > JOIN_S && may_join(committed, entry->name, NULL)) {
             char name[SLOTSHARE_BINDING_MAX + 1];
             memcpy(name, entry->name, sizeof name);
-            return list_node(
+            return change_member_list(
                 daemon, name, CONF_LISTED_IN_FILE, "",
                 "this node has not loaded the same file in time. It can try again in 5 minutes");
         }
@@ -109,7 +110,7 @@ static bool give_up(struct daemon *daemon) {
 }
 
 /* Return whether to add this node. One that an operator has removed stays away. */
-static bool is_welcome(struct daemon *daemon, const char *name) {
+static bool should_add_node(struct daemon *daemon, const char *name) {
     const struct conf_node *entry = conf_node_find(&daemon->changes.now, name);
     if (is_member(daemon->configs.committed.conf, name) ||
         is_member(daemon->configs.pending.conf, name)) {
@@ -127,21 +128,21 @@ void daemon_joins_tick(struct daemon *daemon) {
     char name[SLOTSHARE_BINDING_MAX + 1];
     char url[CONF_URL_MAX + 1];
     if (daemon->configs.epoch == 0) {
-        return_to_members(daemon);
+        rejoin_members(daemon);
         return;
     }
     if (daemon->now < daemon->joins.next) {
         return;
     }
     daemon->joins.next = daemon->now + LOOK_MS;
-    if (!core_leading(daemon->core, daemon->now) || !daemon_may_change(daemon) || give_up(daemon) ||
-        !all_in_contact(daemon)) {
+    if (!core_leading(daemon->core, daemon->now) || !daemon_may_change(daemon) ||
+        remove_overdue_joiners(daemon) || !all_in_contact(daemon)) {
         return;
     }
     for (size_t i = 0; net_join_candidate(daemon->net, i, name); i++) {
-        if (is_welcome(daemon, name) && may_join(daemon->configs.committed.conf, name, url)) {
-            (void)list_node(daemon, name, CONF_LISTED_MEMBER, url,
-                            "this node has connected, and may join by itself");
+        if (should_add_node(daemon, name) && may_join(daemon->configs.committed.conf, name, url)) {
+            (void)change_member_list(daemon, name, CONF_LISTED_MEMBER, url,
+                                     "this node has connected, and may join by itself");
         }
     }
 }
@@ -154,7 +155,7 @@ static bool holds_slots(struct daemon *daemon) {
 }
 
 /* Return whether all members have committed a configuration without this node. */
-static bool others_know(const struct daemon *daemon) {
+static bool removal_is_committed(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     bool know = true;
     for (uint32_t i = 0; i < committed->members; i++) {
@@ -192,17 +193,17 @@ bool daemon_leave_continue(struct daemon *daemon) {
         }
         joins->until = daemon->now + LEAVE_MS;
         /* No file has this node, so the list needs no entry for it, and can drop it when full. */
-        joins->removing =
-            list_node(daemon, self, CONF_LISTED_IN_FILE, "", "the bridge of this node ends");
+        joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, "",
+                                             "the bridge of this node ends");
         return joins->removing;
     }
     joins->left = !is_member(daemon->configs.committed.conf, self);
     if (daemon->now < joins->until) {
-        return !joins->left || !others_know(daemon);
+        return !joins->left || !removal_is_committed(daemon);
     }
     if (!joins->left && may_join(daemon->configs.committed.conf, self, url)) {
-        (void)list_node(daemon, self, CONF_LISTED_MEMBER, url,
-                        "the others have not agreed in time");
+        (void)change_member_list(daemon, self, CONF_LISTED_MEMBER, url,
+                                 "the others have not agreed in time");
     }
     return false;
 }

@@ -8,7 +8,8 @@
 
 #include "bridge/daemon/audit/write.h"
 
-static bool lowers(const struct daemon *daemon, const struct conf_override *override) {
+static bool override_lowers_limit(const struct daemon *daemon,
+                                  const struct conf_override *override) {
     const struct conf_override *known = conf_override_find(&daemon->changes.now, override);
     const int32_t now =
         known != NULL && !known->over ? known->limit : daemon_limit_applied(daemon, override);
@@ -27,7 +28,8 @@ void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_ch
         }
         override.last = daemon_changes_stamp(daemon);
         override.keep = override.ms + CHANGES_REMEMBER_MS;
-        if (lowers(daemon, &override) && conf_override_problem(conf, &override) == NULL) {
+        if (override_lowers_limit(daemon, &override) &&
+            conf_override_problem(conf, &override) == NULL) {
             kept = conf_override_put(&new, &override) != NULL && kept;
         } else {
             daemon_log_ended(daemon, &override);

@@ -104,16 +104,16 @@ static void try_to_load(struct daemon *daemon, const char *why) {
 /* ---- merge changes ---- */
 
 /* Replace the list by one with these changes, too.
- * @param before  gets the former list, for undo() or settle()
+ * @param before  gets the former list, for restore_list() or finish_merge()
  * @return as conf_changes_merge() */
-static int merge(struct changes *changes, const struct conf_changes *more,
-                 struct conf_changes *before) {
+static int merge_into_list(struct changes *changes, const struct conf_changes *more,
+                           struct conf_changes *before) {
     *before = changes->now;
     return conf_changes_copy(&changes->now, before) == 0 ? conf_changes_merge(&changes->now, more)
                                                          : -1;
 }
 
-static void undo(struct changes *changes, struct conf_changes *before) {
+static void restore_list(struct changes *changes, struct conf_changes *before) {
     conf_changes_free(&changes->now);
     changes->now = *before;
 }
@@ -143,7 +143,7 @@ static void note_replaced(struct daemon *daemon, const struct conf_stamp *change
 }
 
 /* Note what the new list has ended or replaced, and free the former one. */
-static void settle(struct daemon *daemon, struct conf_changes *before) {
+static void finish_merge(struct daemon *daemon, struct conf_changes *before) {
     const struct conf_changes *now = &daemon->changes.now;
     for (uint32_t i = 0; i < before->overrides; i++) {
         const struct conf_override *old = &before->override[i];
@@ -187,7 +187,7 @@ static int32_t make_changes(struct daemon *daemon, const struct conf_changes *ne
     const int32_t from =
         new->overrides > 0 ? daemon_limit_applied(daemon, new->override) : LIMIT_UNKNOWN;
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
-    if (merge(changes, new, &before) < 0 ||
+    if (merge_into_list(changes, new, &before) < 0 ||
         (new->nodes > 0 && conf_node_find(&changes->now, new->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
                          "out of memory, or too many overrides or changed nodes");
@@ -195,10 +195,10 @@ static int32_t make_changes(struct daemon *daemon, const struct conf_changes *ne
         load_changes(daemon, outcome);
     }
     if (outcome->result == RELOAD_REFUSED) {
-        undo(changes, &before);
+        restore_list(changes, &before);
     } else {
         daemon_audit_changes(daemon, new, &before, from);
-        settle(daemon, &before);
+        finish_merge(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
         daemon_apply_ceiling(daemon);
         daemon->due.list = true;
@@ -218,8 +218,8 @@ bool daemon_changes_set(struct daemon *daemon, const struct conf_changes *new, c
 /* ---- changes from members ---- */
 
 /* Return whether a node is left that takes slots. but: a node that is to be drained; "": none */
-static bool leaves_slots(const struct conf *conf, const struct conf_changes *changes,
-                         const char *but) {
+static bool leaves_a_sending_node(const struct conf *conf, const struct conf_changes *changes,
+                                  const char *but) {
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
         if (!member->witness && !conf_is_drained(changes, member->name) &&
@@ -232,11 +232,11 @@ static bool leaves_slots(const struct conf *conf, const struct conf_changes *cha
 
 /* Undo the latest node if operators have drained all nodes at the same time. All members choose
  * the same one. */
-static void spare_last_node(struct daemon *daemon) {
+static void undrain_last_node(struct daemon *daemon) {
     const struct conf *conf = daemon->configs.committed.conf;
     struct conf_changes *now = &daemon->changes.now;
     struct conf_node *last = NULL;
-    if (conf == NULL || leaves_slots(conf, now, "")) {
+    if (conf == NULL || leaves_a_sending_node(conf, now, "")) {
         return;
     }
     for (uint32_t i = 0; i < conf->members; i++) {
@@ -262,18 +262,18 @@ static const char *merge_changes(struct daemon *daemon, struct conf_changes *sai
     }
     daemon_changes_set_ends(daemon, said);
     conf_changes_expire_tombstones(said, daemon->now + FORGOTTEN_SOON_MS);
-    const int result = merge(changes, said, &before);
+    const int result = merge_into_list(changes, said, &before);
     if (result < 0) {
-        undo(changes, &before);
+        restore_list(changes, &before);
         return "out of memory, or too many overrides";
     }
     if (result > 0) {
-        spare_last_node(daemon);
+        undrain_last_node(daemon);
         daemon->due.changes = true;
         changes->load_next = daemon->now;
         daemon->due.ceiling = true;
     }
-    settle(daemon, &before);
+    finish_merge(daemon, &before);
     return NULL;
 }
 
@@ -304,7 +304,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
  * The coordinator grants these parts already, so there is no hurry. A proposal would cap the shares
  * until its commit, so make none while a member is silent, or just after a drain, when its host may
  * be about to go down. @return false: it is not time. */
-static bool fill_parts(struct daemon *daemon) {
+static bool end_quarantines(struct daemon *daemon) {
     enum { WAIT_SESSIONS = 5 };
     const struct conf *committed = daemon->configs.committed.conf;
     struct changes *changes = &daemon->changes;
@@ -364,7 +364,7 @@ static bool end_overrides(struct daemon *daemon) {
 
 /* Set the day that all members use for warm_up, if this node is the coordinator. A higher limit is
  * then agreed like any other. */
-static void change_day(struct daemon *daemon) {
+static void advance_warm_up_day(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
     const uint32_t day = changes->now.day;
@@ -384,7 +384,7 @@ static void change_day(struct daemon *daemon) {
 
 /* Follow the time for `hours`. Another member can be a little ahead; much more was a mistake.
  * @return true: the proposal must have other hours open */
-static bool change_minute(struct daemon *daemon) {
+static bool advance_hours_minute(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const struct conf *conf = daemon_latest_config(daemon)->conf;
     const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / 60);
@@ -411,8 +411,8 @@ static bool change_minute(struct daemon *daemon) {
 
 void daemon_changes_tick(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
-    change_day(daemon);
-    if (change_minute(daemon)) {
+    advance_warm_up_day(daemon);
+    if (advance_hours_minute(daemon)) {
         changes->now.version += changes->now.version == 0 ? 1 : 0;
         daemon->due.list = daemon->due.ceiling = true;
         changes->send_next = daemon->now;
@@ -422,9 +422,9 @@ void daemon_changes_tick(struct daemon *daemon) {
         return;
     }
     conf_changes_expire_tombstones(&changes->now, daemon->now);
-    const char *why = end_overrides(daemon) ? "an override has ended"
-                      : fill_parts(daemon)  ? "the starts of former members count no more"
-                                            : NULL;
+    const char *why = end_overrides(daemon)     ? "an override has ended"
+                      : end_quarantines(daemon) ? "the starts of former members count no more"
+                                                : NULL;
     if (why != NULL) {
         daemon->due.list = true;
         changes->send_next = daemon->now;
@@ -460,7 +460,7 @@ static const char *check_drain(const struct daemon *daemon, const struct conf_no
     }
     return member == NULL    ? "there is no such member"
            : member->witness ? "a witness holds no slots"
-           : !leaves_slots(conf, &daemon->changes.now, new->name)
+           : !leaves_a_sending_node(conf, &daemon->changes.now, new->name)
                ? "it is the last node that takes slots, so no mail would be sent. Stop its workers "
                  "instead"
                : NULL;
@@ -507,7 +507,8 @@ static void clear_all(const struct daemon *daemon, struct conf_changes *new) {
 }
 
 /* Check new entries, and complete them. @return false: refused */
-static bool complete(const struct daemon *daemon, struct conf_changes *new, json_t *reply) {
+static bool check_and_complete_entries(const struct daemon *daemon, struct conf_changes *new,
+                                       json_t *reply) {
     const struct conf_stamp stamp = daemon_changes_stamp(daemon);
     const char *problem = NULL;
     const char *node = "";
@@ -564,7 +565,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     } else if (ended) {
         new.overrides = 0; /* only a throttle had these names */
     }
-    good = good && complete(daemon, &new, reply);
+    good = good && check_and_complete_entries(daemon, &new, reply);
     if (good) {
         const int32_t from =
             make_changes(daemon, &new, "requested by an operator on this node", outcome);

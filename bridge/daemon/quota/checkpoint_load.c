@@ -51,14 +51,14 @@ static bool is_first_boot(const char *config) {
 }
 
 /* Let the workers of a single host wait for the bridge. known: as in control_rates_stored() */
-static void note_known(struct daemon *daemon, uint64_t known) {
+static void note_usage_known(struct daemon *daemon, uint64_t known) {
     control_rates_stored(daemon->control, control_now() + UINT64_C(1000) * GONE_S, known);
 }
 
 /* ---- lines ---- */
 
 /* Return whether a line begins with this word, and read the up to two numbers after it. */
-static bool is_about(const char *line, const char *word, uint64_t number[2]) {
+static bool match_header_line(const char *line, const char *word, uint64_t number[2]) {
     const size_t length = strlen(word);
     char *rest = NULL;
     if (strncmp(line, word, length) != 0 || (line[length] != ' ' && line[length] != '\0')) {
@@ -83,10 +83,10 @@ struct reading {
     uint64_t ms;    /* what its ages have grown since it was written */
 };
 
-static void read_about(struct daemon *daemon, const char *line, struct reading *reading) {
+static void read_header_line(struct daemon *daemon, const char *line, struct reading *reading) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     uint64_t number[2];
-    if (is_about(line, "clock", number)) {
+    if (match_header_line(line, "clock", number)) {
         reading->clock = reading->last ? number[0] : reading->clock;
         reading->same = number[1] == checkpoint_segment(daemon);
         if (daemon->conf->clustered) {
@@ -95,21 +95,22 @@ static void read_about(struct daemon *daemon, const char *line, struct reading *
         }
     } else if (!reading->last) {
         return;
-    } else if (is_about(line, "time", number)) {
+    } else if (match_header_line(line, "time", number)) {
         /* An earlier bridge of this segment may have aged the usage already. */
         checkpoint->loaded_time =
             daemon->persistent.generation == 1 && number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
-    } else if (is_about(line, "unlisted", number)) {
+    } else if (match_header_line(line, "unlisted", number)) {
         reading->unlisted = true;
-    } else if (is_about(line, "assume-unlisted", number)) {
+    } else if (match_header_line(line, "assume-unlisted", number)) {
         checkpoint->assumed.unlisted = true;
         checkpoint->assumed.unlisted_since = time_before(number[0] + reading->ms);
-    } else if (is_about(line, "assume-homes", number)) {
+    } else if (match_header_line(line, "assume-homes", number)) {
         checkpoint->assumed.base_shares = true;
         checkpoint->assumed.base_shares_since = time_before(number[0] + reading->ms);
-    } else if (is_about(line, "unadmitted", number)) {
+    } else if (match_header_line(line, "unadmitted", number)) {
         checkpoint->unadmitted = daemon->conf->clustered;
-    } else if (is_about(line, "inherited", number) && checkpoint->inheritances < CONF_MEMBERS_MAX) {
+    } else if (match_header_line(line, "inherited", number) &&
+               checkpoint->inheritances < CONF_MEMBERS_MAX) {
         checkpoint->inherited_in = number[0];
         checkpoint->inherited[checkpoint->inheritances++] = number[1];
     }
@@ -120,7 +121,7 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
     struct usage_line usage;
     for (char *line = NULL; (line = strsep(&text, "\n")) != NULL;) {
         if (!usage_line_parse(line, &usage)) {
-            read_about(daemon, line, reading);
+            read_header_line(daemon, line, reading);
         } else if (!usage.later || reading->age != UINT64_MAX) {
             for (uint32_t i = 0; i < usage.ages; i++) {
                 usage.age[i].ms += reading->ms;
@@ -163,7 +164,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
         result == 0 || (last != NULL && last->digest == checkpoint_segment(daemon));
     if (nothing && !daemon->conf->clustered &&
         (found || (result == 0 && is_first_boot(daemon->config_path)))) {
-        note_known(daemon, 1);
+        note_usage_known(daemon, 1);
     }
     if (last == NULL) {
         return result;
@@ -173,11 +174,11 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
     /* Without this line, workers have waited only for a window. */
     const uint64_t waited = strncmp(last->text, "boot ", 5) == 0 ? GONE_S : 0;
     if (alone) {
-        note_known(daemon, 0); /* or none is remembered */
+        note_usage_known(daemon, 0); /* or none is remembered */
     }
     read_records(daemon, &file);
     if (alone) {
-        note_known(daemon, age + SLACK_S > waited ? age + SLACK_S - waited : 1);
+        note_usage_known(daemon, age + SLACK_S > waited ? age + SLACK_S - waited : 1);
     }
     state_records_free(&file);
     return 0;
@@ -186,16 +187,16 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
 /* ---- the time for which a member was off ---- */
 
 /* Each of the two times can differ by WALL_SAME_S from that of the majority. */
-static int64_t seconds_off(const struct daemon *daemon) {
+static int64_t downtime_seconds(const struct daemon *daemon) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
     return wall_time(daemon->changes.clock_offset, checkpoint->loaded_at) -
            checkpoint->loaded_time - INT64_C(2) * WALL_SAME_S;
 }
 
-static int make_older(const struct control_rate *rate, void *arg) {
+static int age_usage(const struct control_rate *rate, void *arg) {
     struct daemon *daemon = arg;
     control_rate_make_older(daemon->control, rate, daemon->checkpoint.loaded_at,
-                            1000 * (uint64_t)seconds_off(daemon));
+                            1000 * (uint64_t)downtime_seconds(daemon));
     return 0;
 }
 
@@ -204,9 +205,9 @@ void checkpoint_catch_up(struct daemon *daemon) {
     if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
         return;
     }
-    if (seconds_off(daemon) > 0) {
+    if (downtime_seconds(daemon) > 0) {
         checkpoint->aging = control_some_stored(daemon->control, checkpoint->aging, AGING, false,
-                                                make_older, daemon);
+                                                age_usage, daemon);
         if (checkpoint->aging != UINT32_MAX) {
             return;
         }

@@ -19,7 +19,8 @@ static uint64_t digest_of(const struct daemon *daemon, const struct member *memb
 /* Return whether it is this member that has another file, and not this node. The file of more
  * members is the right one, then the committed one. An earlier version does not report this node.
  */
-static bool is_odd(const struct daemon *daemon, const struct member *member, uint64_t theirs) {
+static bool member_is_the_outlier(const struct daemon *daemon, const struct member *member,
+                                  uint64_t theirs) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
     const uint64_t committed = daemon->configs.committed.digest;
     int more = 0;
@@ -57,7 +58,7 @@ static void add_other_files(struct daemon *daemon, struct problem_list *out) {
         const uint64_t theirs = digest_of(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
         if (daemon_true_for(daemon, differs, &member->differs_since, 2 * daemon->timers.session) &&
-            is_odd(daemon, member, theirs)) {
+            member_is_the_outlier(daemon, member, theirs)) {
             add_other_file(daemon, member, theirs, out);
         }
     }
@@ -118,7 +119,7 @@ void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
     }
 }
 
-static void add_twin(struct daemon *daemon, struct problem_list *out) {
+static void add_duplicate_member(struct daemon *daemon, struct problem_list *out) {
     struct net_duplicate_member twin;
     if (!net_find_duplicate_member(daemon->net, daemon->now, &twin)) {
         return;
@@ -183,7 +184,7 @@ static void add_member(struct daemon *daemon, struct problem_list *out) {
     add_pending(daemon, out);
     add_overrides(&daemon->status, out);
     add_tables(daemon, out);
-    add_twin(daemon, out);
+    add_duplicate_member(daemon, out);
     problem_add_certificates(out, net_certificates_expiry(daemon->net));
 }
 

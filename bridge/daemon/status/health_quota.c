@@ -15,7 +15,7 @@ static struct short_text time_in(uint64_t ms) {
 }
 
 /* All members know these parts, so the entries are of the cluster. */
-static void add_set_aside(const struct daemon *daemon, struct problem_list *out) {
+static void add_quarantined(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const uint64_t window = conf_rate_ms(conf_windows(committed).longest);
     struct core_notes notes;
@@ -50,7 +50,8 @@ static void add_set_aside(const struct daemon *daemon, struct problem_list *out)
     }
 }
 
-static void add_assumed(const struct daemon *daemon, uint64_t window, struct problem_list *out) {
+static void add_assumed_usage(const struct daemon *daemon, uint64_t window,
+                              struct problem_list *out) {
     const struct control_assumed *assumed = &daemon->checkpoint.assumed;
     const int64_t ended = (int64_t)daemon->now - (int64_t)window;
     char cost[PROBLEM_PART_MAX];
@@ -77,7 +78,7 @@ static void add_assumed(const struct daemon *daemon, uint64_t window, struct pro
     }
 }
 
-static void add_volatile(struct daemon *daemon, struct problem_list *out) {
+static void add_volatile_state(struct daemon *daemon, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "state-in-memory",
         .cost = "after a boot, this host does not know what it has sent under its quotas",
@@ -110,9 +111,9 @@ void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
         problem_add(out, &facts,
                     "mail under quotas is held back, because their usage cannot be stored");
     }
-    add_volatile(daemon, out);
-    add_assumed(daemon, conf_rate_ms(ruleset_longest_window(&rules)), out);
+    add_volatile_state(daemon, out);
+    add_assumed_usage(daemon, conf_rate_ms(ruleset_longest_window(&rules)), out);
     if (daemon->conf->clustered) {
-        add_set_aside(daemon, out);
+        add_quarantined(daemon, out);
     }
 }

@@ -99,8 +99,8 @@ void reports_update(struct daemon *daemon, struct member *self) {
 /* ---- gossip ---- */
 
 /* Return whether a member that hears this node needs the report of another one from here. */
-static bool is_missed(const struct daemon *daemon, const struct member *self,
-                      const struct member *member) {
+static bool report_needs_relay(const struct daemon *daemon, const struct member *self,
+                               const struct member *member) {
     bool missed = false;
     daemon_each_member(daemon, other) {
         missed =
@@ -116,7 +116,7 @@ char *reports_text(const struct daemon *daemon) {
 
     daemon_each_member(daemon, member) {
         if (self == NULL || member->report == NULL ||
-            (member != self && !is_missed(daemon, self, member))) {
+            (member != self && !report_needs_relay(daemon, self, member))) {
             continue;
         }
         size += member != self ? json_dumpb(member->report, NULL, 0, JSON_COMPACT) : 0;
