@@ -64,7 +64,7 @@ static bool has_code(const char *text) {
            isdigit((unsigned char)text[2]);
 }
 
-static void lower(char *text) {
+static void to_lower_case(char *text) {
     for (; *text != '\0'; text++) {
         *text = (char)tolower((unsigned char)*text);
     }
@@ -82,7 +82,7 @@ int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *te
                  words, conf->replies) < 0) {
         return -1;
     }
-    lower(replies); /* the other lines are in lower case already */
+    to_lower_case(replies); /* the other lines are in lower case already */
     free(conf->replies);
     conf->replies = replies;
     return 0;
@@ -231,7 +231,7 @@ static size_t code_length(const char *text, size_t length) {
 /* Read the code with which a line begins, in which x stands for any number.
  * @param size  its length; 0: none, so any code fits
  * @return false: it is another one */
-static bool take_code(const char **line, size_t *length, size_t size, const char *code) {
+static bool parse_code(const char **line, size_t *length, size_t size, const char *code) {
     char pattern[STATUS_MAX + 1] = "";
     for (size_t i = 0; i < size; i++) {
         pattern[i] = (char)((*line)[i] == 'x' ? '*' : (*line)[i]);
@@ -252,9 +252,10 @@ static bool is_prose(const char *line, size_t length) {
 }
 
 /* Return whether a line "[CODE] [STATUS] WORDS" fits. */
-static bool fits(const struct reply *reply, const char *line, size_t length, enum anchor anchor) {
-    if (!take_code(&line, &length, code_length(line, length), reply->code) ||
-        !take_code(&line, &length, status_length(line, length), reply->status)) {
+static bool pattern_matches(const struct reply *reply, const char *line, size_t length,
+                            enum anchor anchor) {
+    if (!parse_code(&line, &length, code_length(line, length), reply->code) ||
+        !parse_code(&line, &length, status_length(line, length), reply->status)) {
         return false;
     }
     return has_words(reply->words, reply->words + reply->length, line, length, 0,
@@ -262,7 +263,7 @@ static bool fits(const struct reply *reply, const char *line, size_t length, enu
 }
 
 /* Return whether a line of a rule set fits. */
-static bool line_fits(const struct reply *reply, const char *line, size_t length) {
+static bool rule_line_matches(const struct reply *reply, const char *line, size_t length) {
     if (length < WORDS) {
         return false;
     }
@@ -270,13 +271,14 @@ static bool line_fits(const struct reply *reply, const char *line, size_t length
     if (line[CODE] != ' ' && line[CODE] != NEW[0] && memcmp(line + CODE, reply->raw, 3) != 0) {
         return false;
     }
-    return fits(reply, words, length - WORDS, ANYWHERE) ||
+    return pattern_matches(reply, words, length - WORDS, ANYWHERE) ||
            (line[CODE] != NEW[0] &&
             memmem(reply->raw, reply->raw_length, words, length - WORDS) != NULL);
 }
 
-static enum reply_meaning read_operators(const struct ruleset *rules, const struct reply *reply,
-                                         struct reply_rule *rule) {
+static enum reply_meaning match_configured_rules(const struct ruleset *rules,
+                                                 const struct reply *reply,
+                                                 struct reply_rule *rule) {
     struct compiled compiled;
     uint32_t left = 0;
     const char *line = compiled_open(rules, &compiled)
@@ -290,7 +292,7 @@ static enum reply_meaning read_operators(const struct ruleset *rules, const stru
     while (line != NULL && left > 0) {
         const char *end = memchr(line, '\n', left);
         const size_t size = end != NULL ? (size_t)(end - line) : left;
-        if (line_fits(reply, line, size)) {
+        if (rule_line_matches(reply, line, size)) {
             const size_t skip = line[CODE] == ' ' || line[CODE] == NEW[0] ? WORDS : CODE;
             *rule = (struct reply_rule){.text = line + skip, .length = size - skip};
             const char *kind = memchr(kinds + 1, line[KIND], sizeof kinds - 1);
@@ -311,15 +313,16 @@ enum reply_meaning reply_classify(const struct ruleset *rules, const char *text,
     if (!has_code(reply.raw)) {
         return REPLY_UNKNOWN;
     }
-    lower(reply.raw);
+    to_lower_case(reply.raw);
     memcpy(reply.code, reply.raw, 3);
     read_words(&reply);
     enum reply_meaning meaning =
-        rules != NULL ? read_operators(rules, &reply, rule) : REPLY_UNKNOWN;
+        rules != NULL ? match_configured_rules(rules, &reply, rule) : REPLY_UNKNOWN;
     for (size_t i = BUILT_IN; i > 0 && meaning == REPLY_UNKNOWN; i--) {
         /* Block lists are known by their host names. */
         const enum anchor anchor = built_in[i - 1].meaning == REPLY_BLOCKED ? AT_WORD : IN_PROSE;
-        if (fits(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length, anchor)) {
+        if (pattern_matches(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length,
+                            anchor)) {
             *rule = built_in[i - 1].rule;
             meaning = built_in[i - 1].meaning;
         }

@@ -123,7 +123,7 @@ bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedul
 }
 
 /* Write the host of a URL in the form that value_url() returns. @return NULL; else what is wrong */
-static const char *take_host(const char *text, size_t length, char *host, size_t size) {
+static const char *normalize_url_host(const char *text, size_t length, char *host, size_t size) {
     unsigned char address[16];
     char copy[CONF_URL_MAX + 1];
     char name[CONF_URL_MAX + 1];
@@ -168,7 +168,7 @@ const char *value_url(const char *text, char *out) {
         return "its port is not a number from 1 to 65535";
     }
     char host[CONF_URL_MAX + 4];
-    const char *wrong = take_host(address, (size_t)(colon - address), host, sizeof host);
+    const char *wrong = normalize_url_host(address, (size_t)(colon - address), host, sizeof host);
     if (wrong != NULL) {
         return wrong;
     }

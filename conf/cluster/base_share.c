@@ -51,7 +51,8 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
 }
 
 /* Return the number of members before this one in the order for this counter. */
-static uint32_t rank(const struct share_holders *members, uint64_t member, uint64_t counter) {
+static uint32_t rendezvous_rank(const struct share_holders *members, uint64_t member,
+                                uint64_t counter) {
     const uint64_t own = hash_pair(member, counter);
     uint32_t before = 0;
     for (uint32_t i = 0; i < members->count; i++) {
@@ -72,12 +73,12 @@ int32_t base_share_of(const struct share_holders *members, uint64_t member, uint
     }
     const uint32_t whole = (uint32_t)limit;
     const uint32_t rest = whole % members->count;
-    const uint32_t extra = rest != 0 && rank(members, member, counter) < rest ? 1 : 0;
+    const uint32_t extra = rest != 0 && rendezvous_rank(members, member, counter) < rest ? 1 : 0;
     return (int32_t)(whole / members->count + extra);
 }
 
 /* Return the reserve of each member. */
-static int32_t reserve_each(const struct share_holders *members, int32_t limit) {
+static int32_t reserve_per_member(const struct share_holders *members, int32_t limit) {
     const uint64_t percent = members->reserve_percent < 100 ? members->reserve_percent : 100;
     const uint64_t part = percent * (uint32_t)limit / (UINT64_C(100) * members->count);
     const bool enough = percent > 0 && (uint32_t)limit >= members->count;
@@ -88,7 +89,7 @@ int32_t base_reserve_of(const struct share_holders *members, uint64_t member, in
     if (limit < 0) {
         return limit;
     }
-    return has_part(members, member) ? reserve_each(members, limit) : 0;
+    return has_part(members, member) ? reserve_per_member(members, limit) : 0;
 }
 
 bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to) {
@@ -98,6 +99,6 @@ bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32
     /* Members that are at their base shares, or cut off, have more after the raise. If all are,
      * they have their new base shares at most. Otherwise the others must fit into what is added:
      * their base shares do, but their reserves can grow by one slot more. */
-    const int64_t more = reserve_each(members, to) - reserve_each(members, from);
+    const int64_t more = reserve_per_member(members, to) - reserve_per_member(members, from);
     return more * (members->count - 1) <= to - from;
 }

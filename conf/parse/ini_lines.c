@@ -31,11 +31,11 @@ static bool is_plain(struct parse *parse, const char *text, size_t length) {
 }
 
 /* Return whether people wrote this section. Otherwise it is the text of changes. */
-static bool is_by_people(const struct parse *parse) {
+static bool is_hand_written(const struct parse *parse) {
     return parse->section.kind < SECTION_CHANGES;
 }
 
-static int take_option(void *user, const char *section, const char *name, const char *value) {
+static int on_ini_option(void *user, const char *section, const char *name, const char *value) {
     struct parse *parse = user;
     (void)section;
     if (name == NULL || value == NULL) {
@@ -48,7 +48,7 @@ static int take_option(void *user, const char *section, const char *name, const 
 static void read_option(struct parse *parse, char *text) {
     char *separator = strpbrk(text, "=:");
     const bool fits = strlen(text) <= OPTION_MAX;
-    if (!fits && is_by_people(parse)) {
+    if (!fits && is_hand_written(parse)) {
         parse_error(parse,
                     "longer than %d characters: shorten it, or put a comment on a line of its own",
                     OPTION_MAX);
@@ -61,10 +61,10 @@ static void read_option(struct parse *parse, char *text) {
     }
     bool good = separator != NULL;
     if (fits) {
-        good = ini_parse_string(text, take_option, parse) == 0;
+        good = ini_parse_string(text, on_ini_option, parse) == 0;
     } else if (good) {
         *separator = '\0';
-        (void)take_option(parse, "", trim_blanks(text), trim_blanks(separator + 1));
+        (void)on_ini_option(parse, "", trim_blanks(text), trim_blanks(separator + 1));
     }
     if (!good) {
         parse_error(
@@ -75,7 +75,7 @@ static void read_option(struct parse *parse, char *text) {
 
 /* @param whole  `text` is not only the beginning of the line */
 static void read_line(struct parse *parse, char *text, bool whole) {
-    if (is_by_people(parse)) { /* up to a value or name, which can have any character */
+    if (is_hand_written(parse)) { /* up to a value or name, which can have any character */
         const size_t length = strcspn(text, "=\"");
         unicode_normalize(text, length, text[length] == '\0');
     }
@@ -96,7 +96,7 @@ static void read_line(struct parse *parse, char *text, bool whole) {
 }
 
 /* Return whether a line says where the segment is: see conf_load_location(). */
-static bool sets_place(const struct parse *parse, const char *line) {
+static bool sets_segment_location(const struct parse *parse, const char *line) {
     line += strspn(line, " \t");
     const size_t length = strcspn(line, " \t=");
     return parse->section.kind == SECTION_NODE &&
@@ -127,7 +127,8 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         if (copied > strlen(FILES_MARK) && memcmp(copy, FILES_MARK, strlen(FILES_MARK)) == 0) {
             file_begin(parse, copy + strlen(FILES_MARK));
         }
-        parse->errors.quiet = parse->source == SOURCE_LOCATION && !sets_place(parse, copy);
+        parse->errors.quiet =
+            parse->source == SOURCE_LOCATION && !sets_segment_location(parse, copy);
         if (is_plain(parse, copy, copied)) {
             read_line(parse, copy, whole);
         }

@@ -30,7 +30,7 @@ static void add_step(struct zone *zone, int64_t at, int64_t utc_offset_min) {
 
 /* ---- the rule at the end of a file, such as CET-1CEST,M3.5.0,M10.5.0/3 ---- */
 
-static bool skip(const char **text, char mark) {
+static bool skip_character(const char **text, char mark) {
     const bool there = **text == mark;
     *text += there ? 1 : 0;
     return there;
@@ -38,17 +38,17 @@ static bool skip(const char **text, char mark) {
 
 static void skip_name(const char **text) {
     *text += **text == '<' ? strcspn(*text, ">") : strcspn(*text, "+-,0123456789");
-    (void)skip(text, '>');
+    (void)skip_character(text, '>');
 }
 
 /* Read [-]H[:MM[:SS]] as seconds. @return `otherwise` if there is no such time */
-static int64_t take_time(const char **text, int64_t otherwise) {
-    const int sign = !skip(text, '+') && skip(text, '-') ? -1 : 1;
+static int64_t parse_time(const char **text, int64_t otherwise) {
+    const int sign = !skip_character(text, '+') && skip_character(text, '-') ? -1 : 1;
     int64_t seconds = -1;
     int64_t part = 0;
     for (int unit = 3600; unit > 0 && value_next_number(text, 0, 167, &part); unit /= 60) {
         seconds = (seconds < 0 ? 0 : seconds) + unit * part;
-        (void)skip(text, ':');
+        (void)skip_character(text, ':');
     }
     return seconds < 0 ? otherwise : sign * seconds;
 }
@@ -58,16 +58,16 @@ struct yearly {
     int64_t month, week, day, seconds;
 };
 
-static bool take_yearly(const char **text, struct yearly *out) {
-    const bool good = skip(text, ',') && skip(text, 'M') &&
-                      value_next_number(text, 1, 12, &out->month) && skip(text, '.') &&
-                      value_next_number(text, 1, 5, &out->week) && skip(text, '.') &&
+static bool parse_yearly_rule(const char **text, struct yearly *out) {
+    const bool good = skip_character(text, ',') && skip_character(text, 'M') &&
+                      value_next_number(text, 1, 12, &out->month) && skip_character(text, '.') &&
+                      value_next_number(text, 1, 5, &out->week) && skip_character(text, '.') &&
                       value_next_number(text, 0, 6, &out->day);
-    out->seconds = skip(text, '/') ? take_time(text, 0) : 7200;
+    out->seconds = skip_character(text, '/') ? parse_time(text, 0) : 7200;
     return good;
 }
 
-static int64_t time_in(const struct yearly *rule, int year) {
+static int64_t transition_time_in_year(const struct yearly *rule, int year) {
     const int64_t first = start_of_month(year, (int)rule->month) / DAY_S;
     int64_t day = first + (rule->day + 7 - (first + 4) % 7) % 7 + 7 * (rule->week - 1);
     day -= day >= start_of_month(year, (int)rule->month + 1) / DAY_S ? 7 : 0;
@@ -79,15 +79,15 @@ static void add_rule(struct zone *zone, const char *text, int64_t last) {
     struct yearly change[2];
     int64_t utc_offset_min[2]; /* before each change */
     skip_name(&text);
-    utc_offset_min[0] = -take_time(&text, 0);
+    utc_offset_min[0] = -parse_time(&text, 0);
     skip_name(&text);
-    utc_offset_min[1] = -take_time(&text, -utc_offset_min[0] - 3600);
-    if (!take_yearly(&text, &change[0]) || !take_yearly(&text, &change[1])) {
+    utc_offset_min[1] = -parse_time(&text, -utc_offset_min[0] - 3600);
+    if (!parse_yearly_rule(&text, &change[0]) || !parse_yearly_rule(&text, &change[1])) {
         return;
     }
     for (int i = 2 * (YEAR_FIRST - 1); i < 2 * (YEAR_LAST + 1); i++) {
         const int which = (i + (change[0].month > change[1].month ? 1 : 0)) % 2;
-        const int64_t at = time_in(&change[which], i / 2) - utc_offset_min[which];
+        const int64_t at = transition_time_in_year(&change[which], i / 2) - utc_offset_min[which];
         if (at > last) {
             add_step(zone, at, utc_offset_min[1 - which]);
         }
@@ -119,7 +119,7 @@ static uint64_t end_of_part(const unsigned char *file, uint64_t size, uint64_t a
 }
 
 /* A file has its data twice. Read the second part. A NUL follows the file. */
-static bool parse(const unsigned char *file, size_t size, struct zone *out) {
+static bool parse_tzfile(const unsigned char *file, size_t size, struct zone *out) {
     const uint64_t second = end_of_part(file, size, 0, 4);
     const uint64_t end = end_of_part(file, size, second, 8);
     if (end >= size) {
@@ -161,9 +161,9 @@ int zone_read(const char *name, struct zone *out) {
         return errno;
     }
     unsigned char *file = calloc(1, FILE_MAX + 1);
-    const int result = file == NULL                                     ? ENOMEM
-                       : parse(file, fread(file, 1, FILE_MAX, in), out) ? 0
-                                                                        : EINVAL;
+    const int result = file == NULL                                            ? ENOMEM
+                       : parse_tzfile(file, fread(file, 1, FILE_MAX, in), out) ? 0
+                                                                               : EINVAL;
     free(file);
     (void)fclose(in);
     return result;

@@ -5,7 +5,7 @@
 #include <stdlib.h>
 
 /* Parse digits, and cut the number to `most`. @return false: there are none */
-static bool take_number(const char **at, uint64_t most, uint64_t *out) {
+static bool parse_number(const char **at, uint64_t most, uint64_t *out) {
     char *end = NULL;
     if (**at < '0' || **at > '9') {
         return false;
@@ -18,15 +18,15 @@ static bool take_number(const char **at, uint64_t most, uint64_t *out) {
 
 bool usage_line_parse(const char *text, struct usage_line *out) {
     uint64_t count = 0;
-    if (!take_number(&text, CONF_LIMIT_MAX, &count)) {
+    if (!parse_number(&text, CONF_LIMIT_MAX, &count)) {
         return false;
     }
     out->count = (uint32_t)count;
     for (out->ages = 0; *text == '@' && out->ages < RATE_TIMESTAMPS; out->ages++) {
         struct rate_age *age = &out->age[out->ages];
         text++;
-        if (!take_number(&text, out->count, &count) || *text++ != ':' ||
-            !take_number(&text, UINT32_MAX, &age->ms)) {
+        if (!parse_number(&text, out->count, &count) || *text++ != ':' ||
+            !parse_number(&text, UINT32_MAX, &age->ms)) {
             return false;
         }
         age->count = (uint32_t)count;
