@@ -15,7 +15,8 @@
 /* Takes are counted next to the counter's word. If other threads take from the same counter, even
  * that store would cost as much as the take itself. So the thread keeps its count until the clock's
  * next tick. */
-static void count_later(slotshare *handle, struct thread *self, uint32_t index, uint64_t tick) {
+static void defer_take_count(slotshare *handle, struct thread *self, uint32_t index,
+                             uint64_t tick) {
     if (self->taken_from == index + 1 && self->counted_tick == tick) {
         self->uncounted++;
         return;
@@ -26,10 +27,10 @@ static void count_later(slotshare *handle, struct thread *self, uint32_t index, 
     self->counted_tick = tick;
 }
 
-__attribute__((noinline)) static int acquire_slowly(slotshare *handle,
-                                                    const slotshare_counters *counters,
-                                                    uint32_t recipients, slotshare_slot *slot,
-                                                    int timeout_ms, int fd) {
+__attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
+                                                       const slotshare_counters *counters,
+                                                       uint32_t recipients, slotshare_slot *slot,
+                                                       int timeout_ms, int fd) {
     struct thread *self;
     if (counters->count > SLOTSHARE_LIMITS_MAX || counters->rates >= counters->count ||
         slots_of(counters) > SLOTSHARE_COUNTERS_MAX) {
@@ -74,7 +75,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
                  counters->count != 1 || !limits_are_current(handle, counters) ||
                  (wait_yields(entry_of(handle, counters, 0)) |
                   priority_word(entry_of(handle, counters, 0))))) {
-        return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);
+        return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
     }
     struct counter *entry = entry_of(handle, counters, 0);
     struct acquire_result taken;
@@ -98,7 +99,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
             if (word_owner(taken.before) == self->owner) {
                 count_one(&entry->takes);
             } else {
-                count_later(handle, self, counters->counter[0].index, tick);
+                defer_take_count(handle, self, counters->counter[0].index, tick);
             }
             return LIKELY(limits_are_current(handle, counters)) ? SLOTSHARE_OK
                                                                 : take_undo(handle, *slot);
@@ -110,7 +111,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         take_note_refusal(handle, self, counters, &once, 0);
         return SLOTSHARE_FULL;
     }
-    return acquire_slowly(handle, counters, 0, slot, timeout_ms, -1);
+    return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
 }
 
 /* ---- by name --------------------------------------------------------------------------------- */
@@ -133,7 +134,7 @@ __attribute__((hot)) static int acquire_named(slotshare *handle,
         int left = timeout_ms > 0 ? (int)ms_until(deadline) : timeout_ms;
         result = fd < 0 && recipients <= 1
                      ? slotshare_counters_acquire(handle, &counters, slot, left)
-                     : acquire_slowly(handle, &counters, recipients, slot, left, fd);
+                     : acquire_slow_path(handle, &counters, recipients, slot, left, fd);
         if (result != SLOTSHARE_ESTALE) {
             return result;
         }

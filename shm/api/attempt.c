@@ -34,8 +34,8 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
 
 /* Must the caller leave counter number `at` to priority callers, or to the others? If it was
  * woken for a slot, it passes that on. */
-static bool is_behind(const slotshare *handle, const slotshare_counters *counters,
-                      struct waiter *waiter, uint32_t at) {
+static bool must_yield_to_priority(const slotshare *handle, const slotshare_counters *counters,
+                                   struct waiter *waiter, uint32_t at) {
     struct counter *entry = entry_of(handle, counters, at);
     if (priority_word(entry) == 0 || at < waiter->acquired.count ||
         !priority_must_yield(priority_turn(entry),
@@ -74,8 +74,8 @@ static void note_served(const slotshare *handle, const slotshare_counters *count
 
 /* Is the free slot of this counter claimed for another caller? A limit that is only observed has no
  * waiters, so an old claim does not matter there. */
-static bool must_yield(const slotshare *handle, struct thread *self, const struct waiter *waiter,
-                       struct counter *entry) {
+static bool slot_is_claimed(const slotshare *handle, struct thread *self,
+                            const struct waiter *waiter, struct counter *entry) {
     /* relaxed: affects only the order of callers, not how many slots they take */
     return !waiter->woken && wait_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
@@ -83,17 +83,18 @@ static bool must_yield(const slotshare *handle, struct thread *self, const struc
 }
 
 /* Try under the limits that are in the segment. */
-static int try_as_it_is(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                        struct waiter *waiter, slotshare_slot *out) {
+static int try_under_current_limits(slotshare *handle, struct thread *self,
+                                    const slotshare_counters *counters, struct waiter *waiter,
+                                    slotshare_slot *out) {
     int result = take_stale_limits_result(handle, counters);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     for (uint32_t i = 0; i < counters->count; i++) {
-        if (is_behind(handle, counters, waiter, i) ||
+        if (must_yield_to_priority(handle, counters, waiter, i) ||
             (i < slots_of(counters)
                  ? i >= waiter->acquired.count &&
-                       must_yield(handle, self, waiter, entry_of(handle, counters, i))
+                       slot_is_claimed(handle, self, waiter, entry_of(handle, counters, i))
                  : take_claim_pause(handle, self, counters, waiter, i) > 0)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
@@ -132,8 +133,9 @@ static uint64_t expected_pause(const slotshare *handle, const struct thread *sel
  * else the one where it waits, while that has no room; else the rate limit that is exhausted for
  * the longest time; else the lowest limit that is full. Only if all have room is it the one where
  * other callers come first. */
-static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
-                              const slotshare_counters *counters, const struct waiter *waiter) {
+static uint32_t find_blocking_counter(const slotshare *handle, struct thread *self,
+                                      const slotshare_counters *counters,
+                                      const struct waiter *waiter) {
     uint32_t found = counters->count;
     uint64_t longest = 0;
     if (counters->rates > 0) {
@@ -161,9 +163,9 @@ static uint32_t find_obstacle(const slotshare *handle, struct thread *self,
 }
 
 /* A message that is too large for now has no priority over those that fit. */
-static void note_first(const slotshare *handle, const struct thread *self,
-                       const slotshare_counters *counters, uint32_t at, uint32_t recipients,
-                       bool listed) {
+static void note_priority(const slotshare *handle, const struct thread *self,
+                          const slotshare_counters *counters, uint32_t at, uint32_t recipients,
+                          bool listed) {
     if (at < slots_of(counters) || recipients <= 1 ||
         take_counter_admits(handle, self, counters, at, recipients) ||
         !take_counter_admits(handle, self, counters, at, 1)) {
@@ -176,7 +178,7 @@ static void note_first(const slotshare *handle, const struct thread *self,
 void waiter_note_priority(const slotshare *handle, const struct thread *self,
                           const slotshare_counters *counters, const struct waiter *waiter,
                           bool listed) {
-    note_first(handle, self, counters, waiter->at, waiter->recipients, listed);
+    note_priority(handle, self, counters, waiter->at, waiter->recipients, listed);
 }
 
 /* A caller that only tries does not come back to withdraw its priority. So it has none while
@@ -215,8 +217,8 @@ static uint64_t window_ms(const slotshare *handle, const slotshare_counters *cou
 
 /* Follow a large message that a rate limit has refused. A thread that only tries can do so for
  * many messages in turn, and follows the largest one. */
-static void note_large(const slotshare *handle, const struct thread *self,
-                       const slotshare_counters *counters, const struct waiter *waiter) {
+static void note_large_message(const slotshare *handle, const struct thread *self,
+                               const slotshare_counters *counters, const struct waiter *waiter) {
     const uint32_t at = waiter->refused;
     const uint32_t weight = take_weight(handle, counters, at, waiter->recipients);
     struct rate_claim *claim = waiter->claim;
@@ -250,14 +252,14 @@ static void note_refusal(const slotshare *handle, struct thread *self,
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
     if (counters->count > 1) {
-        waiter->refused = find_obstacle(handle, self, counters, waiter);
+        waiter->refused = find_blocking_counter(handle, self, counters, waiter);
     }
-    note_large(handle, self, counters, waiter);
+    note_large_message(handle, self, counters, waiter);
     take_note_demand(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_stuck_elsewhere(handle, self, counters, waiter)
                : priority_word(entry_of(handle, counters, waiter->refused)) != 0) {
-        note_first(handle, self, counters, waiter->refused, waiter->recipients, listed);
+        note_priority(handle, self, counters, waiter->refused, waiter->recipients, listed);
     }
 }
 
@@ -270,7 +272,7 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
     }
     do {
         waiter->refused = 0;
-        result = try_as_it_is(handle, self, counters, waiter, out);
+        result = try_under_current_limits(handle, self, counters, waiter, out);
         /* Remove overrides that have ended. */
     } while (result == SLOTSHARE_FULL && reload_is_due(&handle->segment) && reload_expire(handle));
     if (result == SLOTSHARE_FULL) {

@@ -17,8 +17,8 @@
 /* ---- the whole file -------------------------------------------------------------------------- */
 
 /* Write all errors of a file, one per line. */
-static int fail(const char *path, const struct conf_errors *errors,
-                const struct error_text *error) {
+static int fail_with_conf_errors(const char *path, const struct conf_errors *errors,
+                                 const struct error_text *error) {
     size_t used = 0;
     if (errors->count == 0) { /* out of memory even for the error */
         error_set(error, "%s: no memory to read it", path);
@@ -37,7 +37,7 @@ int config_source_load(const char *path, struct conf **conf, const struct error_
     struct conf_errors errors = {0};
     int result = SLOTSHARE_OK;
     if (conf_load(path, conf, &errors) != 0) {
-        result = fail(path, &errors, error);
+        result = fail_with_conf_errors(path, &errors, error);
     } else if ((*conf)->clustered) {
         error_set(error,
                   "%s: has a [cluster] section: there slotshare-bridge creates the segment and "
@@ -52,7 +52,7 @@ int config_source_load(const char *path, struct conf **conf, const struct error_
 #define INCOMPLETE "is empty, so it may just be being saved. If you want no limits, remove it"
 
 /* As config_source_load(), for a new segment. */
-static int load_whole(const char *path, struct conf **conf, const struct error_text *error) {
+static int load_whole_config(const char *path, struct conf **conf, const struct error_text *error) {
     const int result = config_source_load(path, conf, error);
     if (result != SLOTSHARE_OK || !conf_is_empty(*conf, path)) {
         return result;
@@ -71,8 +71,9 @@ int config_source_locate(const char *path, struct conf **place, bool *whole,
     if (*whole) {
         return config_source_load(path, place, error);
     }
-    const int result =
-        conf_load_location(path, place, &errors) == 0 ? SLOTSHARE_OK : fail(path, &errors, error);
+    const int result = conf_load_location(path, place, &errors) == 0
+                           ? SLOTSHARE_OK
+                           : fail_with_conf_errors(path, &errors, error);
     conf_errors_free(&errors);
     return result;
 }
@@ -147,7 +148,7 @@ enum state { USABLE, MISSING, STALE, OTHER_LAYOUT, OTHER_CONF };
 
 /* Is the configuration in force, or pending? Not in a segment that a bridge was about to replace.
  */
-static bool serves(const struct segment *segment, const struct conf *conf) {
+static bool segment_has_config(const struct segment *segment, const struct conf *conf) {
     const uint64_t digest = conf_digest(conf);
     const struct ruleset rules = segment_rules(segment, NULL);
     const struct ruleset pending = caps_pending_rules(segment);
@@ -157,15 +158,15 @@ static bool serves(const struct segment *segment, const struct conf *conf) {
 
 /* Map what is there, and find out whether a new segment must replace it.
  * @return as segment_map(); with USABLE, it cannot be replaced */
-static int map(struct segment *segment, const struct config_source *source, bool read_only,
-               enum state *state, const struct error_text *error) {
+static int map_existing(struct segment *segment, const struct config_source *source, bool read_only,
+                        enum state *state, const struct error_text *error) {
     const int result = segment_map(segment, read_only, error);
-    *state = result == SLOTSHARE_ENOSEGMENT                           ? MISSING
-             : result == SLOTSHARE_ELAYOUT && segment->header != NULL ? OTHER_LAYOUT
-             : result != SLOTSHARE_OK                                 ? USABLE
-             : segment_from_other_boot(segment)                       ? STALE
-             : source->replaces && !serves(segment, source->conf)     ? OTHER_CONF
-                                                                      : USABLE;
+    *state = result == SLOTSHARE_ENOSEGMENT                                   ? MISSING
+             : result == SLOTSHARE_ELAYOUT && segment->header != NULL         ? OTHER_LAYOUT
+             : result != SLOTSHARE_OK                                         ? USABLE
+             : segment_from_other_boot(segment)                               ? STALE
+             : source->replaces && !segment_has_config(segment, source->conf) ? OTHER_CONF
+                                                                              : USABLE;
     return result;
 }
 
@@ -179,7 +180,7 @@ static int find_conf(const struct segment *segment, const struct segment *old, e
         return SLOTSHARE_OK;
     }
     if (config != NULL) {
-        const int result = load_whole(config, out, error);
+        const int result = load_whole_config(config, out, error);
         return result == SLOTSHARE_ECONFIG && segment_read_wait_reason(segment, waits, sizeof waits)
                    ? fail_missing(segment, NULL, false, error) /* the bridge will create it */
                    : result;
@@ -223,10 +224,10 @@ static int fail_busy(const struct segment *old, enum state state, const struct c
 
 /* Create the segment, unless another process has done so meanwhile. The caller holds LOCK_CREATE.
  * *conf: the configuration, or NULL if it is not loaded yet */
-static int create(struct segment *segment, const struct config_source *source, struct conf **conf,
-                  int lock, const struct error_text *error) {
+static int create_if_missing(struct segment *segment, const struct config_source *source,
+                             struct conf **conf, int lock, const struct error_text *error) {
     enum state state;
-    int result = map(segment, source, false, &state, error);
+    int result = map_existing(segment, source, false, &state, error);
     if (state == USABLE) {
         return result;
     }
@@ -257,7 +258,7 @@ static int lock_and_create(struct segment *segment, const struct config_source *
     } else if (lock_wait(fd, LOCK_CREATE) != 0) {
         result = segment_error(segment->lock_path, "lock", error);
     } else {
-        result = create(segment, source, conf, fd, error);
+        result = create_if_missing(segment, source, conf, fd, error);
     }
     host_close(fd);
     return result;
@@ -267,7 +268,7 @@ int config_source_open_segment(struct segment *segment, const struct config_sour
                                bool read_only, const struct error_text *error) {
     struct conf *conf = NULL;
     enum state state;
-    int result = map(segment, source, read_only, &state, error);
+    int result = map_existing(segment, source, read_only, &state, error);
     if (state == USABLE || (read_only && state == OTHER_LAYOUT)) {
         return result;
     }

@@ -40,7 +40,7 @@ static uint32_t find_ages(const struct segment *segment, uint32_t counter, struc
 
 /* Hoare's FIND: put at age[place] what sorting would put there, and the older ones before it.
  * Sorting 50,000 would take ten times as long. */
-static struct slot_age select_age(struct slot_age *age, int64_t count, int64_t place) {
+static struct slot_age quickselect_by_age(struct slot_age *age, int64_t count, int64_t place) {
     for (int64_t low = 0, high = count - 1; low < high;) {
         const struct slot_age middle = age[place];
         int64_t i = low;
@@ -64,8 +64,8 @@ static struct slot_age select_age(struct slot_age *age, int64_t count, int64_t p
 
 /* Find out which slots of this counter are in excess, unless `known` is still valid. excess: their
  * number. */
-static int look(const struct segment *segment, uint32_t index, uint32_t excess,
-                struct excess_known *known) {
+static int find_excess_slots(const struct segment *segment, uint32_t index, uint32_t excess,
+                             struct excess_known *known) {
     const struct counter *counter = &segment->counters[index];
     /* acquire: before the slots. While there is an excess, all takes fail, so the same word means
      * the same slots. */
@@ -86,15 +86,15 @@ static int look(const struct segment *segment, uint32_t index, uint32_t excess,
     excess = excess < found ? excess : found;
     *known = (struct excess_known){.counter = index + 1, .count = excess, .word = word, .cap = cap};
     if (excess > 0) {
-        known->last = select_age(age, found, excess - 1);
+        known->last = quickselect_by_age(age, found, excess - 1);
     }
     free(age);
     return SLOTSHARE_OK;
 }
 
 /* Check one slot. @return as slotshare_excess() */
-static int excess_of(const struct segment *segment, uint32_t slot, struct excess_known *known,
-                     uint64_t *deadline) {
+static int slot_is_excess(const struct segment *segment, uint32_t slot, struct excess_known *known,
+                          uint64_t *deadline) {
     uint32_t index = atomic_load_explicit(&segment->slots[slot].counter, memory_order_relaxed);
     const struct counter *counter = counter_at(segment, index);
     if (counter == NULL) {
@@ -105,7 +105,7 @@ static int excess_of(const struct segment *segment, uint32_t slot, struct excess
     if (excess == 0) {
         return SLOTSHARE_OK;
     }
-    int result = look(segment, index, excess, known);
+    int result = find_excess_slots(segment, index, excess, known);
     if (result != SLOTSHARE_OK || known->count == 0 ||
         is_older(known->last, age_of(segment, slot))) {
         return result;
@@ -115,8 +115,9 @@ static int excess_of(const struct segment *segment, uint32_t slot, struct excess
 }
 
 /* Check counters that count the connection only since a change of the limits.
- * @return as excess_of() */
-static int excess_elsewhere(slotshare *handle, const struct slot *record, uint64_t *deadline) {
+ * @return as slot_is_excess() */
+static int carried_over_is_excess(slotshare *handle, const struct slot *record,
+                                  uint64_t *deadline) {
     uint32_t index;
     if (!recount_is_excess(record, &index)) {
         return SLOTSHARE_OK;
@@ -146,12 +147,12 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
     }
     int result = slot_find_all(segment, slot, record);
     if (result == SLOTSHARE_OK) {
-        result = excess_elsewhere(handle, &segment->slots[record[0]], &deadline);
+        result = carried_over_is_excess(handle, &segment->slots[record[0]], &deadline);
     }
     /* One exceeded counter is enough. Return the earliest deadline. */
     for (uint32_t i = 0; result >= 0 && i <= slot_more(slot.tag); i++) {
         uint64_t other = UINT64_MAX;
-        int found = excess_of(segment, record[i], known, &other);
+        int found = slot_is_excess(segment, record[i], known, &other);
         result = found == SLOTSHARE_OK ? result : found;
         deadline = other < deadline ? other : deadline;
     }

@@ -42,7 +42,7 @@ static bool is_entry_free(const struct segment *segment, uint32_t index) {
 
 /* Is there a slot record for a connection, and an entry for this counter? Reads a table only if it
  * cannot grow. @return NULL: yes; the option of [node] whose table is full */
-static const char *find_full(const struct segment *segment, bool counted) {
+static const char *find_full_table(const struct segment *segment, bool counted) {
     const bool grows = readonly_grow_errno(segment) == 0;
     bool slot = grows && chunk_count(segment) < segment->chunk_max;
     bool entry = counted || (grows && counter_count(segment) < segment->counter_max) ||
@@ -60,7 +60,7 @@ static const char *find_full(const struct segment *segment, bool counted) {
 struct decisive {
     bool room;               /* its cap has a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
-    const char *full;        /* as find_full() */
+    const char *full;        /* as find_full_table() */
     uint32_t count;          /* starts that the message needs of a rate limit */
     bool too_small;          /* the limit never has room for so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
@@ -77,8 +77,8 @@ struct question {
 };
 
 /* Is the next slot of this counter for another binding, which goes first? */
-static bool yields(const struct segment *segment, const struct ruleset_match *match, uint32_t index,
-                   const char *binding) {
+static bool yields_to_priority(const struct segment *segment, const struct ruleset_match *match,
+                               uint32_t index, const char *binding) {
     return match->seconds == 0 && priority_turn(&segment->counters[index]) == PRIORITY_LISTED &&
            !priority_lists_binding(segment, index, binding);
 }
@@ -120,7 +120,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     describe_source(&detail, out->source, sizeof out->source);
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_initial(&setup);
-    decisive->full = find_full(segment, result == SLOTSHARE_OK);
+    decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
     decisive->of_node = conf_is_local(match->option);
     decisive->count = conf_is_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = find_is_too_small(segment, match, recipients);
@@ -141,7 +141,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         } else {
             out->in_use = counter_in_use(segment, counter);
         }
-        question->yields |= yields(segment, match, index, question->binding);
+        question->yields |= yields_to_priority(segment, match, index, question->binding);
         out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
         for (uint32_t i = 1; i < owner_count(segment); i++) {
             out->waiting += READ(segment->owners[i].waiting) == index + 1;
@@ -336,7 +336,7 @@ static void explain_end(const struct readonly_view *view, const struct decisive 
 }
 
 /* Add that a caller that must wait goes first, or that another one does. */
-static void add_first(const struct question *question, struct slotshare_explanation *out) {
+static void add_priority_note(const struct question *question, struct slotshare_explanation *out) {
     const struct ruleset rules = segment_rules(&question->view.segment, NULL);
     const struct slotshare_limit *limit = &out->counter[out->decisive];
     const size_t used = strlen(out->reason);
@@ -373,7 +373,7 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     }
     if (result == SLOTSHARE_OK) {
         explain_end(&question.view, &question.decisive, out);
-        add_first(&question, out);
+        add_priority_note(&question, out);
     }
     readonly_close(&question.view);
     return result;
@@ -433,7 +433,7 @@ static int find_detail(const struct segment *segment, const char *counter, const
     }
     const bool exists =
         counter_find(segment, match.counter, match.length, &index, &generation) == SLOTSHARE_OK;
-    if (exists && yields(segment, &match, index, binding)) {
+    if (exists && yields_to_priority(segment, &match, index, binding)) {
         out->flags |= SLOTSHARE_DETAIL_YIELDS;
     }
     if (match.seconds != 0 &&

@@ -13,13 +13,13 @@
 
 /* ---- what a thread has found before ---------------------------------------------------------- */
 
-static slotshare_counters *place_of(struct thread *self, uint64_t key) {
+static slotshare_counters *cache_entry_for(struct thread *self, uint64_t key) {
     return &self->found[key % (sizeof self->found / sizeof *self->found)];
 }
 
 /* Are these names the same, under the same limits, and are all counters still in the table? */
-static bool is_known(const struct segment *segment, const slotshare_counters *known,
-                     const slotshare_counters *wanted) {
+static bool cache_entry_is_valid(const struct segment *segment, const slotshare_counters *known,
+                                 const slotshare_counters *wanted) {
     if (known->rules != wanted->rules || known->key != wanted->key ||
         known->length != wanted->length ||
         memcmp(known->names, wanted->names, known->length) != 0) {
@@ -60,8 +60,8 @@ static bool make_room(slotshare *handle, const struct thread *self, uint32_t cou
 }
 
 /* Insert a new name. If the table is full, make room by retiring counters. */
-static int insert(slotshare *handle, struct thread *self, const struct ruleset_match *match,
-                  uint32_t *index, uint32_t *generation) {
+static int insert_counter(slotshare *handle, struct thread *self, const struct ruleset_match *match,
+                          uint32_t *index, uint32_t *generation) {
     const struct segment *segment = &handle->segment;
     int result = SLOTSHARE_ECOUNTERS;
     /* Often enough to visit the whole table before its last eighth is filled. */
@@ -86,7 +86,7 @@ int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset
     const struct segment *segment = &handle->segment;
     int result = counter_find(segment, match->counter, match->length, index, generation);
     if (result == SLOTSHARE_FULL) {
-        result = insert(handle, self, match, index, generation);
+        result = insert_counter(handle, self, match, index, generation);
     }
     if (result == SLOTSHARE_OK) {
         caps_revalidate(segment, *index);
@@ -114,8 +114,8 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     }
     const bool whole = recount_pack_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
-    slotshare_counters *known = place_of(self, counters->key);
-    if (whole && is_known(&handle->segment, known, counters)) {
+    slotshare_counters *known = cache_entry_for(self, counters->key);
+    if (whole && cache_entry_is_valid(&handle->segment, known, counters)) {
         counters->count = known->count;
         counters->rates = known->rates;
         memcpy(counters->counter, known->counter, sizeof known->counter);

@@ -42,7 +42,7 @@ static bool next_holder(const struct segment *segment, uint32_t *next, struct ho
     return false;
 }
 
-static bool holds(const struct holder *holder, uint32_t index) {
+static bool holds_counter(const struct holder *holder, uint32_t index) {
     for (uint32_t i = 0; i < holder->count; i++) {
         if (holder->counter[i] == index) {
             return true;
@@ -58,10 +58,10 @@ bool should_reserve_slots(const struct segment *segment, const slotshare_counter
     bool held = false;
     struct holder holder;
     for (uint32_t next = 0; next_holder(segment, &next, &holder);) {
-        const bool awaited = holds(&holder, counters->counter[at].index);
+        const bool awaited = holds_counter(&holder, counters->counter[at].index);
         held = held || awaited;
         for (uint32_t i = 0; i < at; i++) {
-            const bool has = holds(&holder, counters->counter[i].index);
+            const bool has = holds_counter(&holder, counters->counter[i].index);
             open[i] += has;
             outside |= (uint32_t)(awaited && !has) << i;
         }
@@ -101,7 +101,7 @@ bool should_reserve_rate(const struct segment *segment, uint32_t awaited, uint32
     struct holder holder;
     uint32_t left = counter_name(segment, rate, name) > 0 ? RESOLVED_MAX : 0;
     for (uint32_t next = 0; left > 0 && next_holder(segment, &next, &holder);) {
-        if (holds(&holder, awaited) &&
+        if (holds_counter(&holder, awaited) &&
             recount_read_names(segment, holder.slot, text, &connection)) {
             if (!is_counted(segment, &connection, name)) {
                 return true;

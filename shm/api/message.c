@@ -7,7 +7,7 @@
 #include "shm/table/rate_window.h"
 
 /* Leave out the rate limits that count messages. */
-static void keep_recipients(const slotshare *handle, slotshare_counters *counters) {
+static void keep_only_recipient_limits(const slotshare *handle, slotshare_counters *counters) {
     uint32_t kept = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
         if (take_weight(handle, counters, i, 2) > 1) {
@@ -20,8 +20,8 @@ static void keep_recipients(const slotshare *handle, slotshare_counters *counter
 
 /* A message needs no slots, so its counters are all rate limits.
  * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
-static int send_one(slotshare *handle, const struct slotshare_connection *connection,
-                    uint32_t recipients, bool is_new, uint64_t *retry_ms) {
+static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
+                             uint32_t recipients, bool is_new, uint64_t *retry_ms) {
     slotshare_counters counters;
     slotshare_slot none = {0};
     struct waiter waiter = {.recipients = recipients};
@@ -31,7 +31,7 @@ static int send_one(slotshare *handle, const struct slotshare_connection *connec
         result = find_message(handle, connection, recipients, &counters);
     }
     if (result == SLOTSHARE_OK && !is_new) {
-        keep_recipients(handle, &counters);
+        keep_only_recipient_limits(handle, &counters);
     }
     if (result != SLOTSHARE_OK || counters.count == 0) {
         return result;
@@ -49,8 +49,8 @@ static int send_one(slotshare *handle, const struct slotshare_connection *connec
     return result;
 }
 
-static int count_mail(slotshare *handle, slotshare_slot slot, unsigned recipients, bool is_new,
-                      uint64_t *retry_ms) {
+static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipients, bool is_new,
+                         uint64_t *retry_ms) {
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection connection;
     uint64_t retry = 0;
@@ -62,7 +62,7 @@ static int count_mail(slotshare *handle, slotshare_slot slot, unsigned recipient
         return SLOTSHARE_ESTALE;
     }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < TAKE_TRIES; i++) {
-        result = send_one(handle, &connection, recipients, is_new, &retry);
+        result = try_count_message(handle, &connection, recipients, is_new, &retry);
     }
     if (result == SLOTSHARE_FULL && retry_ms != NULL) {
         *retry_ms = retry;
@@ -72,12 +72,12 @@ static int count_mail(slotshare *handle, slotshare_slot slot, unsigned recipient
 
 int slotshare_message_for(slotshare *handle, slotshare_slot slot, unsigned recipients,
                           uint64_t *retry_ms) {
-    return count_mail(handle, slot, recipients, true, retry_ms);
+    return count_message(handle, slot, recipients, true, retry_ms);
 }
 
 int slotshare_recipients(slotshare *handle, slotshare_slot slot, unsigned recipients,
                          uint64_t *retry_ms) {
-    return count_mail(handle, slot, recipients, false, retry_ms);
+    return count_message(handle, slot, recipients, false, retry_ms);
 }
 
 int slotshare_message(slotshare *handle, slotshare_slot slot, uint64_t *retry_ms) {

@@ -5,7 +5,7 @@
 
 /* Does this process have the slot record? Otherwise a copied handle of another process would
  * miscount. */
-static bool is_own(const slotshare *handle, uint64_t record) {
+static bool owns_slot_record(const slotshare *handle, uint64_t record) {
     const struct segment *segment = &handle->segment;
     if (record >= slot_count(segment) || !handle->leader) {
         return false;
@@ -17,33 +17,33 @@ static bool is_own(const slotshare *handle, uint64_t record) {
 /* Find the other slots of a connection that has several, before releasing the first one. While its
  * word has the tag, the others are held, too. If two threads release the connection, only the one
  * that releases the first slot releases the others. */
-static int find_others(const slotshare *handle, slotshare_slot slot,
-                       struct acquired_slots *others) {
+static int find_linked_slots(const slotshare *handle, slotshare_slot slot,
+                             struct acquired_slots *others) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     int result = slot_find_all(&handle->segment, slot, record);
     for (uint32_t i = 1; result == SLOTSHARE_OK && i <= slot_more(slot.tag); i++) {
         others->record[others->count] = record[i];
         others->tag[others->count++] =
             atomic_load_explicit(&handle->segment.slots[record[i]].word, memory_order_relaxed);
-        if (!is_own(handle, record[i])) { /* another thread has released it, or damage */
+        if (!owns_slot_record(handle, record[i])) { /* another thread has released it, or damage */
             result = slot_is_held(&handle->segment, slot) ? SLOTSHARE_EDAMAGED : SLOTSHARE_ESTALE;
         }
     }
     return result;
 }
 
-__attribute__((noinline)) static int release_slowly(slotshare *handle, slotshare_slot slot) {
+__attribute__((noinline)) static int release_slow_path(slotshare *handle, slotshare_slot slot) {
     struct thread *self;
     int result = handle_thread(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (!is_own(handle, slot.record)) {
+    if (!owns_slot_record(handle, slot.record)) {
         return SLOTSHARE_ESTALE;
     }
     struct acquired_slots others = {.count = 0};
     struct counter *counter;
-    result = find_others(handle, slot, &others);
+    result = find_linked_slots(handle, slot, &others);
     if (result == SLOTSHARE_OK) {
         result =
             slot_release(&handle->segment, self->owner, (uint32_t)slot.record, slot.tag, &counter);
@@ -65,7 +65,7 @@ HOT int slotshare_release(slotshare *handle, slotshare_slot slot) {
      * record are released before another process gets it. */
     if (UNLIKELY(!handle_cached_thread(handle, &self) || self->stashed == STASH ||
                  (uint32_t)slot.tag != self->held || slot.record >= slot_count(&handle->segment))) {
-        return release_slowly(handle, slot);
+        return release_slow_path(handle, slot);
     }
     struct counter *counter;
     int result =

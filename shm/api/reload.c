@@ -85,7 +85,7 @@ static int64_t host_clock_offset(const struct segment *segment) {
 }
 
 /* Follow the wall clock. Only the process that changes limits does this, so relaxed is enough. */
-static void follow_clock(const struct segment *segment) {
+static void track_wall_clock(const struct segment *segment) {
     struct header *header = segment->header;
     const uint64_t now = clock_boot();
     const uint64_t jumped = atomic_load_explicit(&header->jumped, memory_order_relaxed);
@@ -101,7 +101,7 @@ static void follow_clock(const struct segment *segment) {
 }
 
 /* Remove the overrides that have ended. */
-static void drop_ended(struct conf_changes *changes) {
+static void drop_expired_overrides(struct conf_changes *changes) {
     const uint64_t now = clock_boot();
     uint32_t kept = 0;
     for (uint32_t i = 0; i < changes->overrides; i++) {
@@ -114,7 +114,7 @@ static void drop_ended(struct conf_changes *changes) {
 }
 
 /* Edit the configuration in force. */
-static int edit(struct change *change) {
+static int edit_active_config(struct change *change) {
     const struct segment *segment = &change->handle->segment;
     const struct ruleset rules = segment_rules(segment, NULL);
     errno = 0;
@@ -122,7 +122,7 @@ static int edit(struct change *change) {
         error_set(change->error, "%s: no memory, or the limits in it are damaged", segment->path);
         return errno == ENOMEM ? SLOTSHARE_ESYSTEM : SLOTSHARE_EDAMAGED;
     }
-    drop_ended(&change->conf->changes);
+    drop_expired_overrides(&change->conf->changes);
     conf_changes_set_time(&change->conf->changes,
                           wall_time(host_clock_offset(segment), clock_boot()));
     int result = change->edit != NULL ? change->edit(change) : SLOTSHARE_OK;
@@ -136,8 +136,8 @@ static int edit(struct change *change) {
 }
 
 /* Compile the limits after a change, which is not made. *rules: free it with free() */
-static int try_change(struct change *change, void **rules, size_t *size) {
-    int result = edit(change);
+static int compile_change(struct change *change, void **rules, size_t *size) {
+    int result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
         result = reload_compile(&change->handle->segment, change->conf, rules, size, change->error);
     }
@@ -150,8 +150,8 @@ static void set_session_end(const struct segment *segment, uint64_t end) {
     atomic_store_explicit(&segment->header->session_end, end, memory_order_release);
 }
 
-static int put_in_force(const struct segment *segment, uint32_t me, const struct conf *conf,
-                        const struct error_text *error) {
+static int activate_rules(const struct segment *segment, uint32_t me, const struct conf *conf,
+                          const struct error_text *error) {
     const uint64_t before =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
     const uint64_t end = conf_changes_next_expiry(conf, host_clock_offset(segment));
@@ -200,10 +200,10 @@ static int make_change(struct change *change, int timeout_ms) {
         return segment_error(segment->lock_path, "change limits", change->error);
     }
     caps_commit(segment); /* of a process that died before the end */
-    follow_clock(segment);
-    result = edit(change);
+    track_wall_clock(segment);
+    result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
-        result = put_in_force(segment, self->owner, change->conf, change->error);
+        result = activate_rules(segment, self->owner, change->conf, change->error);
     }
     conf_free(change->conf);
     liveness_unlock(&segment->header->changing);
@@ -226,19 +226,19 @@ enum {
 };
 
 /* Another process may have done it just before. */
-static int expire(struct change *change) {
+static int expire_overrides(struct change *change) {
     return reload_is_due(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
 }
 
 COLD bool reload_expire(slotshare *handle) {
-    struct change change = {.handle = handle, .edit = expire, .error = &nowhere};
+    struct change change = {.handle = handle, .edit = expire_overrides, .error = &nowhere};
     return make_change(&change, SOON_MS) == SLOTSHARE_OK || !reload_is_due(&handle->segment);
 }
 
 void *reload_preview(slotshare *handle, size_t *size) {
     struct change change = {.handle = handle, .error = &nowhere};
     void *rules = NULL;
-    if (try_change(&change, &rules, size) != SLOTSHARE_OK) {
+    if (compile_change(&change, &rules, size) != SLOTSHARE_OK) {
         free(rules);
         rules = NULL;
     }
@@ -400,7 +400,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
         return SLOTSHARE_EDAMAGED;
     }
     if (!segment_is_clustered(&handle->segment)) {
-        drop_ended(&changes);
+        drop_expired_overrides(&changes);
     }
     char *text =
         add_throttles(&handle->segment, &changes) ? conf_changes_text(&changes, false) : NULL;
@@ -420,7 +420,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
 
 /* Replace the configuration in force by that of a file, unless the file may not be whole. Overrides
  * and a drained node remain. */
-static int replace(struct change *change) {
+static int replace_config(struct change *change) {
     struct conf *now = change->conf;
     struct conf *file = change->file;
     if (!change->no_limits && conf_loses_limits(now, file)) {
@@ -439,10 +439,10 @@ static int replace(struct change *change) {
     return SLOTSHARE_OK;
 }
 
-static int load(slotshare *handle, const char *config, unsigned flags,
-                const struct error_text *difference, const struct error_text *error) {
+static int reload_from_file(slotshare *handle, const char *config, unsigned flags,
+                            const struct error_text *difference, const struct error_text *error) {
     struct change change = {.handle = handle,
-                            .edit = replace,
+                            .edit = replace_config,
                             .error = error,
                             .no_limits = (flags & SLOTSHARE_RELOAD_NO_LIMITS) != 0,
                             .difference = difference};
@@ -457,7 +457,7 @@ static int load(slotshare *handle, const char *config, unsigned flags,
         result = SLOTSHARE_ECONFIG;
     }
     if (result == SLOTSHARE_OK) {
-        result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0 ? try_change(&change, &rules, &size)
+        result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0 ? compile_change(&change, &rules, &size)
                                                          : make_change(&change, LOCK_WAIT_MS);
     }
     free(rules);
@@ -468,7 +468,7 @@ static int load(slotshare *handle, const char *config, unsigned flags,
 
 int slotshare_reload(slotshare *handle, const char *config, char *text, size_t text_size) {
     const struct error_text error = {.text = text, .size = text_size};
-    return handle != NULL && config != NULL ? load(handle, config, 0, &nowhere, &error)
+    return handle != NULL && config != NULL ? reload_from_file(handle, config, 0, &nowhere, &error)
                                             : SLOTSHARE_EINVAL;
 }
 
@@ -481,6 +481,6 @@ int slotshare_reload_with(slotshare *handle, const char *config, unsigned flags,
     const unsigned known =
         SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_NO_LIMITS | SLOTSHARE_RELOAD_COUNT;
     return handle != NULL && config != NULL && (flags & ~known) == 0
-               ? load(handle, config, flags, &out, &out)
+               ? reload_from_file(handle, config, flags, &out, &out)
                : SLOTSHARE_EINVAL;
 }

@@ -36,8 +36,8 @@ static uint32_t count_open(const struct segment *segment, uint32_t index) {
 
 /* Return whether enough connections of this counter were refused since then.
  * @param open  of the counter now; it becomes the most that were open */
-static bool is_refused(const struct segment *segment, uint64_t counter, uint64_t since,
-                       uint32_t *open) {
+static bool enough_refusals(const struct segment *segment, uint64_t counter, uint64_t since,
+                            uint32_t *open) {
     uint64_t tag[REFUSED];
     uint32_t tags = 0;
     for (uint32_t i = 0; i < REPORTS; i++) {
@@ -60,7 +60,7 @@ static bool is_refused(const struct segment *segment, uint64_t counter, uint64_t
 }
 
 /* Return since when replies count after this throttle. */
-static uint64_t counts_since(const struct conf_override *found, bool observed) {
+static uint64_t replies_count_since(const struct conf_override *found, bool observed) {
     const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
     if (found->over || back_off_is_probing(found)) {
@@ -83,13 +83,14 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
 
 /* Store a reply to a counter, and lower that if there are enough. Of a limit that is only observed,
  * store a throttle that is over, for the log. @param node  that got the reply */
-static void judge(const struct segment *segment, const struct ruleset_match *match, uint32_t index,
-                  const char *node, struct report *note) {
+static void record_reply_and_throttle(const struct segment *segment,
+                                      const struct ruleset_match *match, uint32_t index,
+                                      const char *node, struct report *note) {
     struct conf_override next;
     const bool known = throttle_read(segment, index, &next);
     const bool again = known && !next.over;
     const uint64_t now = clock_boot();
-    const uint64_t pause_end = known ? counts_since(&next, match->observed) : 0;
+    const uint64_t pause_end = known ? replies_count_since(&next, match->observed) : 0;
     /* A closed limit says nothing about what was open before it closed. */
     if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
         (again && !conf_is_back_off(&next)) || note->at < pause_end) {
@@ -105,8 +106,8 @@ static void judge(const struct segment *segment, const struct ruleset_match *mat
         atomic_fetch_add_explicit(&segment->header->reports, 1, memory_order_relaxed) + 1;
     atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
     doorbell_ring(segment->header);
-    if (!is_refused(segment, note->counter,
-                    now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end, &open)) {
+    if (!enough_refusals(segment, note->counter,
+                         now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end, &open)) {
         return;
     }
     if (!again) {
@@ -159,8 +160,8 @@ bool back_off_review(const struct segment *segment, const struct throttle_entry 
  * best.
  * @param limited  set if one has a limit
  * @return its rank; 0: none fits */
-static unsigned find_best(const struct ruleset *rules, const struct ruleset_matches *matches,
-                          bool fast, bool *limited, const struct ruleset_match **best) {
+static unsigned find_best_limit(const struct ruleset *rules, const struct ruleset_matches *matches,
+                                bool fast, bool *limited, const struct ruleset_match **best) {
     unsigned most = 0;
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
@@ -181,8 +182,9 @@ static unsigned find_best(const struct ruleset *rules, const struct ruleset_matc
 
 /* Lower the counter that a reply is about. A rate limit of connections and one of messages can fit
  * equally well. Then lower both. @return SLOTSHARE_OK; as caps_resolve() */
-static int lower(const struct segment *segment, const struct slotshare_connection *connection,
-                 bool fast, const struct report *note) {
+static int throttle_for_reply(const struct segment *segment,
+                              const struct slotshare_connection *connection, bool fast,
+                              const struct report *note) {
     struct ruleset_matches matches[2];
     const struct ruleset_match *best[2] = {NULL, NULL};
     unsigned rank[2];
@@ -196,7 +198,7 @@ static int lower(const struct segment *segment, const struct slotshare_connectio
             return result;
         }
         rules = segment_rules_at(segment, generation);
-        rank[message] = find_best(&rules, &matches[message], fast, &limited, &best[message]);
+        rank[message] = find_best_limit(&rules, &matches[message], fast, &limited, &best[message]);
     }
     for (int i = 0; i < 2; i++) {
         struct report copy = *note;
@@ -205,15 +207,15 @@ static int lower(const struct segment *segment, const struct slotshare_connectio
         if (best[i] != NULL && rank[i] >= rank[1 - i] &&
             counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) ==
                 SLOTSHARE_OK) {
-            judge(segment, best[i], index, ruleset_summary(&rules).node, &copy);
+            record_reply_and_throttle(segment, best[i], index, ruleset_summary(&rules).node, &copy);
         }
     }
     return SLOTSHARE_OK;
 }
 
 /* tag: differs between connections. @return as slotshare_report_closed() */
-static int report(slotshare *handle, const struct slotshare_connection *connection, uint64_t tag,
-                  const char *reply) {
+static int report_reply(slotshare *handle, const struct slotshare_connection *connection,
+                        uint64_t tag, const char *reply) {
     if (connection == NULL || reply == NULL) {
         return SLOTSHARE_EINVAL;
     }
@@ -229,7 +231,7 @@ static int report(slotshare *handle, const struct slotshare_connection *connecti
     back_off_sanitize_reply(note.reply, reply);
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
-                           ? lower(segment, connection, fast, &note)
+                           ? throttle_for_reply(segment, connection, fast, &note)
                            : caps_resolve(segment, connection, false, &names, NULL);
     if (result != SLOTSHARE_OK) {
         return result;
@@ -249,7 +251,7 @@ int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) 
         return SLOTSHARE_EINVAL;
     }
     return recount_read_names(&handle->segment, slot, text, &connection)
-               ? report(handle, &connection, slot.tag, reply)
+               ? report_reply(handle, &connection, slot.tag, reply)
                : SLOTSHARE_ESTALE;
 }
 
@@ -261,7 +263,7 @@ int slotshare_report_closed(slotshare *handle, const struct slotshare_connection
     /* relaxed: any number that no other report has */
     const uint64_t tag =
         atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
-    return report(handle, connection, tag, reply);
+    return report_reply(handle, connection, tag, reply);
 }
 
 /* ---- in a cluster ---- */
@@ -303,6 +305,6 @@ void back_off_add_report(const struct segment *segment, uint32_t index, const ch
     back_off_sanitize_reply(note.reply, report->reply);
     if (ruleset_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
         back_off_rank_limit(&rules, &match, true) > 0) {
-        judge(segment, &match, index, node, &note);
+        record_reply_and_throttle(segment, &match, index, node, &note);
     }
 }

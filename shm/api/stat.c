@@ -56,7 +56,7 @@ static void copy_text(char *to, size_t size, const char *from) {
     *stpncpy(to, from, size - 1) = '\0';
 }
 
-static uint64_t age(uint64_t now, uint64_t then) {
+static uint64_t elapsed_ms(uint64_t now, uint64_t then) {
     return then != 0 && now > then ? now - then : 0;
 }
 
@@ -118,7 +118,7 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
     const struct header *header = segment->header;
     *out = (struct slotshare_segment_stat){.layout = LAYOUT_VERSION,
                                            .incarnation = header->incarnation,
-                                           .age_ms = age(clock_boot(), header->created),
+                                           .age_ms = elapsed_ms(clock_boot(), header->created),
                                            .counters_used = readonly_counters_used(segment),
                                            .counters_room = counter_count(segment),
                                            .counters_max = segment->counter_max,
@@ -241,7 +241,7 @@ static void fill_owner(const struct segment *segment, uint32_t index, uint64_t s
                                          .pid = (int32_t)READ(owner->pid),
                                          .alive = liveness_is_alive(segment, fd, leader),
                                          .bridge = owner_kind(state) == OWNER_BRIDGE,
-                                         .age_ms = age(clock_boot(), READ(owner->attached))};
+                                         .age_ms = elapsed_ms(clock_boot(), READ(owner->attached))};
     out->held = leader == index ? count_held(segment, state) : 0;
     uint32_t waiting = READ(owner->waiting);
     out->waiting = waiting != NONE;
@@ -297,7 +297,8 @@ int slotshare_stat_slots(slotshare *handle, slotshare_slot_visitor visit, void *
         struct slotshare_slot_stat stat = {.counter = counter,
                                            .owner = leader,
                                            .pid = (int32_t)READ(segment->owners[leader].pid),
-                                           .age_ms = age(now, clock_tick_ms(READ(slot->since)))};
+                                           .age_ms =
+                                               elapsed_ms(now, clock_tick_ms(READ(slot->since)))};
         if (visit(&stat, arg)) {
             break;
         }
@@ -321,8 +322,8 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
         uint64_t contact = READ(segment->header->member_contact[i]);
         member.self = strcmp(member.name, ruleset_summary(&rules).node) == 0;
         member.coordinator = READ(segment->header->coordinator) == (int)i;
-        member.silent_ms = contact ? (int64_t)age(now, contact) : -1;
-        member.connected = member.self || (contact && age(now, contact) < CONNECTED_MS);
+        member.silent_ms = contact ? (int64_t)elapsed_ms(now, contact) : -1;
+        member.connected = member.self || (contact && elapsed_ms(now, contact) < CONNECTED_MS);
         if (visit(&member, arg)) {
             break;
         }
@@ -334,7 +335,7 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
 
 /* Do processes use a segment at the same path of another file system? Then the containers of this
  * machine do not share theirs. The nodes of a cluster need not. Only for monitors. */
-static bool is_one_of_many(const struct segment *segment) {
+static bool is_split_across_containers(const struct segment *segment) {
     return segment->read_only && !segment_is_clustered(segment) &&
            lock_is_marked(liveness_mark_location(segment), true);
 }
@@ -363,7 +364,7 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
         error_set(&out,
                   "%s: its tables cannot grow (%s): free memory, or new connections are refused",
                   segment->path, strerror(why));
-    } else if (is_one_of_many(segment)) {
+    } else if (is_split_across_containers(segment)) {
         const int directory = (int)(strrchr(segment->path, '/') - segment->path);
         error_set(&out,
                   "containers on this machine count their connections separately, because each has "

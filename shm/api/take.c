@@ -36,7 +36,7 @@ bool take_reap(slotshare *handle) {
 /* After a take above a limit that is only observed: count it. Look for dead processes first, as
  * before a refusal, because their slots do not count. If there were some, assume that one of them
  * was in the way. */
-COLD static void observe(slotshare *handle, uint32_t index) {
+COLD static void count_would_refuse(slotshare *handle, uint32_t index) {
     const struct segment *segment = &handle->segment;
     struct counter *counter = &segment->counters[index];
     if (take_reap(handle)) {
@@ -68,9 +68,9 @@ void take_release(slotshare *handle, struct thread *self, struct acquired_slots 
 
 /* Does the take of counter number `at` stay valid? Call it after the take, see
  * slot_try_acquire(). */
-static bool stays_covered(const slotshare *handle, struct thread *self,
-                          const slotshare_counters *counters, uint32_t at, uint64_t tick,
-                          enum slot_cover *cover) {
+static bool acquire_stays_valid(const slotshare *handle, struct thread *self,
+                                const slotshare_counters *counters, uint32_t at, uint64_t tick,
+                                enum slot_cover *cover) {
     if (*cover == COVER_REGAINED) {
         /* These slots belong to this host only without a session. The bridge starts a session and
          * then counts. So either its count includes this take, or this thread sees the session. */
@@ -116,7 +116,7 @@ static void count_takes(slotshare *handle, const slotshare_counters *counters,
         }
         count_one(&entry->takes);
         if (UNLIKELY(acquired->cover[i] == COVER_NOTHING)) {
-            observe(handle, counters->counter[i].index);
+            count_would_refuse(handle, counters->counter[i].index);
         }
     }
 }
@@ -160,9 +160,9 @@ uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
 }
 
 /* Take a slot of counter number `at`. If it is a rate limit, count `weight` events. */
-static int take_one(const struct segment *segment, struct thread *self,
-                    const slotshare_counters *counters, uint32_t at, uint32_t weight, uint64_t now,
-                    struct acquired_slots *acquired, struct rate_event *start) {
+static int acquire_one(const struct segment *segment, struct thread *self,
+                       const slotshare_counters *counters, uint32_t at, uint32_t weight,
+                       uint64_t now, struct acquired_slots *acquired, struct rate_event *start) {
     const uint32_t index = counters->counter[at].index;
     const uint32_t generation = counters->counter[at].generation;
     if (at >= slots_of(counters)) {
@@ -214,13 +214,14 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
     uint32_t taken = first;
     while (result == SLOTSHARE_OK && taken < counters->count) {
         const uint32_t weight = take_weight(handle, counters, taken, waiter->recipients);
-        result = take_one(segment, self, counters, taken, weight, asked, acquired, &start[taken]);
+        result =
+            acquire_one(segment, self, counters, taken, weight, asked, acquired, &start[taken]);
         taken += result == SLOTSHARE_OK;
     }
     const uint64_t tick = clock_tick();
     uint32_t good = first;
     while (good < taken &&
-           stays_covered(handle, self, counters, good, tick, &acquired->cover[good])) {
+           acquire_stays_valid(handle, self, counters, good, tick, &acquired->cover[good])) {
         if (good < slots) {
             atomic_store_explicit(&segment->slots[acquired->record[good]].since, tick,
                                   memory_order_relaxed);

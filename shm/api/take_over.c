@@ -42,14 +42,14 @@ static bool is_same_file(int one, int other) {
 }
 
 /* relaxed: a chunk gets and loses the state of a living leader only in its own process */
-static bool is_own(const slotshare *handle, uint32_t record) {
+static bool owns_slot_record(const slotshare *handle, uint32_t record) {
     return atomic_load_explicit(&handle->segment.chunks[record / SLOTS_PER_CHUNK],
                                 memory_order_relaxed) == handle->state;
 }
 
 static bool has_slots(const slotshare *handle) {
     for (uint32_t i = 0; i < slot_count(&handle->segment); i++) {
-        if (is_own(handle, i) &&
+        if (owns_slot_record(handle, i) &&
             slot_state(atomic_load_explicit(&handle->segment.slots[i].word,
                                             memory_order_relaxed)) != SLOT_FREE) {
             return true;
@@ -63,7 +63,7 @@ static bool has_slots(const slotshare *handle) {
 static bool mark_wanted(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
                         uint32_t records) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
-    if (slot.record >= records || !is_own(handle, (uint32_t)slot.record) ||
+    if (slot.record >= records || !owns_slot_record(handle, (uint32_t)slot.record) ||
         slot_find_all(&handle->segment, slot, record) != SLOTSHARE_OK || is_wanted[record[0]]) {
         return false;
     }
@@ -80,7 +80,7 @@ static void release_rest(slotshare *handle, const bool *is_wanted, uint32_t reco
     const struct segment *segment = &handle->segment;
     for (uint32_t i = 0; i < records; i++) {
         struct counter *counter;
-        if (is_wanted[i] || !is_own(handle, i)) {
+        if (is_wanted[i] || !owns_slot_record(handle, i)) {
             continue;
         }
         /* acquire: as for a reaper, the slot's counter was stored before its word */
@@ -93,7 +93,7 @@ static void release_rest(slotshare *handle, const bool *is_wanted, uint32_t reco
 }
 
 /* lock: from peek_lock() */
-static int succeed(slotshare *handle, uint32_t leader, int lock) {
+static int take_over_leader(slotshare *handle, uint32_t leader, int lock) {
     if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
         has_slots(handle)) {
         return SLOTSHARE_EINVAL;
@@ -127,7 +127,7 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     }
     const int lock = peek_lock(fd, &leader);
     pthread_mutex_lock(&handle->mutex);
-    result = lock >= 0 ? succeed(handle, leader, lock) : SLOTSHARE_EINVAL;
+    result = lock >= 0 ? take_over_leader(handle, leader, lock) : SLOTSHARE_EINVAL;
     const int why = errno;
     if (result == SLOTSHARE_OK) {
         for (size_t i = 0; i < count; i++) {

@@ -38,8 +38,8 @@ void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counte
 }
 
 /* Leave the counter that has room now for the one that has refused. */
-static void move_on(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                    struct waiter *waiter) {
+static void move_to_refusing_counter(slotshare *handle, struct thread *self,
+                                     const slotshare_counters *counters, struct waiter *waiter) {
     const struct segment *segment = &handle->segment;
     const uint32_t from = counters->counter[waiter->at].index;
     struct counter *entry = entry_of(handle, counters, waiter->at);
@@ -74,8 +74,8 @@ static void move_on(slotshare *handle, struct thread *self, const slotshare_coun
 }
 
 /* Decide what the waiter reserves from now on, and release the rest. */
-static void review_reserved(slotshare *handle, struct thread *self,
-                            const slotshare_counters *counters, struct waiter *waiter) {
+static void update_reservation(slotshare *handle, struct thread *self,
+                               const slotshare_counters *counters, struct waiter *waiter) {
     if (waiter->keeps_until != 0 && ms_until(waiter->keeps_until) == 0) {
         waiter->lapsed += waiter->lapsed < DOUBLINGS && (waiter->keeps | waiter->keeps_rate) != 0;
         if (waiter->keeps_rate != 0) {
@@ -106,9 +106,9 @@ int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters 
     }
     *moved = waiter->refused != waiter->at;
     if (*moved) {
-        move_on(handle, self, counters, waiter);
+        move_to_refusing_counter(handle, self, counters, waiter);
     }
-    review_reserved(handle, self, counters, waiter);
+    update_reservation(handle, self, counters, waiter);
     return result;
 }
 
@@ -121,7 +121,7 @@ uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
 }
 
 /* Do not wait long in a segment that others want to replace. */
-static bool called_off(const slotshare *handle, int fd, uint64_t since) {
+static bool wait_is_cancelled(const slotshare *handle, int fd, uint64_t since) {
     enum { END_MS = 2000 };
     struct pollfd look = {.fd = fd, .events = POLLIN | POLLRDHUP};
     return fd >= 0 && (poll(&look, 1, 0) > 0 || (segment_awaits_replacement(&handle->segment) &&
@@ -150,7 +150,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         bool moved;
         result = waiter_try(handle, self, counters, waiter, out, &moved);
         uint64_t left = ms_until(deadline);
-        if (result != SLOTSHARE_FULL || left == 0 || called_off(handle, fd, since)) {
+        if (result != SLOTSHARE_FULL || left == 0 || wait_is_cancelled(handle, fd, since)) {
             break;
         }
         if (moved) {

@@ -28,7 +28,7 @@ bool control_is_single(const struct control *control) {
 }
 
 /* On a single host any process may change the limits, so exclude them as reload.c does. */
-static bool claim_limits(slotshare *handle) {
+static bool lock_limits(slotshare *handle) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
@@ -50,8 +50,8 @@ static void copy_changes(const struct segment *segment, struct conf_changes *out
     conf_free(conf);
 }
 
-static int convert(slotshare *handle, const struct conf *conf, struct conf_changes *changes,
-                   const struct error_text *error) {
+static int convert_to_member(slotshare *handle, const struct conf *conf,
+                             struct conf_changes *changes, const struct error_text *error) {
     const struct segment *segment = &handle->segment;
     struct header *header = segment->header;
     caps_commit(segment); /* of a process that died in a change */
@@ -89,8 +89,8 @@ int control_convert(struct control *control, const struct conf *conf, struct con
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (claim_limits(handle)) {
-        result = convert(handle, conf, changes, &error);
+    if (lock_limits(handle)) {
+        result = convert_to_member(handle, conf, changes, &error);
         liveness_unlock(&handle->segment.header->changing);
     } else {
         errno = ETIMEDOUT;

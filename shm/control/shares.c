@@ -158,8 +158,8 @@ static void note_refusals(struct sample *sample, uint64_t refusals, int32_t in_u
  * A message needs room for all its recipients at once. If several nodes ask for that, each can get
  * a part, and then none could ever send. So a node that gets too little asks only in some turns, by
  * chance, and leaves the room to the others in between. */
-static int32_t wants_at_once(struct control *control, uint32_t index, int32_t in_use, int32_t more,
-                             uint64_t now) {
+static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t in_use, int32_t more,
+                              uint64_t now) {
     const struct segment *segment = &control->handle->segment;
     struct counter *counter = &segment->counters[index];
     struct sample *sample = &control->sample[index];
@@ -191,7 +191,7 @@ static int32_t wants_at_once(struct control *control, uint32_t index, int32_t in
 /* Return what is in use, and the callers that wait or were refused recently. A single caller that
  * tries again and again looks like many. So refusals count for at most what is in use plus two.
  * That lets a host without slots double its share with each round trip. */
-static int32_t wants(struct control *control, uint32_t index, int32_t in_use) {
+static int32_t demand_of(struct control *control, uint32_t index, int32_t in_use) {
     const struct counter *counter = &control->handle->segment.counters[index];
     struct sample *sample = &control->sample[index];
     uint64_t now = clock_boot();
@@ -216,7 +216,7 @@ static int32_t wants(struct control *control, uint32_t index, int32_t in_use) {
     int32_t more = waiting > tried ? waiting : tried;
     more = more == 0 && is_needed(counter) ? 1 : more;
     if (counter_is_rate(&control->handle->segment, counter)) {
-        more = wants_at_once(control, index, in_use, more, now);
+        more = rate_demand_of(control, index, in_use, more, now);
     }
     int32_t sum = in_use + (beyond > more ? beyond : more);
     return sum > CONF_LIMIT_MAX ? CONF_LIMIT_MAX : sum;
@@ -225,7 +225,7 @@ static int32_t wants(struct control *control, uint32_t index, int32_t in_use) {
 /* Return the slots for priority callers. Which of the held slots are theirs is not known. So
  * while one waits, this is all that is in use, and what they need more. After that, they keep it
  * for a second. */
-static int32_t wants_first(struct control *control, uint32_t index, int32_t in_use) {
+static int32_t priority_demand_of(struct control *control, uint32_t index, int32_t in_use) {
     const struct segment *segment = &control->handle->segment;
     struct sample *sample = &control->sample[index];
     if (priority_is_wanted(&segment->counters[index])) {
@@ -282,8 +282,8 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .grant = record ? atomic_load_explicit(&counter->grant, memory_order_relaxed) : 0,
         .in_use = in_use,
         .oldest_ms = control->sample[index].oldest,
-        .first = wants_first(control, index, in_use),
-        .wants = wants(control, index, in_use)};
+        .first = priority_demand_of(control, index, in_use),
+        .wants = demand_of(control, index, in_use)};
     return SLOTSHARE_OK;
 }
 
@@ -422,7 +422,7 @@ static void visit_set(struct control *control, const _Atomic uint64_t *set, want
     }
 }
 
-static bool is_unfit(const struct segment *segment, uint32_t index) {
+static bool exceeds_pending_share(const struct segment *segment, uint32_t index) {
     int32_t base_share = caps_pending_base_share(segment, index);
     return base_share >= 0 && counter_in_use(segment, &segment->counters[index]) > base_share;
 }
@@ -450,7 +450,7 @@ bool control_fits(struct control *control, bool *more) {
                 continue; /* It still fits, because its cap is as low. */
             }
             *more = left-- == 0;
-            if (*more || is_unfit(segment, control->used[i])) {
+            if (*more || exceeds_pending_share(segment, control->used[i])) {
                 return false;
             }
             sample->fits = limits_gen;
@@ -486,7 +486,7 @@ void control_each_over_reserve(struct control *control, control_visitor visit, v
 
 void control_each_unfit(struct control *control, control_visitor visit, void *arg) {
     find_used(control);
-    visit_list(control, control->used, control->used_count, is_unfit, visit, arg);
+    visit_list(control, control->used, control->used_count, exceeds_pending_share, visit, arg);
 }
 
 static void list_busy(struct control *control) {
@@ -520,12 +520,12 @@ bool control_each_busy(struct control *control, control_visitor visit, void *arg
 }
 
 /* acquire: also read the refusals that were counted before the bit was set */
-static bool take_wanted(const struct segment *segment, uint32_t index) {
+static bool fetch_and_clear_wanted(const struct segment *segment, uint32_t index) {
     atomic_fetch_and_explicit(&segment->wanted[index / 64], ~(UINT64_C(1) << index % 64),
                               memory_order_acq_rel);
     return true;
 }
 
 void control_each_wanted(struct control *control, control_visitor visit, void *arg) {
-    visit_set(control, control->handle->segment.wanted, take_wanted, visit, arg);
+    visit_set(control, control->handle->segment.wanted, fetch_and_clear_wanted, visit, arg);
 }

@@ -25,8 +25,8 @@ static struct ruleset ceiling_rules(const struct segment *segment) {
 
 /* Return what the set in force says about a counter of another set. If it does not have that
  * counter, there is no limit yet. */
-static int match_now(const struct ruleset *now, const struct ruleset_match *found,
-                     struct ruleset_match *out) {
+static int match_in_active_rules(const struct ruleset *now, const struct ruleset_match *found,
+                                 struct ruleset_match *out) {
     int result = ruleset_counter(now, found->counter, out);
     if (result == SLOTSHARE_ENAME) {
         *out = *found;
@@ -40,16 +40,17 @@ static int match_now(const struct ruleset *now, const struct ruleset_match *foun
 }
 
 /* Add the counters that are limited by a set which is not in force yet. */
-static void add_limited(const struct ruleset *now, const struct ruleset *set,
-                        const struct slotshare_connection *connection, bool message,
-                        struct ruleset_matches *matches) {
+static void add_pending_counters(const struct ruleset *now, const struct ruleset *set,
+                                 const struct slotshare_connection *connection, bool message,
+                                 struct ruleset_matches *matches) {
     struct ruleset_matches found;
     struct ruleset_match match;
     if (ruleset_resolve(set, connection, message, &found) != SLOTSHARE_OK) {
         return;
     }
     for (uint32_t i = 0; i < found.count; i++) {
-        if (found.match[i].limit >= 0 && match_now(now, &found.match[i], &match) == SLOTSHARE_OK) {
+        if (found.match[i].limit >= 0 &&
+            match_in_active_rules(now, &found.match[i], &match) == SLOTSHARE_OK) {
             ruleset_add(matches, &match);
         }
     }
@@ -72,8 +73,8 @@ int caps_resolve(const struct segment *segment, const struct slotshare_connectio
         struct ruleset ceiling = ceiling_rules(segment);
         int result = ruleset_resolve(&set, connection, message, matches);
         if (result == SLOTSHARE_OK) {
-            add_limited(&set, &pending, connection, message, matches);
-            add_limited(&set, &ceiling, connection, message, matches);
+            add_pending_counters(&set, &pending, connection, message, matches);
+            add_pending_counters(&set, &ceiling, connection, message, matches);
         }
         if (limits_gen_is(segment, limits_gen)) {
             return result;
@@ -90,7 +91,7 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
         struct ruleset set = i == 0 ? caps_pending_rules(segment) : ceiling_rules(segment);
         struct ruleset_match found;
         if (ruleset_counter(&set, name, &found) == SLOTSHARE_OK) {
-            result = match_now(&now, &found, match);
+            result = match_in_active_rules(&now, &found, match);
         }
     }
     return result;
@@ -109,7 +110,7 @@ struct computed {
 /* Return the reserve of a limit that is not shared. An override that raises a limit is a loan, and
  * ends with the session of that host (reload.h). So the reserve is the limit in the file. It is 0
  * if the file does not have this section, because connections count elsewhere then. */
-static int32_t own_for_good(const struct ruleset_match *match) {
+static int32_t unshared_reserve(const struct ruleset_match *match) {
     if (!match->overridden) {
         return match->limit;
     }
@@ -121,8 +122,9 @@ static int32_t own_for_good(const struct ruleset_match *match) {
 }
 
 /* Set the base share and the reserve of this node. */
-static void find_parts(const struct ruleset *rules, const struct ruleset_match *match,
-                       struct computed *computed) {
+static void compute_base_share_and_reserve(const struct ruleset *rules,
+                                           const struct ruleset_match *match,
+                                           struct computed *computed) {
     const uint64_t counter = name_hash(match->counter, match->length);
     struct node_limit *part = &computed->part;
     if (ruleset_summary(rules).drained) {
@@ -133,7 +135,7 @@ static void find_parts(const struct ruleset *rules, const struct ruleset_match *
     } else {
         part->base_share = match->limit;
         part->reserve =
-            match->has_hours && !ruleset_summary(rules).clustered ? 0 : own_for_good(match);
+            match->has_hours && !ruleset_summary(rules).clustered ? 0 : unshared_reserve(match);
     }
 }
 
@@ -151,7 +153,7 @@ static int compute_node_limit(const struct segment *segment, const struct rulese
     /* A drained node refuses everything, and so does one that holds no shares. */
     out->part.observed =
         match->observed && !ruleset_summary(rules).drained && (!out->shared || out->self != 0);
-    find_parts(rules, match, out);
+    compute_base_share_and_reserve(rules, match, out);
     return SLOTSHARE_OK;
 }
 
@@ -212,8 +214,8 @@ static void find_ceiling(const struct segment *segment, const char *name,
 }
 
 /* If this counter is lowered, that is a ceiling, too. */
-static void find_lowered(const struct segment *segment, const struct ruleset_match *match,
-                         struct counter_setup *setup) {
+static void find_throttle_ceiling(const struct segment *segment, const struct ruleset_match *match,
+                                  struct counter_setup *setup) {
     struct conf_override lowered;
     uint32_t index;
     uint32_t generation;
@@ -259,7 +261,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
     }
     setup->now = now.part;
     find_ceiling(segment, match->counter, &set, setup);
-    find_lowered(segment, match, setup);
+    find_throttle_ceiling(segment, match, setup);
     struct ruleset pending = segment_rules_at(segment, setup->pending);
     /* If the pending set does not have this counter, no connection will take its slots. Until then,
      * it stays as it is. */
@@ -273,7 +275,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         const uint32_t members = next.members.count;
         ruleset_leave_out_absent(&pending, &next.members);
         setup->absent = next.members.count < members;
-        find_parts(&pending, &later, &next);
+        compute_base_share_and_reserve(&pending, &later, &next);
     }
     setup->next = next.part;
     if (setup->ceiling_limit == 0 || setup->opens_at == 0) {
@@ -297,8 +299,8 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
  * observe. So a file that enforces acts at once, and one that only observes acts after its commit.
  * grant limit: of the grant. While members are absent, a share that is a part of the pending limit
  * can exceed the base share there. Rule 50. */
-static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uint32_t reserve,
-                          int32_t grant_limit) {
+static uint64_t cap_under_pending(const struct counter_setup *setup, uint32_t share,
+                                  uint32_t reserve, int32_t grant_limit) {
     const bool changes = setup->changes && !setup->next.observed;
     const bool observed = setup->now.observed && !changes && setup->lowered == 0;
     if (changes) {
@@ -311,7 +313,8 @@ static uint64_t cap_under(const struct counter_setup *setup, uint32_t share, uin
 }
 
 uint64_t caps_initial(const struct counter_setup *setup) {
-    return cap_under(setup, cap_number(setup->now.base_share), cap_number(setup->now.reserve), 0);
+    return cap_under_pending(setup, cap_number(setup->now.base_share),
+                             cap_number(setup->now.reserve), 0);
 }
 
 bool caps_setup_and_match(const struct segment *segment, const char *name,
@@ -365,12 +368,12 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
             return opening;
         }
         uint32_t reserve = commits ? cap_number(setup->now.reserve) : cap_reserve(cap);
-        return CAP_GRANTED | cap_under(setup, share, reserve, grant_limit_of(grant));
+        return CAP_GRANTED | cap_under_pending(setup, share, reserve, grant_limit_of(grant));
     }
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
-        return cap_under(setup, cap_lower(cap_share(cap), cap_share(opening)),
-                         cap_lower(cap_reserve(cap), cap_reserve(opening)), 0);
+        return cap_under_pending(setup, cap_lower(cap_share(cap), cap_share(opening)),
+                                 cap_lower(cap_reserve(cap), cap_reserve(opening)), 0);
     }
     return opening;
 }
@@ -388,7 +391,7 @@ struct recomputation {
 };
 
 /* Return the time of a rate limit. While the next set has another time, the longer one applies. */
-static uint32_t seconds_now(const struct counter_setup *setup) {
+static uint32_t current_window(const struct counter_setup *setup) {
     const uint32_t next = setup->changes ? setup->next.seconds : 0;
     return next > setup->now.seconds ? next : setup->now.seconds;
 }
@@ -409,7 +412,7 @@ static bool store_cap(const struct segment *segment, uint32_t index,
         return false;
     }
     if (counter_is_rate(segment, counter) &&
-        !rate_set_seconds(segment, index, from->span, from->limits_gen, seconds_now(setup))) {
+        !rate_set_seconds(segment, index, from->span, from->limits_gen, current_window(setup))) {
         return false;
     }
     next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
@@ -458,7 +461,7 @@ uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t
         (void)caps_setup_by_name(segment, name, &setup);
     }
     return CAP_GRANTED | cap_generation |
-           cap_under(&setup, share, cap_reserve(before), grant_limit_of(grant));
+           cap_under_pending(&setup, share, cap_reserve(before), grant_limit_of(grant));
 }
 
 /* ---- publishing and committing --------------------------------------------------------------- */
@@ -517,7 +520,7 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
 }
 
 /* Return true if connections may need other counters under this set than under the one in force. */
-static bool changes_needs(const struct segment *segment, struct ruleset set) {
+static bool changes_counter_set(const struct segment *segment, struct ruleset set) {
     struct ruleset now = segment_rules(segment, NULL);
     return set.size > 0 && !ruleset_same_counters(&now, &set);
 }
@@ -541,7 +544,7 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
     memcpy(segment->rules[next & 1], rules, size);
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);
-    advance_limits_gen(segment, changes_needs(segment, segment_rules_at(segment, next)));
+    advance_limits_gen(segment, changes_counter_set(segment, segment_rules_at(segment, next)));
     (void)recount_run_if_due(segment, me);
 }
 
@@ -556,7 +559,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
     uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
     /* This set may be in use while its bytes change. Then the reader notices the new limits
      * generation at its end. */
-    const bool needs = changes_needs(segment, ceiling_rules(segment));
+    const bool needs = changes_counter_set(segment, ceiling_rules(segment));
     ceiling += ceiling % 2;
     atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
     advance_limits_gen(segment, needs);
@@ -565,7 +568,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
         memcpy(segment->rules[2], rules, size);
         atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
         atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
-        advance_limits_gen(segment, changes_needs(segment, ceiling_rules(segment)));
+        advance_limits_gen(segment, changes_counter_set(segment, ceiling_rules(segment)));
     }
     (void)recount_run_if_due(segment, me);
 }
@@ -579,7 +582,7 @@ void caps_withdraw_pending(const struct segment *segment) {
     /* relaxed, and release: followed by the limits generation */
     atomic_store_explicit(&header->lowers, 1, memory_order_relaxed);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
-    advance_limits_gen(segment, changes_needs(segment, segment_rules_at(segment, pending)));
+    advance_limits_gen(segment, changes_counter_set(segment, segment_rules_at(segment, pending)));
 }
 
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
@@ -608,7 +611,7 @@ void caps_commit(const struct segment *segment) {
     /* A predecessor can have died after this store, and before it advanced the limits
      * generation. */
     bool needs = next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
-                 changes_needs(segment, segment_rules_at(segment, next));
+                 changes_counter_set(segment, segment_rules_at(segment, next));
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
     atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
     advance_limits_gen(segment, needs);

@@ -95,8 +95,8 @@ struct needs {
 };
 
 /* Find what the connection of this slot needs now. @return false: it has ended, or is damaged */
-static bool find_needs(const struct segment *segment, uint32_t me, uint32_t slot,
-                       struct needs *out) {
+static bool find_required_counters(const struct segment *segment, uint32_t me, uint32_t slot,
+                                   struct needs *out) {
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection names;
     struct ruleset_matches matches;
@@ -129,7 +129,7 @@ static bool find_needs(const struct segment *segment, uint32_t me, uint32_t slot
 }
 
 /* Does the connection of this slot have a slot of the counter, or has it ended? */
-static bool holds(const struct segment *segment, uint32_t slot, uint32_t counter) {
+static bool holds_counter(const struct segment *segment, uint32_t slot, uint32_t counter) {
     const struct slot *slots = segment->slots;
     const uint64_t word = atomic_load_explicit(&slots[slot].word, memory_order_acquire);
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
@@ -170,7 +170,7 @@ static int by_age(const void *one, const void *other) {
 
 /* Add the counters where the connection has no slot. limits generation: of its slot. @return false:
  * no memory */
-static bool add_misses(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
+static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
     const struct segment *segment = pass->segment;
     struct slot *record = &segment->slots[slot];
     const uint64_t key = atomic_load_explicit(&segment->names[slot].key, memory_order_relaxed);
@@ -178,13 +178,13 @@ static bool add_misses(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
     const size_t before = pass->misses;
     if (needs->key != key) {
         needs->key = key;
-        if (!find_needs(segment, pass->me, slot, needs)) {
+        if (!find_required_counters(segment, pass->me, slot, needs)) {
             needs->key = 0;
             return true;
         }
     }
     for (uint32_t i = 0; i < needs->count; i++) {
-        if (holds(segment, slot, needs->counter[i])) {
+        if (holds_counter(segment, slot, needs->counter[i])) {
             continue;
         }
         struct miss *miss = array_add(&pass->miss, &pass->misses, &pass->room, sizeof *miss);
@@ -207,7 +207,7 @@ static bool add_misses(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
 
 /* Find the missing slots of all connections that were opened under other rule sets, or may have
  * been. @return false: no memory */
-static bool find_misses(struct pass *pass) {
+static bool find_missing_slots(struct pass *pass) {
     const struct segment *segment = pass->segment;
     for (uint32_t i = 0; i < slot_count(segment); i++) {
         const struct slot *slot = &segment->slots[i];
@@ -215,7 +215,7 @@ static bool find_misses(struct pass *pass) {
         uint64_t word = atomic_load_explicit(&slot->word, memory_order_acquire);
         uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
         if (slot_state(word) == SLOT_HELD && limits_gen != LIMITS_GEN_NONE &&
-            limits_gen < pass->limits_gen && !add_misses(pass, i, limits_gen)) {
+            limits_gen < pass->limits_gen && !add_missing_slots(pass, i, limits_gen)) {
             return false;
         }
     }
@@ -239,7 +239,7 @@ static bool is_outdated(const struct pass *pass) {
 }
 
 /* Store the result in the counter. @return true: it counts fewer connections than before */
-static bool store(const struct pass *pass, uint32_t index, uint32_t count) {
+static bool store_count(const struct pass *pass, uint32_t index, uint32_t count) {
     struct counter *counter = &pass->segment->counters[index];
     uint32_t before = atomic_load_explicit(&counter->carried_over, memory_order_relaxed);
     if (before == 0 && count == 0) {
@@ -262,7 +262,7 @@ static bool store(const struct pass *pass, uint32_t index, uint32_t count) {
 }
 
 /* Mark the oldest connections, as many as are above what this host can hold. */
-static void mark(const struct pass *pass, const struct miss *miss, size_t count) {
+static void mark_oldest_as_excess(const struct pass *pass, const struct miss *miss, size_t count) {
     const struct counter *counter = &pass->segment->counters[miss->counter];
     const size_t above = excess_count(pass->segment, counter);
     for (size_t i = 0; i < count && i < above; i++) {
@@ -279,12 +279,12 @@ static bool update_one(const struct pass *pass, uint32_t index, size_t first, si
     if (is_outdated(pass)) {
         return false;
     }
-    bool fewer = store(pass, index, (uint32_t)count);
+    bool fewer = store_count(pass, index, (uint32_t)count);
     if (fewer) {
         wait_wake_all(pass->segment, &pass->segment->counters[index]);
     }
     if (count > 0) {
-        mark(pass, &pass->miss[first], count);
+        mark_oldest_as_excess(pass, &pass->miss[first], count);
     }
     return fewer;
 }
@@ -309,7 +309,7 @@ static bool update_all(const struct pass *pass) {
 /* ---- passes ---------------------------------------------------------------------------------- */
 
 /* @return true: a counter counts fewer connections than before */
-static bool make_pass(const struct segment *segment, uint32_t me, uint32_t left) {
+static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_t left) {
     struct header *header = segment->header;
     /* seq_cst: a pass with a later number sees the same limits generation or a later one */
     struct pass pass = {.segment = segment,
@@ -318,7 +318,7 @@ static bool make_pass(const struct segment *segment, uint32_t me, uint32_t left)
                             atomic_fetch_add_explicit(&header->pass, 1, memory_order_seq_cst) + 1,
                         .limits_gen = atomic_load_explicit(&header->needs, memory_order_seq_cst)};
     bool fewer = false;
-    if (find_misses(&pass)) {
+    if (find_missing_slots(&pass)) {
         fewer = update_all(&pass);
         uint32_t next = pass.misses > 0 ? RECOUNT_PASSES : left - 1;
         /* If this fails, limits have changed or another pass has ended. */
@@ -331,5 +331,5 @@ static bool make_pass(const struct segment *segment, uint32_t me, uint32_t left)
 
 bool recount_run_if_due(const struct segment *segment, uint32_t me) {
     uint32_t left = atomic_load_explicit(&segment->header->carried_over, memory_order_relaxed);
-    return left != 0 && make_pass(segment, me, left);
+    return left != 0 && run_recount_pass(segment, me, left);
 }

@@ -25,7 +25,7 @@ bool field_equals(const json_t *object, const char *key, const char *text) {
 }
 
 /* Make a table of the rows in an array of the answer. */
-static bool take_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
+static bool index_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
     const json_t *array = json_object_get(answer, key);
     json_t **row = calloc(json_array_size(array) + 1, sizeof(json_t *));
 
@@ -49,10 +49,11 @@ bool snapshot_add_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
     } else {
         (void)json_object_update_new(snapshot->answer, answer);
     }
-    snapshot->answered = answer != NULL &&
-                         take_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
-                         take_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
-                         take_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
+    snapshot->answered =
+        answer != NULL &&
+        index_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
+        index_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
+        index_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
     for (size_t i = 0; i < snapshot->nodes; i++) {
         if (field_number(snapshot->node[i], "oldest_ms") <= 0) { /* it holds none */
             (void)json_object_set_new(snapshot->node[i], "oldest_ms", json_integer(-1));
@@ -83,8 +84,8 @@ static int count_of(const json_t *object, const char *key) {
 }
 
 /* Set what a report says of a counter. here: the counter on this host, whose limit is the same */
-static void take_counter(struct counter_row *row, const json_t *item,
-                         const struct counter_row *here) {
+static void fill_remote_counter(struct counter_row *row, const json_t *item,
+                                const struct counter_row *here) {
     const int in_use = count_of(item, "in_use");
     const int wants = count_of(item, "wants");
     const int share = count_of(item, "share");
@@ -121,7 +122,7 @@ bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer, con
         const struct counter_row *here = array_search(
             &wanted, snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
         if (only == NULL || strcmp(wanted.stat.name, only) == 0) {
-            take_counter(&rows[kept++], item, here != NULL ? here : &unknown);
+            fill_remote_counter(&rows[kept++], item, here != NULL ? here : &unknown);
         }
     }
     free(snapshot->counter);

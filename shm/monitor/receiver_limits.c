@@ -37,7 +37,7 @@ static json_t *detail_json(slotshare *handle, const struct slotshare_limit *limi
                      text_json(detail.file), "line", (int)detail.line);
 }
 
-static void add(json_t *list, slotshare *handle, const struct slotshare_limit *limit) {
+static void add_limit_json(json_t *list, slotshare *handle, const struct slotshare_limit *limit) {
     struct name_parts parts;
     (void)name_split(limit->counter, &parts);
     json_t *need = json_pack(
@@ -51,7 +51,7 @@ static void add(json_t *list, slotshare *handle, const struct slotshare_limit *l
 }
 
 /* Choose the first limit of this receiver alone; else the one that decides. */
-static const struct slotshare_limit *choose(const struct slotshare_explanation *all) {
+static const struct slotshare_limit *choose_main_limit(const struct slotshare_explanation *all) {
     struct name_parts parts;
     for (uint32_t i = 0; i < all->count; i++) {
         if (all->counter[i].limit >= 0 && name_split(all->counter[i].counter, &parts) &&
@@ -78,14 +78,14 @@ json_t *receiver_limits_json(slotshare *handle, const char *name) {
     if (!named && all.count == 0) {
         return list;
     }
-    const struct slotshare_limit *first = named ? &own.counter[0] : choose(&all);
-    add(list, handle, first);
+    const struct slotshare_limit *first = named ? &own.counter[0] : choose_main_limit(&all);
+    add_limit_json(list, handle, first);
     for (uint32_t i = 0; i < all.count; i++) {
         const char *counter = all.counter[i].counter;
         /* Only a connection without a domain counts as "global". */
         if (all.counter[i].limit >= 0 && strcmp(counter, first->counter) != 0 &&
             strcmp(counter, "global") != 0) {
-            add(list, handle, &all.counter[i]);
+            add_limit_json(list, handle, &all.counter[i]);
         }
     }
     return list;
@@ -98,7 +98,7 @@ json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
     json_t *entry;
     json_array_foreach(problem, i, entry) {
         if (slotshare_explain_counter(handle, field_text(entry, "about"), &found) == SLOTSHARE_OK) {
-            add(list, handle, &found.counter[0]);
+            add_limit_json(list, handle, &found.counter[0]);
         }
     }
     return list;

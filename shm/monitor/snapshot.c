@@ -38,7 +38,7 @@ static void *add_row(struct reading *reading, void *rows, size_t *count, size_t 
 
 /* @return per second, rounded up; SNAPSHOT_UNKNOWN: the first reading, or the counter began again
  */
-static int64_t rate(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
+static int64_t per_second(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
     return elapsed_ms == 0 || now < before
                ? SNAPSHOT_UNKNOWN
                : (int64_t)(((now - before) * 1000 + elapsed_ms - 1) / elapsed_ms);
@@ -46,8 +46,8 @@ static int64_t rate(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
 
 /* Find whether a counter holds mail back. One reading shows only processes that wait, and rates
  * that are used up. */
-static void find_held(struct reading *reading, const struct slotshare_counter_stat *stat,
-                      struct counter_totals *totals, struct counter_row *row) {
+static void detect_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
+                                struct counter_totals *totals, struct counter_row *row) {
     const uint32_t now = (uint32_t)time(NULL);
     const bool full = stat->share >= 0 && stat->in_use >= stat->share;
     const struct slotshare_segment_stat *segment = &reading->out->segment.stat;
@@ -82,8 +82,8 @@ static void find_held(struct reading *reading, const struct slotshare_counter_st
 
 /* Compute the rates, and store the totals.
  * @return true: the last reading had this counter, too, and slots were requested since */
-static bool compare(struct reading *reading, const struct slotshare_counter_stat *stat,
-                    struct counter_row *row) {
+static bool compute_rates(struct reading *reading, const struct slotshare_counter_stat *stat,
+                          struct counter_row *row) {
     row->takes_rate = row->refusals_rate = row->would_refuse_rate = SNAPSHOT_UNKNOWN;
     if (stat->index >= reading->source->before_count) {
         return false;
@@ -94,10 +94,10 @@ static bool compare(struct reading *reading, const struct slotshare_counter_stat
         known ? reading->source->before[stat->index] : (struct counter_totals){0};
     struct counter_totals now = {
         name, stat->takes, stat->refusals, stat->would_refuse, before.held_since, before.held_last};
-    row->takes_rate = rate(now.takes, before.takes, reading->elapsed_ms);
-    row->refusals_rate = rate(now.refusals, before.refusals, reading->elapsed_ms);
-    row->would_refuse_rate = rate(now.would_refuse, before.would_refuse, reading->elapsed_ms);
-    find_held(reading, stat, &now, row);
+    row->takes_rate = per_second(now.takes, before.takes, reading->elapsed_ms);
+    row->refusals_rate = per_second(now.refusals, before.refusals, reading->elapsed_ms);
+    row->would_refuse_rate = per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
+    detect_waiting_mail(reading, stat, &now, row);
     reading->source->before[stat->index] = now;
     return known && reading->elapsed_ms != 0 &&
            (now.takes != before.takes || now.refusals != before.refusals);
@@ -126,7 +126,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     struct snapshot *out = reading->out;
     struct counter_row compared = {0};
     const struct snapshot_choice *choice = reading->choice;
-    bool busy = compare(reading, stat, &compared) || stat->in_use > 0 || stat->waiting > 0 ||
+    bool busy = compute_rates(reading, stat, &compared) || stat->in_use > 0 || stat->waiting > 0 ||
                 stat->cluster_in_use > 0;
 
     if (choice->visit != NULL) {
@@ -327,7 +327,7 @@ static void name_rows(struct snapshot *out) {
     }
 }
 
-static int give_up(struct segment_reader *source, const char *what) {
+static int fail_reading(struct segment_reader *source, const char *what) {
     snprintf(source->error, sizeof source->error, "%s: %s", what, strerror(errno));
     return SLOTSHARE_ESYSTEM;
 }
@@ -341,7 +341,7 @@ static int make_room(struct segment_reader *source, uint32_t counters) {
         source->before_ms = 0;
     }
     return source->before != NULL ? SLOTSHARE_OK
-                                  : give_up(source, "no room for the counters' totals");
+                                  : fail_reading(source, "no room for the counters' totals");
 }
 
 static int open_handle(struct segment_reader *source) {
@@ -380,7 +380,7 @@ int segment_reader_stat(struct segment_reader *source, struct slotshare_segment_
 }
 
 /* Remove all rows. */
-static void forget(struct snapshot *out) {
+static void clear_rows(struct snapshot *out) {
     out->counters = out->owners = out->slots = out->members = out->idle = out->left_out = 0;
     out->nodes = out->events = out->waits = out->blocked_count = 0;
     out->lowered = 0;
@@ -411,7 +411,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
         reading.elapsed_ms = now - source->before_ms;
     }
     source->before_ms = now;
-    forget(out);
+    clear_rows(out);
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
     out->segment.incarnation = text_hex(stat.incarnation);
@@ -438,7 +438,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     }
     if (reading.no_memory) {
         errno = ENOMEM;
-        return give_up(source, "no room for what the segment holds");
+        return fail_reading(source, "no room for what the segment holds");
     }
     return SLOTSHARE_OK;
 }
@@ -451,6 +451,6 @@ void snapshot_free(struct snapshot *snapshot) {
     free(snapshot->node);
     free(snapshot->event);
     free(snapshot->wait);
-    forget(snapshot);
+    clear_rows(snapshot);
     memset(snapshot, 0, sizeof *snapshot);
 }

@@ -19,7 +19,7 @@ static uint32_t buckets_for(uint32_t counters) {
 }
 
 /* Compute the offsets from the numbers, both to create and to check a segment. */
-static void place(struct segment_parts *parts) {
+static void compute_offsets(struct segment_parts *parts) {
     uint64_t at = HEADER_BYTES + REPORTS * sizeof(struct report);
     parts->owners_offset = at;
     at += (uint64_t)parts->owners * sizeof(struct owner);
@@ -60,7 +60,7 @@ void layout_plan(struct segment_parts *parts, uint32_t owners, uint32_t slots, u
      * overrides with names of up to 64 characters. */
     enum { SPARE = 65536 + CONF_OVERRIDES_MAX * 336 + THROTTLES_BYTES };
     parts->rules_bytes = (uint32_t)round_up(2 * (uint64_t)rules_bytes + SPARE, CACHE_LINE);
-    place(parts);
+    compute_offsets(parts);
 }
 
 static int numbers_sane(const struct segment_parts *parts) {
@@ -90,7 +90,7 @@ int layout_check(const struct header *header, size_t size, struct segment_parts 
         *wrong = "damaged: the sizes in its header make no sense";
         return SLOTSHARE_EDAMAGED;
     }
-    place(out);
+    compute_offsets(out);
     if (memcmp(out, &stored, sizeof stored) != 0) {
         *wrong = "damaged: the offsets in its header do not follow from its sizes";
         return SLOTSHARE_EDAMAGED;

@@ -65,7 +65,7 @@ struct description {
         started; /* ticks_now() when it was described: a later process with its pid started later */
 };
 
-static uint64_t seal_of(const struct description *description) {
+static uint64_t identity_checksum(const struct description *description) {
     return hash_pair(hash_pair(description->process, description->attached),
                      hash_pair(description->started, description->family));
 }
@@ -77,7 +77,7 @@ static bool read_description(const struct owner *owner, struct description *out)
     out->attached = atomic_load_explicit(&owner->attached, memory_order_relaxed);
     out->started = atomic_load_explicit(&owner->started, memory_order_relaxed);
     out->family = atomic_load_explicit(&owner->family, memory_order_relaxed);
-    return atomic_load_explicit(&owner->seal, memory_order_relaxed) == seal_of(out);
+    return atomic_load_explicit(&owner->seal, memory_order_relaxed) == identity_checksum(out);
 }
 
 void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family) {
@@ -85,7 +85,7 @@ void liveness_record_identity(const struct segment *segment, struct owner *owner
     atomic_store_explicit(&owner->started, ticks_now(), memory_order_relaxed);
     atomic_store_explicit(&owner->family, family ? segment->family : 0, memory_order_relaxed);
     (void)read_description(owner, &mine);
-    atomic_store_explicit(&owner->seal, seal_of(&mine), memory_order_relaxed);
+    atomic_store_explicit(&owner->seal, identity_checksum(&mine), memory_order_relaxed);
 }
 
 /* ---- families ---- */
@@ -99,8 +99,8 @@ int liveness_join_family(const struct segment *segment, int fd, struct lock_held
 }
 
 /* Is a process alive that may not be visible from here? It has no lock of its own any more. */
-static bool lives_elsewhere(const struct segment *segment, int fd,
-                            const struct description *description) {
+static bool is_alive_in_other_namespace(const struct segment *segment, int fd,
+                                        const struct description *description) {
     if (description->family == 0) {
         /* Without /proc, this process does not know its namespace. It can be the same. */
         const pid_t pid = (pid_t)(uint32_t)description->process;
@@ -122,7 +122,7 @@ bool liveness_check_pid(const struct segment *segment, int fd, const struct owne
         return false;
     }
     if (segment->pid_namespace == 0 || description.process >> 32 != segment->pid_namespace) {
-        return !sealed || lives_elsewhere(segment, fd, &description);
+        return !sealed || is_alive_in_other_namespace(segment, fd, &description);
     }
     if (kill(pid, 0) != 0 && errno == ESRCH) {
         return false;
@@ -167,7 +167,7 @@ static uint64_t claim_of(const struct segment *segment, uint32_t me) {
                                     me;
 }
 
-static bool claimant_lives(const struct segment *segment, int fd, uint64_t claim) {
+static bool lock_holder_is_alive(const struct segment *segment, int fd, uint64_t claim) {
     if (claim == GUEST) {
         return lock_probe(fd, LOCK_GUEST, 1) != 0;
     }
@@ -184,7 +184,7 @@ bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *
                        uint32_t me) {
     /* acquire: the changes of the last claimant are visible */
     uint64_t now = atomic_load_explicit(claim, memory_order_acquire);
-    if (now != 0 && claimant_lives(segment, fd, now)) {
+    if (now != 0 && lock_holder_is_alive(segment, fd, now)) {
         return false;
     }
     return atomic_compare_exchange_strong_explicit(claim, &now, claim_of(segment, me),

@@ -53,8 +53,8 @@ struct question {
 };
 
 /* Send a question, with its filter if it has one. */
-static bool ask(struct question *question, bool all,
-                bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
+static bool send_query(struct question *question, bool all,
+                       bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
     const uint32_t size = offsetof(struct question, filter) + question->filter.rta_len;
     const struct timeval patience = {.tv_sec = ANSWER_S};
     _Alignas(struct nlmsghdr) char reply[REPLY_BYTES];
@@ -86,7 +86,7 @@ static bool ask(struct question *question, bool all,
 
 bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
                      bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
-    return ask(&(struct question){.body = *wanted}, all, take, arg);
+    return send_query(&(struct question){.body = *wanted}, all, take, arg);
 }
 
 bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
@@ -102,7 +102,7 @@ bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct po
             .port.no = ports_get(further, i),
             .accept = {INET_DIAG_BC_JMP, STEP, STEP + rest}};
     }
-    return ask(&question, true, take, arg);
+    return send_query(&question, true, take, arg);
 }
 
 bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {

@@ -27,7 +27,7 @@
  *  2. Its generation becomes odd. Handles and look-ups no longer use it.
  *  3. It is removed from its chain, and the chain's version is raised.
  *  4. Its parts and then the entry itself become free, and can be claimed again. */
-static void finish(const struct segment *segment, uint32_t index) {
+static void finish_retiring(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (generation % 2 == 0) {
@@ -71,7 +71,7 @@ static bool retire_one(const struct segment *segment, uint32_t me, uint32_t inde
         turned = slot_replace(segment, me, counter, word, COUNT_RETIRED) != 0;
     }
     if (turned) {
-        finish(segment, index);
+        finish_retiring(segment, index);
     }
     return turned;
 }

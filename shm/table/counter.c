@@ -101,8 +101,8 @@ struct words {
     uint64_t hash;
 };
 
-static void words_from(const struct segment *segment, const char *name, size_t length,
-                       struct words *out) {
+static void pack_name(const struct segment *segment, const char *name, size_t length,
+                      struct words *out) {
     out->length = (uint32_t)length;
     out->count = (uint32_t)((length + 3) / 4);
     out->word[out->count ? out->count - 1 : 0] = 0;
@@ -150,8 +150,8 @@ static bool generation_is(const struct counter *counter, uint32_t generation) {
     return atomic_load_explicit(&counter->generation, memory_order_relaxed) == generation;
 }
 
-static bool matches(const struct segment *segment, struct counter *counter,
-                    const struct words *name, uint32_t *generation) {
+static bool entry_has_name(const struct segment *segment, struct counter *counter,
+                           const struct words *name, uint32_t *generation) {
     bool equal;
     /* If the generation has changed meanwhile, compare again: perhaps another process has published
      * the entry, which does not raise the chain's version. */
@@ -175,8 +175,8 @@ static bool is_retired(const struct counter *counter) {
 /* Search a chain once.
  * @return SLOTSHARE_OK: found; SLOTSHARE_FULL: not in this chain, whose head was *head all the
  *         time; SLOTSHARE_ESTALE: the chain has changed, search again; SLOTSHARE_EDAMAGED. */
-static int walk(const struct segment *segment, const struct words *name, uint64_t *head,
-                uint32_t *index, uint32_t *generation) {
+static int search_chain(const struct segment *segment, const struct words *name, uint64_t *head,
+                        uint32_t *index, uint32_t *generation) {
     _Atomic uint64_t *bucket = bucket_of(segment, name->hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
     uint32_t next = bucket_first(*head);
@@ -187,7 +187,7 @@ static int walk(const struct segment *segment, const struct words *name, uint64_
             return atomic_load_explicit(bucket, memory_order_acquire) == *head ? SLOTSHARE_EDAMAGED
                                                                                : SLOTSHARE_ESTALE;
         }
-        if (matches(segment, counter, name, generation) && !is_retired(counter)) {
+        if (entry_has_name(segment, counter, name, generation) && !is_retired(counter)) {
             *index = next - 1;
             if (*generation % 2 == 0) {
                 return SLOTSHARE_OK;
@@ -216,7 +216,7 @@ static int find_words(const struct segment *segment, const struct words *name, u
                       uint32_t *index, uint32_t *generation) {
     int result;
     do {
-        result = walk(segment, name, head, index, generation);
+        result = search_chain(segment, name, head, index, generation);
     } while (result == SLOTSHARE_ESTALE); /* another process has made progress: lock-free */
     return result;
 }
@@ -225,14 +225,14 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
                  uint32_t *generation) {
     struct words words;
     uint64_t head;
-    words_from(segment, name, length, &words);
+    pack_name(segment, name, length, &words);
     return find_words(segment, &words, &head, index, generation);
 }
 
 /* ---- inserting ------------------------------------------------------------------------------- */
 
 /* relaxed throughout: published by the compare-and-swap on the bucket (release) */
-static void fill(struct counter *counter, const struct words *name) {
+static void fill_entry(struct counter *counter, const struct words *name) {
     /* Values that the entry has not had before: see struct dealing in caps.c. */
     uint64_t life = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     atomic_store_explicit(&counter->cap, CAP_UNSET | (life / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
@@ -259,8 +259,8 @@ static void fill(struct counter *counter, const struct words *name) {
     atomic_store_explicit(&counter->needed, 0, memory_order_relaxed);
 }
 
-/* relaxed: as fill() */
-static void set_rated(const struct segment *segment, uint32_t index, bool rate) {
+/* relaxed: as fill_entry() */
+static void set_rate_flag(const struct segment *segment, uint32_t index, bool rate) {
     const uint64_t bit = UINT64_C(1) << index % 64;
     if (rate) {
         atomic_fetch_or_explicit(&segment->rated[index / 64], bit, memory_order_relaxed);
@@ -270,8 +270,8 @@ static void set_rated(const struct segment *segment, uint32_t index, bool rate) 
 }
 
 /* Claim an entry and as many parts as the name needs. @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS. */
-static int build(const struct segment *segment, uint32_t me, const struct words *name, bool rate,
-                 uint32_t *out) {
+static int build_entry(const struct segment *segment, uint32_t me, const struct words *name,
+                       bool rate, uint32_t *out) {
     uint32_t index = entry_claim(segment, me, 0);
     if (index == UINT32_MAX) {
         return SLOTSHARE_ECOUNTERS;
@@ -282,9 +282,9 @@ static int build(const struct segment *segment, uint32_t me, const struct words 
         end_claims(segment, me, false);
         return SLOTSHARE_ECOUNTERS;
     }
-    set_rated(segment, index, rate);
+    set_rate_flag(segment, index, rate);
     entry_reset(segment, me, counter, start);
-    fill(counter, name);
+    fill_entry(counter, name);
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     _Atomic uint32_t *link = &counter->part;
     uint32_t number = 1;
@@ -311,7 +311,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
                    bool rate, uint32_t *index, uint32_t *generation) {
     struct words words;
     uint64_t head;
-    words_from(segment, name, length, &words);
+    pack_name(segment, name, length, &words);
     uint32_t mine = UINT32_MAX; /* not built yet */
     uint32_t odd = 0;
     do {
@@ -322,7 +322,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
             return result;
         }
         if (mine == UINT32_MAX) {
-            result = build(segment, me, &words, rate, &mine);
+            result = build_entry(segment, me, &words, rate, &mine);
             if (result != SLOTSHARE_OK) {
                 return result;
             }
@@ -419,8 +419,8 @@ uint32_t counter_set_next(const struct segment *segment, const _Atomic uint64_t 
 /* Find the entry in its chain.
  * @return 1: found, *previous is the link to it, or NULL for the head; 0: not in the chain; -1: the
  *         chain has changed or is damaged. */
-static int locate(const struct segment *segment, uint32_t index, uint64_t *head,
-                  _Atomic uint32_t **previous) {
+static int locate_in_chain(const struct segment *segment, uint32_t index, uint64_t *head,
+                           _Atomic uint32_t **previous) {
     uint64_t hash = atomic_load_explicit(&segment->counters[index].hash, memory_order_relaxed);
     _Atomic uint64_t *bucket = bucket_of(segment, hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
@@ -447,7 +447,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
     for (uint32_t tries = 0; tries < 1000000; tries++) {
         uint64_t head;
         _Atomic uint32_t *previous;
-        int found = locate(segment, index, &head, &previous);
+        int found = locate_in_chain(segment, index, &head, &previous);
         if (found < 0) {
             continue;
         }
@@ -512,7 +512,7 @@ void counter_recover(const struct segment *segment, uint32_t victim) {
         _Atomic uint32_t *previous;
         uint32_t tries = 0;
         do {
-            found = locate(segment, claim - 1, &head, &previous);
+            found = locate_in_chain(segment, claim - 1, &head, &previous);
         } while (found < 0 && tries++ < 1000000);
     }
     const bool linked = found > 0;

@@ -52,7 +52,7 @@ static void acknowledge(const struct segment *segment, uint64_t tag) {
     }
 }
 
-static struct proof *proof_about(struct owner *self, uint64_t word) {
+static struct proof *proof_entry_for(struct owner *self, uint64_t word) {
     return &self->proof[word_owner(word) % PROOFS];
 }
 
@@ -75,7 +75,7 @@ static inline void keep_proof(const struct segment *segment, uint32_t me, uint64
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
     }
-    struct proof *proof = proof_about(&segment->owners[me], word);
+    struct proof *proof = proof_entry_for(&segment->owners[me], word);
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) != other)) {
         change_proof(segment, proof, word, index);
@@ -92,13 +92,14 @@ static inline struct counter *counter_of(const struct segment *segment, const st
 
 /* Why a take fails: the count has reached the cap, or the counter was retired, whose count is above
  * any cap. */
-static int refused(uint64_t word) {
+static int refusal_result(uint64_t word) {
     return word_count(word) == COUNT_RETIRED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
 }
 
 /* Is there a free slot above `count`? *cover: why. */
-static inline bool admits(const struct segment *segment, const struct counter *counter,
-                          uint64_t cap, uint32_t count, uint64_t known, enum slot_cover *cover) {
+static inline bool cap_admits(const struct segment *segment, const struct counter *counter,
+                              uint64_t cap, uint32_t count, uint64_t known,
+                              enum slot_cover *cover) {
     if (count >= counter_apply_ceiling(counter, cap, COUNT_MAX)) {
         return false;
     }
@@ -123,10 +124,10 @@ bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t g
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     enum slot_cover cover;
-    return refused(word) != SLOTSHARE_FULL ||
+    return refusal_result(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
-           admits(segment, counter, cap, word_count(word) + counter_carried_over(counter), known,
-                  &cover);
+           cap_admits(segment, counter, cap, word_count(word) + counter_carried_over(counter),
+                      known, &cover);
 }
 
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
@@ -145,9 +146,9 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
         }
         uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
         uint32_t count = word_count(word);
-        if (!admits(segment, counter, cap, count + counter_carried_over(counter), known,
-                    &out->cover)) {
-            return refused(word);
+        if (!cap_admits(segment, counter, cap, count + counter_carried_over(counter), known,
+                        &out->cover)) {
+            return refusal_result(word);
         }
         keep_proof(segment, me, word, index);
         atomic_store_explicit(&record->counter, index, memory_order_relaxed);
@@ -245,10 +246,10 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 }
 
 /* Does a proof or an ack show this operation? Rule 4: read the proofs before the ack. */
-static bool proven(const struct segment *segment, uint32_t victim, uint32_t seq) {
+static bool has_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
     uint64_t tag = word_make(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
-        if (atomic_load_explicit(&proof_about(&segment->owners[i], tag)->tag,
+        if (atomic_load_explicit(&proof_entry_for(&segment->owners[i], tag)->tag,
                                  memory_order_acquire) == tag) {
             return true;
         }
@@ -258,13 +259,13 @@ static bool proven(const struct segment *segment, uint32_t victim, uint32_t seq)
 }
 
 /* Did the operation {victim, announced seq} change its counter? Rule 4: read the word first. */
-static bool happened(const struct segment *segment, uint32_t victim, uint32_t seq,
-                     const struct counter *counter) {
+static bool operation_took_effect(const struct segment *segment, uint32_t victim, uint32_t seq,
+                                  const struct counter *counter) {
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     if (word_owner(word) == victim && word_seq(word) == seq) {
         return true;
     }
-    return proven(segment, victim, seq);
+    return has_proof(segment, victim, seq);
 }
 
 static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,
@@ -273,7 +274,7 @@ static void recover_acquire(const struct segment *segment, uint32_t victim, uint
     uint64_t held = slot_make(victim, seq, SLOT_HELD);
     struct counter *counter = counter_of(segment, record);
     if (atomic_load_explicit(&record->word, memory_order_acquire) != held && counter != NULL &&
-        happened(segment, victim, seq, counter)) {
+        operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, held, memory_order_release);
     }
     announce_end(self, seq);
@@ -291,7 +292,8 @@ static void recover_release(const struct segment *segment, uint32_t victim, uint
     /* RELEASING under an older seq: an earlier recovery found that operation not done, announced
      * the next one, and died before it could write that into the slot. So the announced one is not
      * done either. */
-    if (slot_seq(word) == seq && counter != NULL && happened(segment, victim, seq, counter)) {
+    if (slot_seq(word) == seq && counter != NULL &&
+        operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, slot_make(victim, seq, SLOT_FREE),
                               memory_order_release);
         announce_end(self, seq);

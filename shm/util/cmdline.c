@@ -44,8 +44,8 @@ static bool parse_value(const struct option_row *row, const char *text, int64_t 
     return !number || (double)*out == value;
 }
 
-static bool store(const char *program, const struct option_row *row, const char *text,
-                  void *settings) {
+static bool store_option(const char *program, const struct option_row *row, const char *text,
+                         void *settings) {
     void *place = (char *)settings + row->offset;
 
     if (row->kind == OPTION_FLAG) {
@@ -71,7 +71,7 @@ struct spelled {
     char shorts[2 * OPTIONS_MAX + 3];
 };
 
-static void spell(const struct command *self, struct spelled *out) {
+static void build_getopt_tables(const struct command *self, struct spelled *out) {
     char *next = out->shorts;
     const struct option_row *row = self->options;
 
@@ -93,7 +93,7 @@ static void spell(const struct command *self, struct spelled *out) {
     }
 }
 
-static const struct option_row *find(const struct option_row *options, int code) {
+static const struct option_row *find_option_row(const struct option_row *options, int code) {
     for (int i = 0; options[i].name != NULL; i++) {
         if (code == options[i].letter || code == LONG_ONLY + i) {
             return &options[i];
@@ -102,7 +102,7 @@ static const struct option_row *find(const struct option_row *options, int code)
     return NULL;
 }
 
-static int refuse(const char *program, int code, const char *word) {
+static int print_option_error(const char *program, int code, const char *word) {
     if (code == ':') {
         fprintf(stderr, "%s: %s needs a value", program, word);
     } else {
@@ -116,24 +116,25 @@ int command_parse(const struct command *self, int argc, char **argv, void *setti
     struct spelled spelled;
     int code;
 
-    spell(self, &spelled);
+    build_getopt_tables(self, &spelled);
     opterr = 0;
     optind = 0; /* GNU: reset getopt_long(), because each command has its own command line */
     while ((code = getopt_long(argc, argv, spelled.shorts, spelled.longs, NULL)) != -1) {
-        const struct option_row *row = find(self->options, code);
+        const struct option_row *row = find_option_row(self->options, code);
 
         if (row == NULL) {
             char letter[3] = {'-', (char)optopt, '\0'};
             bool is_letter =
-                optopt > 0 && optopt < LONG_ONLY && find(self->options, optopt) == NULL;
+                optopt > 0 && optopt < LONG_ONLY && find_option_row(self->options, optopt) == NULL;
 
-            return refuse(self->program, code,
-                          is_letter && code == '?' ? letter : argv[optind > 1 ? optind - 1 : 1]);
+            return print_option_error(self->program, code,
+                                      is_letter && code == '?' ? letter
+                                                               : argv[optind > 1 ? optind - 1 : 1]);
         }
         if (row->kind == OPTION_HELP) {
             return command_help(self);
         }
-        if (!store(self->program, row, optarg, settings)) {
+        if (!store_option(self->program, row, optarg, settings)) {
             return EX_USAGE;
         }
     }

@@ -18,12 +18,12 @@ enum {
 };
 _Static_assert(4 * IN_A_ROW == 1 << TIME_SHIFT, "the fields have no gaps");
 
-static uint32_t renewed(uint32_t word) {
+static uint32_t with_current_time(uint32_t word) {
     return (uint32_t)(clock_coarse() / TIME_MS) << TIME_SHIFT | word % (1u << TIME_SHIFT);
 }
 
 static uint32_t age_ms(uint32_t word) {
-    return ((renewed(word) - word) >> TIME_SHIFT) * TIME_MS;
+    return ((with_current_time(word) - word) >> TIME_SHIFT) * TIME_MS;
 }
 
 static bool is_for_others(uint32_t word) {
@@ -55,26 +55,26 @@ static uint32_t after_refusal(uint32_t word, bool listed) {
     const bool over = age_ms(word) >= PRIORITY_MS;
     if (listed) {
         word &= is_for_others(word) && over ? ~(uint32_t)(ROW_FULL | OTHERS) : UINT32_MAX;
-        return is_for_others(word) ? word | WAITS : renewed(word | WAITS);
+        return is_for_others(word) ? word | WAITS : with_current_time(word | WAITS);
     }
     word &= age_ms(word) >= WANTED_MS ? ~(uint32_t)WAITS : UINT32_MAX;
-    return word == 0 ? 0 : is_for_others(word) ? renewed(word) : word | OTHERS;
+    return word == 0 ? 0 : is_for_others(word) ? with_current_time(word) : word | OTHERS;
 }
 
 static uint32_t after_service(uint32_t word, bool listed, bool more) {
     if (listed) {
         word = (word & ~(uint32_t)WAITS) | (more ? WAITS : 0);
         word += word & OTHERS && !is_for_others(word) ? IN_A_ROW : 0;
-        return word & (WAITS | OTHERS) ? renewed(word) : 0;
+        return word & (WAITS | OTHERS) ? with_current_time(word) : 0;
     }
     const uint32_t rest = word & ~(uint32_t)(ROW_FULL | OTHERS);
     return !(word & WAITS) || age_ms(word) >= WANTED_MS ? 0
-           : is_for_others(word)                        ? renewed(rest)
+           : is_for_others(word)                        ? with_current_time(rest)
                                                         : rest;
 }
 
 /* Replace a word. @return false: it has changed, and *word is the new one */
-static bool replace(struct counter *counter, uint32_t *word, uint32_t next) {
+static bool swap_priority_word(struct counter *counter, uint32_t *word, uint32_t next) {
     return next == *word ||
            atomic_compare_exchange_weak_explicit(&counter->first, word, next, memory_order_relaxed,
                                                  memory_order_relaxed);
@@ -82,7 +82,8 @@ static bool replace(struct counter *counter, uint32_t *word, uint32_t next) {
 
 void priority_note_refused(struct counter *counter, bool listed) {
     for (uint32_t word = priority_word(counter);
-         (listed || word != 0) && !replace(counter, &word, after_refusal(word, listed));) {
+         (listed || word != 0) &&
+         !swap_priority_word(counter, &word, after_refusal(word, listed));) {
     }
 }
 
@@ -90,13 +91,13 @@ void priority_note_refused(struct counter *counter, bool listed) {
 void priority_withdraw(struct counter *counter, bool listed, bool more) {
     const uint32_t gone = !listed ? ROW_FULL | OTHERS : more ? 0 : WAITS;
     for (uint32_t word = priority_word(counter);
-         (listed || is_for_others(word)) && !replace(counter, &word, word & ~gone);) {
+         (listed || is_for_others(word)) && !swap_priority_word(counter, &word, word & ~gone);) {
     }
 }
 
 void priority_note_served(struct counter *counter, bool listed, bool more) {
     for (uint32_t word = priority_word(counter);
-         !replace(counter, &word, after_service(word, listed, more));) {
+         !swap_priority_word(counter, &word, after_service(word, listed, more));) {
     }
 }
 
@@ -106,6 +107,7 @@ uint32_t priority_last_binding(const struct counter *counter) {
 
 void priority_set_last_binding(struct counter *counter, uint32_t binding) {
     for (uint32_t word = priority_word(counter);
-         word != 0 && !replace(counter, &word, word - word % FAIRNESS_BINDINGS + binding);) {
+         word != 0 &&
+         !swap_priority_word(counter, &word, word - word % FAIRNESS_BINDINGS + binding);) {
     }
 }

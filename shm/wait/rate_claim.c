@@ -13,12 +13,12 @@ static uint32_t make_word(uint32_t count) {
     return (uint32_t)(clock_coarse() / TIME_MS) << TIME_SHIFT | count;
 }
 
-static bool replace(struct counter *counter, uint32_t word, uint32_t next) {
+static bool swap_claim_word(struct counter *counter, uint32_t word, uint32_t next) {
     return atomic_compare_exchange_strong_explicit(&counter->yield, &word, next,
                                                    memory_order_relaxed, memory_order_relaxed);
 }
 
-static uint32_t count_in(uint32_t word) {
+static uint32_t claimed_count(uint32_t word) {
     const uint32_t count = word % (1u << TIME_SHIFT);
     return word != 0 && count <= CONF_RATE_MAX &&
                    ((make_word(count) - word) >> TIME_SHIFT) * TIME_MS < RATE_CLAIM_MS
@@ -27,7 +27,7 @@ static uint32_t count_in(uint32_t word) {
 }
 
 uint32_t rate_claimed(const struct counter *counter) {
-    return count_in(atomic_load_explicit(&counter->yield, memory_order_relaxed));
+    return claimed_count(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
 /* Return the index of a further claim; RATE_CLAIMS_ALSO: there is none on this counter. */
@@ -52,21 +52,21 @@ uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *
     if (also < RATE_CLAIMS_ALSO && own->also[also].word == word) {
         return 0;
     }
-    const uint32_t count = count_in(word);
+    const uint32_t count = claimed_count(word);
     if (count == 0) {
-        (void)replace(counter, word, 0);
+        (void)swap_claim_word(counter, word, 0);
     }
     return count;
 }
 
 void rate_claim_withdraw(struct rate_claim *own) {
     if (own->word != 0) {
-        (void)replace(own->counter, own->word, 0);
+        (void)swap_claim_word(own->counter, own->word, 0);
         own->word = 0;
     }
     for (uint32_t i = 0; i < RATE_CLAIMS_ALSO; i++) {
         if (own->also[i].word != 0) {
-            (void)replace(own->also[i].counter, own->also[i].word, 0);
+            (void)swap_claim_word(own->also[i].counter, own->also[i].word, 0);
             own->also[i].word = 0;
         }
     }
@@ -78,7 +78,8 @@ void rate_claim_end(struct rate_claim *own) {
 }
 
 /* Make `own` describe this message. @return true: it is a new one */
-static bool follow(struct rate_claim *own, struct counter *counter, uint32_t count, uint64_t now) {
+static bool track_message(struct rate_claim *own, struct counter *counter, uint32_t count,
+                          uint64_t now) {
     const uint32_t also = find_also(own, counter);
     if (also < RATE_CLAIMS_ALSO) { /* it keeps its claims, and waits for another one of them */
         const uint32_t word = own->also[also].word;
@@ -98,10 +99,10 @@ static bool follow(struct rate_claim *own, struct counter *counter, uint32_t cou
 /* Make or renew a claim. @return its word; 0: another caller has one */
 static uint32_t renew(struct counter *counter, uint32_t before, uint32_t count) {
     const uint32_t word = make_word(count);
-    return replace(counter, before, word) || replace(counter, 0, word) ? word : 0;
+    return swap_claim_word(counter, before, word) || swap_claim_word(counter, 0, word) ? word : 0;
 }
 
-static void claim(struct rate_claim *own) {
+static void store_claim(struct rate_claim *own) {
     own->word = renew(own->counter, own->word, own->count);
 }
 
@@ -118,17 +119,17 @@ void rate_claim_also(struct rate_claim *own, struct counter *counter) {
 
 void rate_claim_now(struct rate_claim *own, struct counter *counter, uint32_t count) {
     const uint64_t now = clock_boot();
-    (void)follow(own, counter, count, now);
+    (void)track_message(own, counter, count, now);
     own->expires = now + RATE_CLAIM_MS;
     (void)rate_claim_of_others(counter, own); /* clears a lapsed one */
-    claim(own);
+    store_claim(own);
 }
 
 void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_t count,
                         uint64_t pause_ms, uint64_t window_ms, uint64_t turnover) {
     const uint64_t now = clock_boot();
     const uint64_t pause = pause_ms < window_ms ? pause_ms : window_ms;
-    if (follow(own, counter, count, now)) {
+    if (track_message(own, counter, count, now)) {
         own->due = now + pause + SLACK_MS;
         own->turnover = turnover;
     }
@@ -142,6 +143,6 @@ void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_
         rate_claim_withdraw(own);
         own->due = later > own->due ? later : own->due;
     } else if (now >= own->due && (own->word != 0 || turnover == 0 || turnover != own->turnover)) {
-        claim(own);
+        store_claim(own);
     }
 }

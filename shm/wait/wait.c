@@ -43,7 +43,7 @@ bool wait_saw_release(uint32_t before, uint32_t now) {
 }
 
 /* Return the bit of waiters that have their turn so many rounds after this one. */
-static uint32_t turn_after(uint32_t value, uint32_t rounds) {
+static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
     return UINT32_C(1) << (round_of(value) + rounds) % 32;
 }
 
@@ -54,7 +54,7 @@ static bool served_before(const struct counter *counter, uint32_t value,
 }
 
 /* Return the CLOCK_MONOTONIC in QUARTERS of a millisecond. */
-static uint64_t quarters_now(void) {
+static uint64_t now_in_quarter_ms(void) {
     struct timespec now;
     (void)clock_gettime(CLOCK_MONOTONIC, &now);
     return (uint64_t)now.tv_sec * SECOND + (uint64_t)now.tv_nsec * QUARTERS / 1000000;
@@ -84,12 +84,13 @@ void wait_clear_next(struct counter *counter, uint32_t since) {
 
 /* Leave the slot free for a caller that only tries, if it will try before the next release. The
  * expected time between releases follows from their number since the waiter arrived. */
-static void leave_to_others(struct counter *counter, const struct wait_turn *turn, uint32_t value) {
+static void leave_slot_for_poller(struct counter *counter, const struct wait_turn *turn,
+                                  uint32_t value) {
     uint16_t expected = atomic_load_explicit(&counter->expected, memory_order_relaxed);
     if (expected == 0) {
         return;
     }
-    const uint64_t now = quarters_now();
+    const uint64_t now = now_in_quarter_ms();
     const uint32_t given_back = (value - turn->first) / STEP;
     const uint64_t between = (now - turn->since) / (given_back != 0 ? given_back : 1);
     const int16_t left = (int16_t)(expected - (uint16_t)now);
@@ -104,12 +105,13 @@ static void leave_to_others(struct counter *counter, const struct wait_turn *tur
 
 bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *last,
                 struct wait_turn *turn, uint64_t timeout_ms) {
-    const uint64_t now = quarters_now();
+    const uint64_t now = now_in_quarter_ms();
     const struct timespec end = to_timespec(now + timeout_ms * QUARTERS);
     if (turn->bit == 0) {
-        *turn = (struct wait_turn){.bit = turn_after(*value, !served_before(counter, *value, last)),
-                                   .first = *value,
-                                   .since = now};
+        *turn = (struct wait_turn){
+            .bit = futex_bit_for_round(*value, !served_before(counter, *value, last)),
+            .first = *value,
+            .since = now};
     }
     struct owner *owner = last->owner;
     const uint32_t bit =
@@ -122,7 +124,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
         return false;
     }
     *value = after; /* other releases may have woken other waiters during this sleep */
-    leave_to_others(counter, turn, *value);
+    leave_slot_for_poller(counter, turn, *value);
     return true;
 }
 
@@ -152,7 +154,7 @@ static uint32_t clear_bits(struct counter *counter, uint32_t which, uint32_t sta
 
 /* Wake the next waiter. value: the word before. @return false: there is no sleeper. */
 static bool wake_next(struct counter *counter, uint32_t value) {
-    uint32_t later = turn_after(value, 1);
+    uint32_t later = futex_bit_for_round(value, 1);
     fairness_unmark_wakeup(counter);
     if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~later) > 0) {
         return true;
@@ -311,7 +313,7 @@ void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
     if (!(atomic_load_explicit(&counter->wait, memory_order_relaxed) & WAIT_SLEEPERS)) {
         return;
     }
-    const uint64_t now = quarters_now();
+    const uint64_t now = now_in_quarter_ms();
     if (last->refused != counter) {
         last->pause = 0;
     } else if (last->tried != 0) {

@@ -50,8 +50,8 @@ struct bypass_detector {
     uint64_t old_ms;
 };
 
-static struct bypass_detector *create(const char *name, const char *directory,
-                                      const struct conf *conf) {
+static struct bypass_detector *create_detector(const char *name, const char *directory,
+                                               const struct conf *conf) {
     struct bypass_detector *detector = calloc(1, sizeof *detector);
     if (detector != NULL) {
         (void)pthread_mutex_init(&detector->lock, NULL);
@@ -75,7 +75,7 @@ void bypass_detector_ignore(struct bypass_detector *detector, const struct conf 
     }
 }
 
-static void destroy(struct bypass_detector *detector) {
+static void destroy_detector(struct bypass_detector *detector) {
     connections_free(&detector->connections);
     connections_free(&detector->later);
     json_decref(detector->holders);
@@ -151,7 +151,8 @@ static bool read_segments(struct bypass_detector *detector, struct holders *owne
  * @param owners     as for read_segments()
  * @param with_slot  set to how many of all connections the slots are enough for. These include the
  *                   ones that have ended meanwhile, which on a slow machine can be all */
-static bool compare(struct bypass_detector *detector, struct holders *owners, size_t *with_slot) {
+static bool compare_totals(struct bypass_detector *detector, struct holders *owners,
+                           size_t *with_slot) {
     if (!connections_read(&detector->connections, detector->reason, sizeof detector->reason) ||
         !read_segments(detector, owners)) {
         return false;
@@ -168,7 +169,7 @@ static bool compare(struct bypass_detector *detector, struct holders *owners, si
 }
 
 /* Return the highest number that FOUND of the last looks have reached. */
-static uint32_t lasting(const struct bypass_detector *detector) {
+static uint32_t persistent_count(const struct bypass_detector *detector) {
     uint32_t found[LOOKS];
     memcpy(found, detector->found, sizeof found);
     qsort(found, LOOKS, sizeof *found, array_compare_numbers);
@@ -181,7 +182,7 @@ static bool is_named(const json_t *holders) {
 
 /* Compare each process. A short connection may end before its process is found, so keep an earlier
  * result that is better. @return the number of connections without a slot */
-static uint32_t compare_each(struct bypass_detector *detector, struct holders *owners) {
+static uint32_t compare_per_process(struct bypass_detector *detector, struct holders *owners) {
     const struct holders_found found = slot_holders_compare(owners, &detector->connections);
     /* Connections that are not in the list can have slots, too. */
     const int64_t idle =
@@ -204,13 +205,13 @@ static uint32_t compare_each(struct bypass_detector *detector, struct holders *o
 }
 
 /* @return as bypass_detect_once() */
-static json_t *look_once(struct bypass_detector *detector) {
+static json_t *sample_once(struct bypass_detector *detector) {
     struct holders owners = {.old_ms = detector->old_now};
     const bool each =
         detector->looks % EACH == 0 ||
-        (detector->found[(detector->looks - 1) % LOOKS] > 0 && lasting(detector) == 0);
+        (detector->found[(detector->looks - 1) % LOOKS] > 0 && persistent_count(detector) == 0);
     size_t with_slot = 0;
-    if (!compare(detector, each ? &owners : NULL, &with_slot)) {
+    if (!compare_totals(detector, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
         memset(detector->found, 0, sizeof detector->found);
         return json_pack("{s:o}", "unknown", text_json(detector->reason));
@@ -218,10 +219,10 @@ static json_t *look_once(struct bypass_detector *detector) {
     const size_t connections = detector->connections.count;
     const uint32_t slots = detector->slots;
     const uint32_t by_sums = connections > slots ? (uint32_t)connections - slots : 0;
-    const uint32_t by_process = each ? compare_each(detector, &owners) : 0;
+    const uint32_t by_process = each ? compare_per_process(detector, &owners) : 0;
     free(owners.row);
     detector->found[detector->looks++ % LOOKS] = by_process > by_sums ? by_process : by_sums;
-    const uint32_t count = lasting(detector);
+    const uint32_t count = persistent_count(detector);
     if (count == 0 && by_process == 0) {
         json_decref(detector->holders);
         detector->holders = json_array();
@@ -233,13 +234,13 @@ static json_t *look_once(struct bypass_detector *detector) {
                      detector->idle);
 }
 
-static void look(void *arg) {
+static void run_detector(void *arg) {
     struct bypass_detector *detector = arg;
     (void)pthread_mutex_lock(&detector->lock);
     detector->now = detector->ignored;
     detector->old_now = detector->old_ms;
     (void)pthread_mutex_unlock(&detector->lock);
-    json_t *found = look_once(detector);
+    json_t *found = sample_once(detector);
     (void)pthread_mutex_lock(&detector->lock);
     json_decref(detector->latest);
     detector->latest = found;
@@ -248,13 +249,13 @@ static void look(void *arg) {
 
 struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
                                               const struct conf *conf) {
-    struct bypass_detector *detector = create(name, directory, conf);
+    struct bypass_detector *detector = create_detector(name, directory, conf);
     if (detector == NULL) {
         return NULL;
     }
-    look(detector); /* the result is known from now on */
-    if (!periodic_start(&detector->repeat, look, detector, LOOK_MS)) {
-        destroy(detector);
+    run_detector(detector); /* the result is known from now on */
+    if (!periodic_start(&detector->repeat, run_detector, detector, LOOK_MS)) {
+        destroy_detector(detector);
         return NULL;
     }
     return detector;
@@ -271,17 +272,17 @@ json_t *bypass_detector_read(struct bypass_detector *detector) {
 }
 
 json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf) {
-    struct bypass_detector *detector = create(name, directory, conf);
+    struct bypass_detector *detector = create_detector(name, directory, conf);
     if (detector == NULL) {
         return NULL;
     }
-    look(detector);
+    run_detector(detector);
     for (int i = 1; i < FIND_LOOKS && without_slot_count(detector->latest) >= 0; i++) {
         (void)poll(NULL, 0, FIND_PAUSE_MS);
-        look(detector);
+        run_detector(detector);
     }
     json_t *found = json_incref(detector->latest);
-    destroy(detector);
+    destroy_detector(detector);
     return found;
 }
 

@@ -22,7 +22,7 @@ static struct in6_addr address_of(int family, const void *address) {
 }
 
 /* Does the address belong to this host? own: from getifaddrs() */
-static bool is_own(const struct ifaddrs *own, const struct in6_addr *address) {
+static bool is_local_address(const struct ifaddrs *own, const struct in6_addr *address) {
     /* Debian's /etc/hosts has this one for the name of the host. */
     struct in6_addr one = {.s6_addr = {[10] = 0xff, 0xff, 127, 0, 1, 1}};
     bool found = memcmp(&one, address, sizeof one) == 0;
@@ -92,7 +92,7 @@ static int by_cookie(const void *one, const void *other) {
 
 /* Sort the rows, and remove those that lead to this host itself or to ignored networks. The kernel
  * can send a connection twice if others begin or end meanwhile. */
-static void arrange(struct connections *out, const struct ifaddrs *own) {
+static void sort_and_filter(struct connections *out, const struct ifaddrs *own) {
     size_t kept = 0;
     array_sort(out->row, out->count, sizeof *out->row, by_cookie);
     for (size_t i = 0; i < out->count; i++) {
@@ -100,7 +100,7 @@ static void arrange(struct connections *out, const struct ifaddrs *own) {
         if (i > 0 && row->cookie == row[-1].cookie) {
             continue;
         }
-        if (is_own(own, &row->to)) {
+        if (is_local_address(own, &row->to)) {
             out->local++;
         } else if (is_ignored(out->ignored, &row->to)) {
             out->omitted++;
@@ -111,7 +111,7 @@ static void arrange(struct connections *out, const struct ifaddrs *own) {
     out->count = kept;
 }
 
-static const char *what_to_do(int error) {
+static const char *advice_for_errno(int error) {
     return error == ENOENT || error == EPROTONOSUPPORT
                ? "; its module tcp_diag is missing: modprobe tcp_diag"
            : error == EAFNOSUPPORT
@@ -125,11 +125,11 @@ bool connections_read(struct connections *connections, char *error, size_t size)
     const bool good = getifaddrs(&own) == 0 && read_family(connections, AF_INET) &&
                       read_family(connections, AF_INET6);
     if (good) {
-        arrange(connections, own);
+        sort_and_filter(connections, own);
     } else {
         const int code = errno;
         (void)snprintf(error, size, "the kernel does not list the connections: %s%s",
-                       strerror(code), what_to_do(code));
+                       strerror(code), advice_for_errno(code));
         connections->count = 0;
     }
     freeifaddrs(own);

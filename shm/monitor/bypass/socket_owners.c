@@ -160,7 +160,7 @@ static bool is_ancestor(pid_t one, pid_t of) {
     return of == one;
 }
 
-static bool begins(const char *text, const char *with) {
+static bool starts_with(const char *text, const char *with) {
     return strncmp(text, with, strlen(with)) == 0;
 }
 
@@ -176,12 +176,12 @@ static bool is_related(enum relation relation, const struct owner_slots *owner,
         return row->pid == 0 && owner->user == row->user;
     case HANDED_OVER: /* processes of Postfix and Exim pass connections on, and children inherit */
         return (owner->user == row->user &&
-                (begins(owner->program, "smtp") || begins(owner->program, "exim"))) ||
+                (starts_with(owner->program, "smtp") || starts_with(owner->program, "exim"))) ||
                (row->pid == 0
                     ? owner->user == 0
                     : is_ancestor(owner->pid, row->pid) || is_ancestor(row->pid, owner->pid));
     default: /* our own programs hold slots for their clients */
-        return owner->user == (uid_t)-1 || begins(owner->program, "slotshare");
+        return owner->user == (uid_t)-1 || starts_with(owner->program, "slotshare");
     }
 }
 
@@ -201,7 +201,7 @@ static void assign_slots(struct holders *holders, struct holder *holder, enum re
 }
 
 /* List some of the addresses to which the connections lead. */
-static json_t *places_json(const struct holder *holder) {
+static json_t *destinations_json(const struct holder *holder) {
     json_t *list = json_array();
     json_t *known = json_object();
     char address[INET6_ADDRSTRLEN];
@@ -224,10 +224,10 @@ static json_t *holder_json(const struct holder *holder) {
         read_program(pid, program);
     }
     print_user(holder->row->user, user);
-    return json_pack("{s:i, s:o, s:o, s:I, s:I, s:o}", "pid", (int)pid, "program",
-                     text_json(program), "user", text_json(user), "connections",
-                     (json_int_t)holder->count, "slots",
-                     (json_int_t)(holder->count - holder->without_slot), "to", places_json(holder));
+    return json_pack(
+        "{s:i, s:o, s:o, s:I, s:I, s:o}", "pid", (int)pid, "program", text_json(program), "user",
+        text_json(user), "connections", (json_int_t)holder->count, "slots",
+        (json_int_t)(holder->count - holder->without_slot), "to", destinations_json(holder));
 }
 
 /* Add the old slots that are left. A connection is taken to have the oldest slot that can be its

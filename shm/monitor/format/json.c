@@ -6,7 +6,7 @@
 #include "shm/system/clock.h"
 #include "shm/util/text.h"
 
-static json_t *cell(const struct view_column *column, const void *row) {
+static json_t *cell_json(const struct view_column *column, const void *row) {
     if (view_is_text(column)) {
         return text_json(view_text(column, row));
     }
@@ -18,14 +18,14 @@ static json_t *cell(const struct view_column *column, const void *row) {
                                                                          : json_integer(number);
 }
 
-static json_t *object(const struct view *view, const void *row) {
+static json_t *row_json(const struct view *view, const void *row) {
     json_t *out = json_object();
 
     for (size_t i = 0; i < view->columns; i++) {
         const struct view_column *column = &view->column[i];
 
         if ((column->where & VIEW_JSON) != 0 &&
-            json_object_set_new(out, column->field, cell(column, row)) != 0) {
+            json_object_set_new(out, column->field, cell_json(column, row)) != 0) {
             json_decref(out);
             return NULL;
         }
@@ -40,7 +40,7 @@ json_t *snapshot_rows_json(const struct snapshot *snapshot, enum view_name name)
     json_t *out = json_array();
 
     for (size_t i = 0; i < count; i++) {
-        if (json_array_append_new(out, object(view, rows + i * view->row_size)) != 0) {
+        if (json_array_append_new(out, row_json(view, rows + i * view->row_size)) != 0) {
             json_decref(out);
             return NULL;
         }
@@ -57,7 +57,7 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
                              (int)snapshot->damaged, "answered", (int)snapshot->answered, "idle",
                              (json_int_t)snapshot->idle, "trouble", problems_json(&problems),
                              "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED), "segment",
-                             object(view_get(VIEW_SEGMENT), &snapshot->segment));
+                             row_json(view_get(VIEW_SEGMENT), &snapshot->segment));
     json_t *cluster = json_object_get(snapshot->status_file, "cluster");
     (void)json_object_set_new(root, "cluster",
                               cluster != NULL ? json_incref(cluster) : json_array());

@@ -57,7 +57,7 @@ enum { METRICS = sizeof metrics / sizeof *metrics };
 #define PROBLEM_HELP "Age of each entry in the list of what is wrong in the whole cluster"
 
 /* Write the help of a column as a sentence, without what is said about its special values. */
-static const char *describe(const struct metric *metric, char out[128]) {
+static const char *write_metric_help(const struct metric *metric, char out[128]) {
     const char *help = view_column(metric->view, metric->field)->help;
     (void)snprintf(out, 128, "%c%.*s", toupper(*help), (int)strcspn(help + 1, ";"), help + 1);
     return out;
@@ -167,7 +167,7 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
         const struct view_column *column = view_column(metric->view, metric->field);
         size_t count;
         const char *rows = view_rows(snapshot, metric->view, &count);
-        metrics_write_head(out, format, metric->name, describe(metric, help));
+        metrics_write_head(out, format, metric->name, write_metric_help(metric, help));
         for (size_t i = 0; i < count; i++) {
             write_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
         }
@@ -191,7 +191,8 @@ enum metrics_format metrics_accept(const char *accept) {
 void metrics_describe(FILE *out) {
     char help[128];
     for (size_t i = 0; i < METRICS; i++) {
-        fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name, describe(&metrics[i], help));
+        fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name,
+                write_metric_help(&metrics[i], help));
     }
     fputs("  slotshare_trouble_seconds\n      " PROBLEM_HELP "\n", out);
 }
