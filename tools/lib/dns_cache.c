@@ -47,7 +47,8 @@ static int find_older(const struct dns_cache *facts, const char *key, unsigned *
 
 /* Several MX hosts of a domain can have one address. Then the one that the domain prefers is the
  * first, because mail servers connect to that first. @return as dns_cache_find() */
-static size_t find(const struct dns_cache *facts, const char *key, struct names *out, size_t room) {
+static size_t find_entry(const struct dns_cache *facts, const char *key, struct names *out,
+                         size_t room) {
     size_t count = 0;
     unsigned age = 0;
     for (int at; (at = find_older(facts, key, &age)) >= 0;) {
@@ -70,7 +71,7 @@ static size_t find(const struct dns_cache *facts, const char *key, struct names 
 }
 
 /* A fact is there once, so that a repeated answer does not replace the others. */
-static void add(struct dns_cache *facts, const char *key, const struct names *names) {
+static void add_entry(struct dns_cache *facts, const char *key, const struct names *names) {
     struct dns_cache_entry fact = {.names = *names};
     unsigned age = 0;
     bool is_newest = true;
@@ -141,12 +142,12 @@ static bool learn_record(struct dns_cache *facts, const ns_msg *message, const n
         struct names names = {.preference = (uint16_t)ns_get16(ns_rr_rdata(*record))};
         copy_name(names.domain, domain);
         copy_name(names.host, text);
-        add(facts, text, &names);
+        add_entry(facts, text, &names);
         return true;
     }
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
         ip_write(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
-        add(facts, text, asked);
+        add_entry(facts, text, asked);
         return true;
     }
     return false;
@@ -181,8 +182,8 @@ static void learn_aliases(struct dns_cache *facts, ns_msg *message, const struct
     }
 }
 
-static void learn(struct dns_cache *facts, const unsigned char *answer, int length,
-                  bool is_remote) {
+static void learn_answer(struct dns_cache *facts, const unsigned char *answer, int length,
+                         bool is_remote) {
     ns_msg message;
     ns_rr record;
     struct names asked;
@@ -191,7 +192,7 @@ static void learn(struct dns_cache *facts, const unsigned char *answer, int leng
         return;
     }
     (void)pthread_mutex_lock(&mutex);
-    (void)find(facts, ns_rr_name(record), &asked, 1);
+    (void)find_entry(facts, ns_rr_name(record), &asked, 1);
     if (is_remote) {
         learn_aliases(facts, &message, &asked); /* first, so that the asked name is the newest */
     }
@@ -205,17 +206,17 @@ static void learn(struct dns_cache *facts, const unsigned char *answer, int leng
         }
     }
     if (!learned && target[0] != '\0') {
-        add(facts, target, &asked); /* because the program will ask for the target */
+        add_entry(facts, target, &asked); /* because the program will ask for the target */
     }
     (void)pthread_mutex_unlock(&mutex);
 }
 
 void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length) {
-    learn(facts, answer, length, false);
+    learn_answer(facts, answer, length, false);
 }
 
 void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length) {
-    learn(facts, answer, length, true);
+    learn_answer(facts, answer, length, true);
 }
 
 void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
@@ -225,8 +226,8 @@ void dns_cache_learn_address(struct dns_cache *facts, const char *host, int fami
     struct names names;
     ip_write(family, address, text);
     (void)pthread_mutex_lock(&mutex);
-    (void)find(facts, host, &names, 1);
-    add(facts, text, &names);
+    (void)find_entry(facts, host, &names, 1);
+    add_entry(facts, text, &names);
     (void)pthread_mutex_unlock(&mutex);
     errno = why;
 }
@@ -236,7 +237,7 @@ void dns_cache_renew(struct dns_cache *facts, const struct sockaddr *address,
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
-    add(facts, text, names);
+    add_entry(facts, text, names);
     (void)pthread_mutex_unlock(&mutex);
 }
 
@@ -245,7 +246,7 @@ size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *addr
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
-    const size_t found = find(facts, text, out, room);
+    const size_t found = find_entry(facts, text, out, room);
     (void)pthread_mutex_unlock(&mutex);
     return found;
 }

@@ -8,8 +8,8 @@
 #include <unistd.h>
 
 /* @return NULL: error says why, and *result whether the bridge has refused. */
-static json_t *ask(const struct settings *settings, json_t *question, enum bridge_result *result,
-                   char *error, size_t size) {
+static json_t *query_bridge(const struct settings *settings, json_t *question,
+                            enum bridge_result *result, char *error, size_t size) {
     char path[BRIDGE_PATH_MAX];
     json_t *answer = NULL;
 
@@ -32,16 +32,18 @@ enum bridge_result cluster_ask(const struct settings *settings, unsigned views, 
     error[0] = '\0';
     if (settings->from != NULL) {
         json_t *question = json_pack("{s:s, s:s}", "command", "from", "node", settings->from);
-        good = snapshot_use_remote_counters(snapshot, ask(settings, question, &result, error, size),
+        good = snapshot_use_remote_counters(snapshot,
+                                            query_bridge(settings, question, &result, error, size),
                                             settings->from, settings->counter);
     }
     if (good && (views & 1U << VIEW_NODES) != 0) {
         json_t *question = json_pack("{s:s, s:s*}", "command", "nodes", "counter", counter);
-        good = snapshot_add_reply(snapshot, ask(settings, question, &result, error, size), true);
+        good = snapshot_add_reply(snapshot, query_bridge(settings, question, &result, error, size),
+                                  true);
     }
     if (good && (views & 1U << VIEW_EVENTS) != 0) {
         json_t *question = json_pack("{s:s}", "command", "events");
-        good = snapshot_add_reply(snapshot, ask(settings, question, &result, error, size),
+        good = snapshot_add_reply(snapshot, query_bridge(settings, question, &result, error, size),
                                   settings->json || settings->idle);
     }
     if (!good && error[0] == '\0') {

@@ -61,8 +61,8 @@ static void put_established(struct nlmsghdr *request, struct nf_ct_tcp_flags fla
     mnl_attr_nest_end(request, info);
 }
 
-static struct nlmsghdr *begin(union netlink_request *room, int type, int flags,
-                              const struct tuple *tuple) {
+static struct nlmsghdr *begin_request(union netlink_request *room, int type, int flags,
+                                      const struct tuple *tuple) {
     memset(room, 0, sizeof *room);
     struct nlmsghdr *request =
         netlink_begin(room, NFNL_SUBSYS_CTNETLINK, type, flags, tuple->to.any.sa_family, 0);
@@ -71,25 +71,25 @@ static struct nlmsghdr *begin(union netlink_request *room, int type, int flags,
 }
 
 /* @return 0; an errno */
-static int ask(const struct nlmsghdr *request, const struct nlmsghdr **answer) {
+static int send_request(const struct nlmsghdr *request, const struct nlmsghdr **answer) {
     line = line < 0 ? netlink_open() : line;
     return netlink_ask(line, request, request->nlmsg_len, answer);
 }
 
 void conntrack_label(const struct tuple *tuple, unsigned labels) {
     union netlink_request room;
-    struct nlmsghdr *request = begin(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
+    struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
     put_labels(request, labels);
-    (void)ask(request, NULL);
+    (void)send_request(request, NULL);
 }
 
 void conntrack_reopen(const struct tuple *tuple) {
     enum { UNTIL_NEXT_PACKET_S = 86400 };
     union netlink_request room;
-    struct nlmsghdr *request = begin(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
+    struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
     netlink_put32(request, CTA_TIMEOUT, UNTIL_NEXT_PACKET_S);
     put_established(request, (struct nf_ct_tcp_flags){0, IP_CT_TCP_FLAG_CLOSE_INIT});
-    (void)ask(request, NULL);
+    (void)send_request(request, NULL);
 }
 
 static int create_refused(const struct tuple *tuple, uint32_t status) {
@@ -97,18 +97,19 @@ static int create_refused(const struct tuple *tuple, uint32_t status) {
     const struct tuple reply = tuple_reverse(tuple);
     union netlink_request room;
     struct nlmsghdr *request =
-        begin(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, tuple);
+        begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, tuple);
     put_tuple(request, CTA_TUPLE_REPLY, &reply);
     netlink_put32(request, CTA_TIMEOUT, LIFE_S);
     netlink_put32(request, CTA_STATUS, status | IPS_SEEN_REPLY | IPS_FIXED_TIMEOUT);
     put_labels(request, IS_REFUSED);
     put_established(request, (struct nf_ct_tcp_flags){LIBERAL, LIBERAL});
-    return ask(request, NULL);
+    return send_request(request, NULL);
 }
 
 bool conntrack_create_refused(const struct tuple *tuple) {
     union netlink_request room;
-    (void)ask(begin(&room, IPCTNL_MSG_CT_DELETE, NLM_F_ACK, tuple), NULL); /* of an earlier SYN */
+    (void)send_request(begin_request(&room, IPCTNL_MSG_CT_DELETE, NLM_F_ACK, tuple),
+                       NULL); /* of an earlier SYN */
     /* Kernels differ in whether a new entry already counts as confirmed. */
     int why = create_refused(tuple, IPS_CONFIRMED);
     why = why == EBUSY ? create_refused(tuple, 0) : why;
@@ -161,15 +162,15 @@ static bool read_entry(const struct nlmsghdr *answer, struct tracked *out) {
 bool conntrack_find(const struct tuple *tuple, struct tracked *out) {
     union netlink_request room;
     const struct nlmsghdr *answer = NULL;
-    return ask(begin(&room, IPCTNL_MSG_CT_GET, 0, tuple), &answer) == 0 && answer != NULL &&
-           read_entry(answer, out);
+    return send_request(begin_request(&room, IPCTNL_MSG_CT_GET, 0, tuple), &answer) == 0 &&
+           answer != NULL && read_entry(answer, out);
 }
 
 struct lister {
     void (*take)(const struct tracked *entry);
 };
 
-static void take_entry(const struct nlmsghdr *answer, void *arg) {
+static void on_dumped_entry(const struct nlmsghdr *answer, void *arg) {
     struct tracked entry;
     if (read_entry(answer, &entry) && (entry.labels & IS_CHOSEN) != 0) {
         ((const struct lister *)arg)->take(&entry);
@@ -181,5 +182,5 @@ bool conntrack_list(void (*take)(const struct tracked *entry)) {
     struct lister lister = {take};
     return netlink_dump(
         netlink_begin(&room, NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_GET, NLM_F_DUMP, AF_UNSPEC, 0),
-        take_entry, &lister);
+        on_dumped_entry, &lister);
 }

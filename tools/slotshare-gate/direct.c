@@ -45,7 +45,7 @@ static struct flow *find_flow(const struct packet *packet, bool *is_reply) {
     return flow != NULL && flow->state.stage != FLOW_WAITING ? flow : NULL;
 }
 
-static void tell_untracked(const struct packet *packet) {
+static void warn_of_untracked(const struct packet *packet) {
     enum { QUIET_MS = 60000 };
     static int64_t quiet_until;
     char address[INET6_ADDRSTRLEN];
@@ -59,14 +59,14 @@ static void tell_untracked(const struct packet *packet) {
     }
 }
 
-static void take_logged(uint8_t *bytes, size_t size, const char *prefix) {
+static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     struct packet packet;
     bool is_reply;
     if (!packet_parse(bytes, size, &packet)) {
         return;
     }
     if (strcmp(prefix, LOG_UNTRACKED) == 0) {
-        tell_untracked(&packet);
+        warn_of_untracked(&packet);
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
         probe.is_logged = probe.is_logged || is_probe(&packet);
         admission_note_syn(&packet);
@@ -81,10 +81,10 @@ static void take_logged(uint8_t *bytes, size_t size, const char *prefix) {
 static void read_log(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
-    packet_log_read(log_fd, take_logged);
+    packet_log_read(log_fd, on_logged_packet);
 }
 
-static void inspect(struct queued *queued) {
+static void inspect_packet(struct queued *queued) {
     bool is_reply;
     struct flow *flow = find_flow(&queued->packet, &is_reply);
     if (flow == NULL) {
@@ -108,9 +108,9 @@ static void inspect(struct queued *queued) {
     watch_packet(flow, &queued->packet, is_reply);
 }
 
-static void take_queued(struct queued *queued) {
+static void on_queued_packet(struct queued *queued) {
     if (queued->ticket.queue == QUEUE_INSPECTED) {
-        inspect(queued);
+        inspect_packet(queued);
         return;
     }
     read_log(NULL, 0); /* it has this SYN before NAT, and the ends of earlier connections */
@@ -124,16 +124,16 @@ static void take_queued(struct queued *queued) {
 static void read_queue(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
-    packet_queue_read(take_queued);
+    packet_queue_read(on_queued_packet);
 }
 
-static void fetch(struct watcher *self, uint32_t events) {
+static void fetch_queue_results(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
     admission_fetch();
 }
 
-static void sweep(void) {
+static void sweep_flows(void) {
     const int64_t now = clock_ms();
     struct flow *flow;
     admission_begin_sweep();
@@ -155,7 +155,7 @@ static void sweep(void) {
 
 /* ---- the connections of the previous gate ---- */
 
-static void restore(const struct flow_state *state, uint32_t row) {
+static void restore_flow(const struct flow_state *state, uint32_t row) {
     struct tracked entry;
     /* The last reply of a leaving flow needs the gate, also if the receiver has closed meanwhile.
      */
@@ -206,7 +206,7 @@ static bool take_over(int kept) {
 }
 
 /* A connection that is not in the store has passed while no gate ran, with --if-ended pass. */
-static void adopt(const struct tracked *entry) {
+static void adopt_unknown_connection(const struct tracked *entry) {
     struct local_socket socket;
     if (!conntrack_is_open(entry) || flow_find(&entry->tuple) != NULL) {
         return;
@@ -223,7 +223,7 @@ static void adopt(const struct tracked *entry) {
 
 /* ---- start and stop ---- */
 
-static bool start(void) {
+static bool start_direct_mode(void) {
     enum { LOGGED_BYTES = 1600, LOGGED_AT_ONCE = 64 };
     static struct watcher log_watcher = {read_log}, queue_watcher = {read_queue};
     const int raw = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
@@ -244,7 +244,7 @@ static bool start(void) {
         return false;
     }
     flows_start();
-    return flow_store_open(restore);
+    return flow_store_open(restore_flow);
 }
 
 /* @return whether the 421 has arrived */
@@ -269,13 +269,13 @@ static bool run_probe(void) {
 }
 
 static bool check_path(void) {
-    if (!conntrack_list(adopt)) {
+    if (!conntrack_list(adopt_unknown_connection)) {
         service_log("cannot read the conntrack table: %s; the gate needs the kernel module "
                     "nf_conntrack_netlink",
                     strerror(errno));
         return false;
     }
-    sweep(); /* before any new SYN is read */
+    sweep_flows(); /* before any new SYN is read */
     const bool is_refused = run_probe();
     if (probe.is_logged != probe.is_queued || (probe.error != 0 && probe.error != EPERM)) {
         service_log("the self-test has failed: %s; use --relay on this kernel",
@@ -302,7 +302,7 @@ static bool is_leaving(void) {
     return false;
 }
 
-static void stop(bool is_off) {
+static void stop_direct_mode(bool is_off) {
     enum { LEAVING_MS = 10000 };
     struct flow *flow;
     /* Without a gate, the program would ignore a late reply on a leaving connection. */
@@ -324,9 +324,9 @@ static void stop(bool is_off) {
     }
 }
 
-const struct mode direct_mode = {.start = start,
+const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over,
                                  .check_path = check_path,
-                                 .fetch = fetch,
-                                 .sweep = sweep,
-                                 .stop = stop};
+                                 .fetch = fetch_queue_results,
+                                 .sweep = sweep_flows,
+                                 .stop = stop_direct_mode};

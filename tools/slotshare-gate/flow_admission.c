@@ -45,7 +45,7 @@ static void pass_syn(struct flow *flow) {
     }
 }
 
-static void grant(struct flow *flow, enum flow_claim claim) {
+static void admit_flow(struct flow *flow, enum flow_claim claim) {
     const bool is_new = flow->state.stage == FLOW_WAITING;
     flow->state.claim = (uint8_t)claim;
     if (is_new) {
@@ -122,17 +122,17 @@ static int try_counter(const struct slotshare_counter_stat *counter, void *arg) 
     return 0;
 }
 
-static int64_t count_spare(pid_t slot_owner) {
+static int64_t count_unused_slots(pid_t slot_owner) {
     return slot_owner_count_slots(gate_segment.handle, slot_owner) - count_borrowers(slot_owner, 0);
 }
 
 static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
-static bool borrow(struct flow *flow) {
+static bool borrow_program_slot(struct flow *flow) {
     struct lender lender = {.pid = flow->state.slot_owner};
     bool has_own_limit = false;
-    if (lender.pid == 0 || count_spare(lender.pid) <= 0) {
+    if (lender.pid == 0 || count_unused_slots(lender.pid) <= 0) {
         exhausted_asker = lender.pid;
         return false;
     }
@@ -148,7 +148,7 @@ static bool borrow(struct flow *flow) {
     }
     flow_release(flow, CLAIM_MISSING);
     flow->state.borrowed_counter = lender.found;
-    grant(flow, CLAIM_BORROWED);
+    admit_flow(flow, CLAIM_BORROWED);
     return true;
 }
 
@@ -157,7 +157,7 @@ static bool borrow(struct flow *flow) {
 static void check_borrowed(struct flow *flow, int64_t now) {
     if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
         flow->look_at = now + CHECK_MS;
-        flow->doubts = count_spare(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
+        flow->doubts = count_unused_slots(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
         if (flow->doubts > 1) {
             flow->doubts = 0;
             flow_release(flow, CLAIM_MISSING);
@@ -167,13 +167,13 @@ static void check_borrowed(struct flow *flow, int64_t now) {
 
 /* ---- slots of the gate ---- */
 
-static void take_result(struct flow *flow, int result) {
+static void apply_acquire_result(struct flow *flow, int result) {
     flow->result = result;
     flow->state.claim = CLAIM_MISSING;
     gate_segment_note_result(result);
     if (result == SLOTSHARE_OK) {
         gate_segment.uses++;
-        grant(flow, CLAIM_HELD);
+        admit_flow(flow, CLAIM_HELD);
     }
 }
 
@@ -199,7 +199,7 @@ static bool use_credit(struct flow *flow) {
     flow_release(flow, CLAIM_MISSING);
     flow->state.slot = slot;
     booking_take_credit(flow);
-    take_result(flow, SLOTSHARE_OK);
+    apply_acquire_result(flow, SLOTSHARE_OK);
     return true;
 }
 
@@ -224,25 +224,25 @@ static bool book(struct flow *flow, const struct slotshare_explanation *limits) 
         return false;
     }
     booking_reserve(flow, &rates);
-    take_result(flow, SLOTSHARE_OK);
+    apply_acquire_result(flow, SLOTSHARE_OK);
     return true;
 }
 
 /* If the request has counted a message, note that before the SYN passes. */
 static void take_counted(struct flow *flow, int result) {
     flow->booking.paid_at = result == SLOTSHARE_OK && flow->counts_first ? clock_ms() : 0;
-    take_result(flow, result);
+    apply_acquire_result(flow, result);
 }
 
 /* A limit for recipients counts a message at DATA, because only then are they known. */
-static void acquire(struct flow *flow) {
+static void acquire_for_flow(struct flow *flow) {
     const struct slotshare_connection to = flow_connection(flow);
     const struct slotshare_explanation *limits = flow_limits(flow);
     const bool is_new = flow->state.stage == FLOW_WAITING;
     slotshare_slot *slot = &flow->state.slot;
     messages_note_limits(flow, limits);
     if (is_exempt(flow, limits)) {
-        grant(flow, CLAIM_NEEDLESS);
+        admit_flow(flow, CLAIM_NEEDLESS);
         return;
     }
     if (is_new && flow->has_recipient_limit && limits != NULL &&
@@ -279,12 +279,13 @@ static bool choose_names(struct flow *flow) {
     return flow->is_named;
 }
 
-static void request(struct flow *flow) {
+static void request_slot(struct flow *flow) {
     flow->result = gate_segment.result;
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
-        grant(flow, CLAIM_NEEDLESS); /* there are no limits */
-    } else if (gate_segment.result == SLOTSHARE_OK && choose_names(flow) && !borrow(flow)) {
-        acquire(flow);
+        admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
+    } else if (gate_segment.result == SLOTSHARE_OK && choose_names(flow) &&
+               !borrow_program_slot(flow)) {
+        acquire_for_flow(flow);
     }
 }
 
@@ -311,7 +312,7 @@ void admission_note_syn(const struct packet *packet) {
     notes[note_count++ % NOTES] = (struct note){packet->seq, packet->tuple};
 }
 
-static const struct tuple *find_note(const struct packet *syn) {
+static const struct tuple *find_logged_syn(const struct packet *syn) {
     for (size_t age = 1; age <= NOTES && age <= note_count; age++) {
         const struct note *note = &notes[(note_count - age) % NOTES];
         if (note->seq == syn->seq &&
@@ -343,7 +344,7 @@ static void begin_flow(const struct tuple *tuple, struct queued *queued) {
     if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
         flow->state.slot_owner = slot_owner_find(gate_segment.handle, tuple, state.route.device);
     }
-    request(flow);
+    request_slot(flow);
 }
 
 /* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate limit. */
@@ -359,7 +360,7 @@ static void measure_clock(struct flow *flow, const struct packet *syn) {
 }
 
 void admission_take_syn(struct queued *queued) {
-    const struct tuple *tuple = find_note(&queued->packet);
+    const struct tuple *tuple = find_logged_syn(&queued->packet);
     if (tuple == NULL) { /* the log has overflowed, and TCP repeats the SYN */
         packet_drop(&queued->ticket);
         return;
@@ -418,7 +419,7 @@ static void check_waiting(struct flow *flow, int64_t now) {
     }
 }
 
-static bool is_hopeless(struct flow *flow, int64_t now, int64_t left_ms) {
+static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_ms) {
     if (flow->state.claim != CLAIM_QUEUED || now < flow->look_at) {
         return false;
     }
@@ -448,16 +449,17 @@ void admission_sweep(struct flow *flow, int64_t now) {
         (void)use_credit(flow);
     }
     if (state->claim == CLAIM_MISSING) {
-        request(flow);
+        request_slot(flow);
     } else if (state->claim == CLAIM_HELD) {
         booking_sweep(flow, now);
     } else if (state->claim == CLAIM_QUEUED && state->slot_owner != exhausted_asker) {
-        (void)borrow(flow);
+        (void)borrow_program_slot(flow);
     } else if (state->claim == CLAIM_BORROWED) {
         check_borrowed(flow, now);
     }
     const int64_t left_ms = flow->since + settings.syn_wait_ms - now;
-    if (state->stage == FLOW_WAITING && (left_ms <= 0 || is_hopeless(flow, now, left_ms))) {
+    if (state->stage == FLOW_WAITING &&
+        (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms))) {
         flow_refuse(flow, flow->result >= SLOTSHARE_OK          ? no_slot
                           : flow->result == gate_segment.result ? gate_segment.reason
                                                                 : slotshare_strerror(flow->result));

@@ -87,7 +87,7 @@ void flow_half_close(struct flow *flow, const char *reason) {
     send_fin(flow);
 }
 
-static void stay(struct flow *flow) {
+static void cancel_half_close(struct flow *flow) {
     flow_set_stage(flow, FLOW_OPEN);
     conntrack_reopen(&flow->state.tuple);
     flow_label(flow);
@@ -107,11 +107,11 @@ void ending_continue(struct flow *flow, int64_t now) {
         send_fin(flow);
     } else {
         flow->spared_until = now + SPARED_MS;
-        stay(flow);
+        cancel_half_close(flow);
     }
 }
 
-static void accept_with(struct queued *queued, uint32_t seq, uint32_t ack) {
+static void accept_with_numbers(struct queued *queued, uint32_t seq, uint32_t ack) {
     const bool is_editable = packet_is_editable(&queued->packet);
     if (is_editable) {
         packet_set_numbers(&queued->packet, seq, ack);
@@ -131,13 +131,13 @@ static bool inspect_leaving_reply(struct flow *flow, struct queued *queued) {
             return true;
         }
         state->is_answered = false;
-        stay(flow);
+        cancel_half_close(flow);
         return false;
     }
     state->received = seq_after(next, state->received) ? next : state->received;
     flow->is_dirty = true;
     state->is_fin_acked = true;
-    accept_with(queued, packet.seq, state->acked);
+    accept_with_numbers(queued, packet.seq, state->acked);
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         flow->has_receiver_fin = true;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
@@ -167,7 +167,8 @@ static bool inspect_leaving_request(struct flow *flow, struct queued *queued) {
                              (struct tcp_fields){FLAG_ACK, state->acked + 1, packet.ack, NULL});
         }
     } else {
-        accept_with(queued, state->is_fin_acked ? state->acked + 1 : packet.seq, packet.ack);
+        accept_with_numbers(queued, state->is_fin_acked ? state->acked + 1 : packet.seq,
+                            packet.ack);
     }
     if (is_last) {
         conntrack_label(&state->tuple, IS_CHOSEN | IS_ADMITTED);
@@ -200,7 +201,7 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
 
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
  * packet of an end names the number that this end expects. */
-static void inspect_cut(const struct flow *flow, struct queued *queued, bool is_reply) {
+static void inspect_reset_flow(const struct flow *flow, struct queued *queued, bool is_reply) {
     const struct tcp_fields reset = {FLAG_RST, queued->packet.ack, 0, NULL};
     if (is_reply) {
         const bool is_forged = queued->packet.is_forged;
@@ -218,7 +219,7 @@ static void inspect_cut(const struct flow *flow, struct queued *queued, bool is_
 
 bool ending_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
     if (flow->state.stage == FLOW_CUT) {
-        inspect_cut(flow, queued, is_reply);
+        inspect_reset_flow(flow, queued, is_reply);
         return true;
     }
     return is_reply ? inspect_leaving_reply(flow, queued) : inspect_leaving_request(flow, queued);

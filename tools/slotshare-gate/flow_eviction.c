@@ -35,7 +35,7 @@ static int64_t urgent_ms(void) {
                                              : wait_ms / 2;
 }
 
-static bool can_leave(const struct flow *flow, int64_t now) {
+static bool can_half_close(const struct flow *flow, int64_t now) {
     const struct flow_state *state = &flow->state;
     return state->stage == FLOW_OPEN && state->is_answered && state->has_numbers &&
            !flow->is_half_closed && flow->ends_at == 0 && flow->untracked_at == 0 &&
@@ -47,17 +47,17 @@ static bool is_idle(const struct flow *flow, int64_t now) {
     enum { OPAQUE_TIMES = 5, IN_MESSAGE_TIMES = 30 };
     const struct flow_state *state = &flow->state;
     const int times = state->is_opaque ? OPAQUE_TIMES : state->in_message ? IN_MESSAGE_TIMES : 1;
-    return can_leave(flow, now) && now - state->active_at >= times * settings.idle_ms;
+    return can_half_close(flow, now) && now - state->active_at >= times * settings.idle_ms;
 }
 
 static bool is_dead(const struct flow *flow, int64_t now) {
     return (flow->state.stage == FLOW_OPEN || flow->state.stage == FLOW_LEAVING) &&
            now - flow->state.active_at >= REPLY_PATIENCE_MS && now - flow->since >= AHEAD_MS &&
-           (flow->spared_until != 0 || !can_leave(flow, now));
+           (flow->spared_until != 0 || !can_half_close(flow, now));
 }
 
 /* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
-static bool leave(struct flow *flow) {
+static bool evict_idle_flow(struct flow *flow) {
     struct local_socket socket;
     if (flow_socket(&flow->state, &socket) && socket.unacked > 0) {
         return false;
@@ -82,15 +82,15 @@ static int64_t time_left(struct flow *flow, int64_t now) {
                : INT64_MAX;
 }
 
-static void keep_deadline(struct flow *flow, int64_t now) {
+static void enforce_deadline(struct flow *flow, int64_t now) {
     const int64_t left_ms = time_left(flow, now);
     const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgent_ms();
-    const bool is_quiet = can_leave(flow, now) && now - flow->state.active_at >= CHECK_MS;
+    const bool is_quiet = can_half_close(flow, now) && now - flow->state.active_at >= CHECK_MS;
     if (left_ms <= 0) {
         flow_reset(flow, "the slot of this connection has ended, try again later", false);
     } else if ((left_ms <= CLOSE_MS && is_quiet) ||
                ((is_wanted || left_ms <= AHEAD_MS) && is_idle(flow, now))) {
-        (void)leave(flow);
+        (void)evict_idle_flow(flow);
     }
 }
 
@@ -191,7 +191,7 @@ static bool serve_waiters(int64_t now) {
             flow_reset(flow, "others need this connection, which has been silent for too long",
                        false);
             add_demand(flow, -1);
-        } else if (leave(flow)) {
+        } else if (evict_idle_flow(flow)) {
             add_demand(flow, -1);
         }
     }
@@ -205,7 +205,7 @@ void eviction_sweep(int64_t now) {
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->state.claim == CLAIM_HELD &&
             (flow->state.stage == FLOW_OPEN || flow->state.stage == FLOW_LEAVING)) {
-            keep_deadline(flow, now);
+            enforce_deadline(flow, now);
             has_candidate = has_candidate || is_idle(flow, now) || is_dead(flow, now);
         }
     }

@@ -37,7 +37,7 @@ static bool is_limit_full(const struct flow *flow) {
 }
 
 /* Without LABEL_ADMITTED, the firewall drops a late SYN-ACK. One may have come just before. */
-static void withdraw(struct flow *flow) {
+static void revoke_admission(struct flow *flow) {
     struct tracked entry;
     conntrack_label(&flow->state.tuple, IS_CHOSEN);
     if (conntrack_find(&flow->state.tuple, &entry) && conntrack_is_open(&entry)) {
@@ -61,7 +61,7 @@ static void check_connecting(struct flow *flow, const struct tracked *entry, int
                (is_known ? socket.state != TCP_SYN_SENT : waited_ms >= CONNECT_MS) ||
                (waited_ms >= CLOSE_MS && !flow->awaits_syn && flow->state.claim != CLAIM_NEEDLESS &&
                 is_limit_full(flow))) {
-        withdraw(flow);
+        revoke_admission(flow);
     } else {
         flow->check_at = now + (waited_ms < CLOSE_MS ? CHECK_MS / 4 : CHECK_MS);
     }
@@ -138,7 +138,7 @@ static void check_open(struct flow *flow, const struct tracked *entry, int64_t n
 }
 
 /* is_reset: the receiver has just sent a reset, which conntrack may have found invalid */
-static void check(struct flow *flow, int64_t now, bool is_reset) {
+static void check_flow(struct flow *flow, int64_t now, bool is_reset) {
     struct tracked entry;
     const bool is_tracked = conntrack_find(&flow->state.tuple, &entry);
     flow->check_at = now + CHECK_MS;
@@ -159,7 +159,7 @@ void watch_sweep(struct flow *flow, int64_t now) {
     if (flow->ends_at != 0 && now >= flow->ends_at) {
         flow_end(flow);
     } else if (now >= flow->check_at) {
-        check(flow, now, false);
+        check_flow(flow, now, false);
         if (flow->is_dirty && flow->state.stage != FLOW_GONE) {
             flow_store_write(flow);
         }
@@ -168,7 +168,7 @@ void watch_sweep(struct flow *flow, int64_t now) {
 
 /* ---- the conversation ---- */
 
-static bool begins(const char *text, size_t size, const char *word) {
+static bool starts_with(const char *text, size_t size, const char *word) {
     return size >= strlen(word) && strncasecmp(text, word, strlen(word)) == 0;
 }
 
@@ -209,13 +209,13 @@ static void follow_text(struct flow *flow, const struct packet *packet, bool is_
         state->is_opaque = true;
     } else if (is_reply) {
         state->in_message =
-            state->in_message || begins(text, size, "3") || is_unfinished(text, size);
+            state->in_message || starts_with(text, size, "3") || is_unfinished(text, size);
         if (state->claim == CLAIM_HELD) {
             report_lines(flow, text, size);
         }
     } else {
-        state->in_message =
-            begins(text, size, "MAIL") || begins(text, size, "RCPT") || begins(text, size, "BDAT");
+        state->in_message = starts_with(text, size, "MAIL") || starts_with(text, size, "RCPT") ||
+                            starts_with(text, size, "BDAT");
     }
 }
 
@@ -233,7 +233,7 @@ static void follow_data(struct flow *flow, const struct packet *packet, bool is_
     flow->is_dirty = true;
 }
 
-static void follow_numbers(struct flow *flow, const struct packet *packet, bool is_reply) {
+static void follow_sequence_numbers(struct flow *flow, const struct packet *packet, bool is_reply) {
     struct flow_state *state = &flow->state;
     const uint32_t next = packet->seq + packet->data_size + ((packet->flags & FLAG_SYN) != 0);
     if (is_reply && !state->has_numbers) {
@@ -262,11 +262,11 @@ void watch_packet(struct flow *flow, const struct packet *packet, bool is_reply)
         flow->check_at = flow->since + CHECK_MS;
     }
     if (flow->state.stage == FLOW_OPEN && !is_reset && (packet->flags & FLAG_ACK) != 0) {
-        follow_numbers(flow, packet, is_reply);
+        follow_sequence_numbers(flow, packet, is_reply);
         flow->has_receiver_fin =
             flow->has_receiver_fin || (is_reply && (packet->flags & FLAG_FIN) != 0);
     }
     if (is_reset || ((packet->flags & FLAG_FIN) != 0 && flow->state.stage == FLOW_OPEN)) {
-        check(flow, clock_ms(), is_reset && is_reply);
+        check_flow(flow, clock_ms(), is_reset && is_reply);
     }
 }

@@ -169,7 +169,7 @@ static void release_predecessor(void) {
     predecessor = inherited = -1;
 }
 
-static void unstore(void) {
+static void remove_from_fd_store(void) {
     if (is_stored) {
         notify_manager("FDSTOREREMOVE=1\n" STORED_NAME, -1);
     }
@@ -188,7 +188,7 @@ static pid_t start_child(const int *fds, int count, void (*run)(void)) {
 void keeper_abandon(void) {
     if (inherited >= 0) {
         (void)start_child((const int[]){inherited, inherited}, 2, keep_abandoned);
-        unstore();
+        remove_from_fd_store();
     }
     release_predecessor();
 }
@@ -224,7 +224,7 @@ void keeper_stop(void) {
     }
     (void)close(line);
     child = line = -1;
-    unstore();
+    remove_from_fd_store();
 }
 
 void keeper_dismiss(void) {

@@ -154,7 +154,7 @@ static bool write_from(void *out, const char *word) {
 
 /* These users have access to the segment because their programs ask slotshare. So has root, but it
  * also runs all kinds of other programs: see slot_owner.c. */
-static void write_members(FILE *out) {
+static void write_exempt_users(FILE *out) {
     const struct group *group = getgrnam("slotshare");
     for (size_t i = 0; group != NULL && group->gr_mem[i] != NULL; i++) {
         const struct passwd *user = getpwnam(group->gr_mem[i]);
@@ -202,7 +202,7 @@ enum { AFTER_NAT = -90, AFTER_GATE = -80 };
     "meta iifkind " CONTAINERS " fib daddr type unicast fib daddr . iif oif missing "
 
 /* Write the chains `ports` and `mail`, which go to the chain `lead` for a chosen connection. */
-static bool write_choice(FILE *out) {
+static bool write_match_chains(FILE *out) {
     (void)fputs("chain mail { ", out);
     if (!gate_read_list("except-to", settings.except_to,
                         "an address or a network, such as 192.0.2.0/24", write_to, out) ||
@@ -210,7 +210,7 @@ static bool write_choice(FILE *out) {
                         write_from, out)) {
         return false;
     }
-    write_members(out);
+    write_exempt_users(out);
     write_own_addresses(out);
     (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
     for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
@@ -221,7 +221,7 @@ static bool write_choice(FILE *out) {
 }
 
 static bool write_relay_choice(FILE *out, const char *type, int priority) {
-    const bool good = write_choice(out);
+    const bool good = write_match_chains(out);
     (void)fprintf(out,
                   "chain host { type %s hook output priority %d; " SYN
                   "meta mark != %d goto ports; }; "
@@ -247,7 +247,7 @@ static bool write_relay_hold(FILE *out) {
 
 /* With br_netfilter, the forward hook also sees frames that a bridge only switches. */
 static bool write_direct_choice(FILE *out, int priority) {
-    const bool good = write_choice(out);
+    const bool good = write_match_chains(out);
     (void)fputs("chain guests { ", out);
     write_uplinks(out);
     for (size_t i = 0; i < host_networks.bridges.count; i++) {
@@ -265,7 +265,7 @@ static bool write_direct_choice(FILE *out, int priority) {
 
 /* The log gets each SYN before source NAT, and FINs and resets at once. Of the data it gets the
  * last packet of each write, in batches. */
-static void write_watching(FILE *out, int group) {
+static void write_log_rules(FILE *out, int group) {
     (void)fprintf(out,
                   "chain watch { tcp flags & rst != 0 log group %d queue-threshold 1 accept; "
                   "tcp flags & syn != 0 log group %d accept; ct label %d accept; "
@@ -291,7 +291,7 @@ static bool write_direct_gate(FILE *out) {
                   "chain probe { type filter hook output priority %d; ip daddr " PROBE_ADDRESS
                   " tcp dport %d " SYN "ct label set %d; }; ",
                   group, LABEL_CHOSEN, AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
-    write_watching(out, group);
+    write_log_rules(out, group);
     return write_direct_choice(out, AFTER_NAT);
 }
 

@@ -152,7 +152,7 @@ static void put_checksum(uint8_t *at, uint64_t sum) {
 }
 
 /* Write the length and the checksums. */
-static void seal(uint8_t *bytes, size_t size, size_t tcp_at) {
+static void write_length_and_checksums(uint8_t *bytes, size_t size, size_t tcp_at) {
     uint64_t sum = IPPROTO_TCP + (size - tcp_at);
     if (is_v4(bytes)) {
         put16(bytes + V4_LENGTH, size);
@@ -176,7 +176,7 @@ void packet_set_timestamp(struct packet *packet, uint32_t value) {
     const size_t at = find_timestamp(packet);
     if (at != 0) {
         put32(packet->bytes + at, value);
-        seal(packet->bytes, packet->size, packet->tcp_at);
+        write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
     }
 }
 
@@ -185,7 +185,7 @@ void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack) {
     packet->ack = ack;
     put32(packet->bytes + packet->tcp_at + TCP_SEQ, seq);
     put32(packet->bytes + packet->tcp_at + TCP_ACK, ack);
-    seal(packet->bytes, packet->size, packet->tcp_at);
+    write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
 }
 
 void packet_shorten(struct packet *packet, uint32_t data_size) {
@@ -194,7 +194,7 @@ void packet_shorten(struct packet *packet, uint32_t data_size) {
         packet->size = packet->data_at + data_size;
         packet->flags &= (uint8_t)~FLAG_FIN;
         packet->bytes[packet->tcp_at + TCP_FLAGS] = packet->flags;
-        seal(packet->bytes, packet->size, packet->tcp_at);
+        write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
     }
 }
 
@@ -220,6 +220,6 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple,
     if (text > 0) {
         memcpy(tcp + TCP_SIZE, fields->text, text);
     }
-    seal(out, tcp_at + TCP_SIZE + text, tcp_at);
+    write_length_and_checksums(out, tcp_at + TCP_SIZE + text, tcp_at);
     return tcp_at + TCP_SIZE + text;
 }

@@ -35,7 +35,7 @@ struct reader {
     void (*take)(uint8_t *bytes, size_t size, const char *prefix);
 };
 
-static void take_message(const struct nlmsghdr *message, void *arg) {
+static void on_log_message(const struct nlmsghdr *message, void *arg) {
     const struct reader *reader = arg;
     const struct nlattr *packet = netlink_find(message, NFULA_PAYLOAD);
     const struct nlattr *prefix = netlink_find(message, NFULA_PREFIX);
@@ -50,6 +50,6 @@ void packet_log_read(int fd, void (*take)(uint8_t *bytes, size_t size, const cha
     enum { MOST = 4096 }; /* so that a flood does not stop the other work */
     static union netlink_datagram room;
     struct reader reader = {take};
-    for (int i = 0; i < MOST && netlink_read(fd, &room, take_message, &reader); i++) {
+    for (int i = 0; i < MOST && netlink_read(fd, &room, on_log_message, &reader); i++) {
     }
 }

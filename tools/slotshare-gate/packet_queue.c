@@ -20,7 +20,7 @@
 static int line = -1;
 static int syn_queue;
 
-static int number_of(enum queue queue) {
+static int queue_number(enum queue queue) {
     return queue == QUEUE_SYN ? syn_queue : syn_queue - 1;
 }
 
@@ -123,12 +123,12 @@ static void put_action(struct nlmsghdr *rule, enum queue queue, bool is_native) 
         netlink_put32(rule, NFTA_IMMEDIATE_DREG, NFT_REG_1);
         put_value(rule, NFTA_IMMEDIATE_DATA, &labels, sizeof labels);
     } else if (is_native) {
-        mnl_attr_put_u16(rule, NFTA_QUEUE_NUM, htons((uint16_t)number_of(queue)));
+        mnl_attr_put_u16(rule, NFTA_QUEUE_NUM, htons((uint16_t)queue_number(queue)));
     } else {
         const struct {
             struct xt_NFQ_info_v3 info;
             uint16_t padding;
-        } target = {{.queuenum = (uint16_t)number_of(queue), .queues_total = 1}, 0};
+        } target = {{.queuenum = (uint16_t)queue_number(queue), .queues_total = 1}, 0};
         mnl_attr_put_strz(rule, NFTA_TARGET_NAME, "NFQUEUE");
         netlink_put32(rule, NFTA_TARGET_REV, 3);
         mnl_attr_put(rule, NFTA_TARGET_INFO, sizeof target, &target);
@@ -191,7 +191,7 @@ static int bind_queue(enum queue queue) {
     const struct nfqnl_msg_config_params copy = {htonl(UINT16_MAX), NFQNL_COPY_PACKET};
     union netlink_request room = {.bytes = {0}};
     struct nlmsghdr *request = netlink_begin(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_CONFIG, NLM_F_ACK,
-                                             AF_UNSPEC, number_of(queue));
+                                             AF_UNSPEC, queue_number(queue));
     mnl_attr_put(request, NFQA_CFG_CMD, sizeof bind, &bind);
     mnl_attr_put(request, NFQA_CFG_PARAMS, sizeof copy, &copy);
     netlink_put32(request, NFQA_CFG_QUEUE_MAXLEN, MOST);
@@ -221,7 +221,7 @@ static void give_verdict(struct ticket *ticket, uint32_t verdict, const struct p
     }
     const struct nfqnl_msg_verdict_hdr head = {htonl(verdict), htonl(ticket->id)};
     struct nlmsghdr *request = netlink_begin(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT, 0,
-                                             AF_UNSPEC, number_of(ticket->queue));
+                                             AF_UNSPEC, queue_number(ticket->queue));
     mnl_attr_put(request, NFQA_VERDICT_HDR, sizeof head, &head);
     if (edited != NULL) {
         mnl_attr_put(request, NFQA_PAYLOAD, edited->size, edited->bytes);
@@ -242,7 +242,7 @@ struct reader {
     void (*take)(struct queued *queued);
 };
 
-static void take_message(const struct nlmsghdr *message, void *arg) {
+static void on_queue_message(const struct nlmsghdr *message, void *arg) {
     const struct nfgenmsg *kind = mnl_nlmsg_get_payload(message);
     const struct nlattr *bytes = netlink_find(message, NFQA_PAYLOAD);
     struct queued queued = {
@@ -263,7 +263,7 @@ void packet_queue_read(void (*take)(struct queued *queued)) {
     enum { MOST = 256 };
     static union netlink_datagram room;
     struct reader reader = {take};
-    for (int i = 0; i < MOST && netlink_read(line, &room, take_message, &reader); i++) {
+    for (int i = 0; i < MOST && netlink_read(line, &room, on_queue_message, &reader); i++) {
     }
 }
 

@@ -95,12 +95,12 @@ static char chunk[128 * 1024];
 static struct slotshare_explanation why;
 static const char no_slot[] = "no slot is free, try again later";
 
-static void enter(struct relayed *relayed, enum stage stage) {
+static void set_stage(struct relayed *relayed, enum stage stage) {
     relayed->stage = stage;
     relayed->since = clock_ms();
 }
 
-static struct slotshare_connection described(const struct relayed *relayed) {
+static struct slotshare_connection connection_names(const struct relayed *relayed) {
     return (struct slotshare_connection){relayed->binding, relayed->names.domain,
                                          relayed->names.host};
 }
@@ -131,13 +131,13 @@ static void close_server(struct relayed *relayed) {
 }
 
 /* A socket that is closed with unread data is reset, which can destroy the last reply. */
-static void end(struct relayed *relayed) {
+static void end_connection(struct relayed *relayed) {
     close_server(relayed);
     const bool lingers = !relayed->has_ended && shutdown(relayed->client.fd, SHUT_WR) == 0;
     if (!lingers) {
         close_side(&relayed->client);
     }
-    enter(relayed, lingers ? ENDING : GONE);
+    set_stage(relayed, lingers ? ENDING : GONE);
 }
 
 static void send_text(const struct side *side, const char *text) {
@@ -160,19 +160,19 @@ static void send_refusal(struct relayed *relayed, const char *code, const char *
     }
 }
 
-static void refuse(struct relayed *relayed, const char *code, const char *reason) {
+static void refuse_connection(struct relayed *relayed, const char *code, const char *reason) {
     send_refusal(relayed, code, reason);
-    end(relayed);
+    end_connection(relayed);
 }
 
-static void leave(struct relayed *relayed) {
+static void half_close_server(struct relayed *relayed) {
     (void)shutdown(relayed->server.fd, SHUT_WR);
-    enter(relayed, LEAVING);
+    set_stage(relayed, LEAVING);
 }
 
 /* End the connection to the receiver, although the program has not. If possible, the program does
  * not notice that. */
-static void interrupt(struct relayed *relayed, const char *reason) {
+static void interrupt_connection(struct relayed *relayed, const char *reason) {
     if (smtp_phase(&relayed->smtp) == SMTP_IDLE) {
         send_text(&relayed->server, "QUIT\r\n");
     }
@@ -183,7 +183,7 @@ static void interrupt(struct relayed *relayed, const char *reason) {
         send_refusal(relayed, "4.4.2",
                      reason != NULL ? reason : "others need this idle connection");
     }
-    leave(relayed);
+    half_close_server(relayed);
 }
 
 /* ---- slots ---- */
@@ -209,21 +209,21 @@ static void connect_server(struct relayed *relayed) {
     from.v4.sin_port = 0;
     const int fd = socket(relayed->to.any.sa_family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
     relayed->server.fd = fd;
-    enter(relayed, CONNECTING);
+    set_stage(relayed, CONNECTING);
     if (fd < 0 || setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) != 0 ||
         setsockopt(fd, IPPROTO_IP, IP_BIND_ADDRESS_NO_PORT, &yes, sizeof yes) != 0 ||
         setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &yes, sizeof yes) != 0 ||
         (relayed->is_local && bind(fd, &from.any, address_size(&from)) != 0) ||
         (connect(fd, &relayed->to.any, address_size(&relayed->to)) != 0 && errno != EINPROGRESS) ||
         !relays_prepare(fd) || !watch_side(relayed, &relayed->server, fd)) {
-        refuse(relayed, "4.4.1", strerror(errno));
+        refuse_connection(relayed, "4.4.1", strerror(errno));
     }
 }
 
 /* Return how many slots of this relayed connection's process no connection uses; negative: so many
  * are missing.
  * @param with_ended  also count connections that only the program has closed */
-static int64_t count_spare(const struct relayed *relayed, bool with_ended) {
+static int64_t count_unused_slots(const struct relayed *relayed, bool with_ended) {
     int64_t spare = slot_owner_count_slots(gate_segment.handle, relayed->slot_owner);
     const struct relayed *other;
     cds_list_for_each_entry(other, &relays, place) {
@@ -234,7 +234,7 @@ static int64_t count_spare(const struct relayed *relayed, bool with_ended) {
     return spare;
 }
 
-static void take_result(struct relayed *relayed, int result) {
+static void apply_acquire_result(struct relayed *relayed, int result) {
     relayed->result = result;
     relayed->has_slot = result == SLOTSHARE_OK;
     gate_segment.uses += relayed->has_slot;
@@ -242,12 +242,12 @@ static void take_result(struct relayed *relayed, int result) {
     if (relayed->has_slot) {
         connect_server(relayed);
     } else {
-        enter(relayed, PENDING);
+        set_stage(relayed, PENDING);
     }
 }
 
-static void borrow(struct relayed *relayed) {
-    if (relayed->slot_owner != 0 && count_spare(relayed, true) > 0) {
+static void borrow_program_slot(struct relayed *relayed) {
+    if (relayed->slot_owner != 0 && count_unused_slots(relayed, true) > 0) {
         close_server(relayed);
         relayed->borrows = true;
         connect_server(relayed);
@@ -256,7 +256,7 @@ static void borrow(struct relayed *relayed) {
 
 /* Fill `why`, and note whether its limits count messages or recipients. */
 static void note_limits(struct relayed *relayed) {
-    const struct slotshare_connection to = described(relayed);
+    const struct slotshare_connection to = connection_names(relayed);
     const bool is_known = slotshare_explain(gate_segment.handle, &to, &why) == SLOTSHARE_OK;
     relayed->has_message_limit = is_known && limits_count(&why, conf_is_message);
     relayed->needs_recipients = is_known && limits_count(&why, conf_is_recipients);
@@ -264,27 +264,28 @@ static void note_limits(struct relayed *relayed) {
 
 /* Acquire a slot, or wait in the queue. If possible, count the first message with it, because then
  * a message that waits for a rate limit has no connection. */
-static void acquire(struct relayed *relayed) {
-    const struct slotshare_connection to = described(relayed);
+static void acquire_or_enqueue(struct relayed *relayed) {
+    const struct slotshare_connection to = connection_names(relayed);
     note_limits(relayed);
     const bool is_alone = relayed->needs_recipients;
     if (is_alone && find_rate_beyond_timeout(&why, settings.wait_ms) != NULL) {
-        refuse(relayed, "4.3.2", no_slot);
+        refuse_connection(relayed, "4.3.2", no_slot);
         return;
     }
-    take_result(relayed, is_alone ? slotshare_acquire(gate_segment.handle, &to, &relayed->slot)
-                                  : slotshare_acquire_for(gate_segment.handle, &to, 1,
-                                                          &relayed->slot, 0, -1));
+    apply_acquire_result(
+        relayed, is_alone
+                     ? slotshare_acquire(gate_segment.handle, &to, &relayed->slot)
+                     : slotshare_acquire_for(gate_segment.handle, &to, 1, &relayed->slot, 0, -1));
     if (relayed->result == SLOTSHARE_FULL &&
         (is_alone
              ? slotshare_queue_add(gate_segment.queue, &to, relayed, -1)
              : slotshare_queue_add_for(gate_segment.queue, &to, 1, relayed, -1)) == SLOTSHARE_OK) {
         gate_segment.uses++;
-        enter(relayed, QUEUED);
+        set_stage(relayed, QUEUED);
     }
 }
 
-static void request(struct relayed *relayed) {
+static void request_slot(struct relayed *relayed) {
     relayed->result = gate_segment.result;
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         connect_server(relayed); /* there are no limits */
@@ -292,18 +293,18 @@ static void request(struct relayed *relayed) {
     if (gate_segment.result != SLOTSHARE_OK) {
         return;
     }
-    borrow(relayed);
+    borrow_program_slot(relayed);
     if (relayed->stage == PENDING &&
         (relayed->is_parked || reverse_names_choose(gate_segment.handle, relayed->binding,
                                                     &relayed->to, &relayed->names))) {
-        acquire(relayed);
+        acquire_or_enqueue(relayed);
     }
 }
 
 static void begin_to_wait(struct relayed *relayed) {
     relayed->needs_at = relayed->look_at = clock_ms();
-    enter(relayed, PENDING);
-    request(relayed);
+    set_stage(relayed, PENDING);
+    request_slot(relayed);
 }
 
 /* ---- data ---- */
@@ -326,12 +327,12 @@ static void consume(struct side *side, ssize_t used, ssize_t size) {
 }
 
 /* @return the bytes that the side has taken, or would have; 0: it has no room */
-static ssize_t pass_on(const struct side *to, ssize_t size) {
+static ssize_t forward_data(const struct side *to, ssize_t size) {
     const ssize_t sent = send(to->fd, chunk, (size_t)size, MSG_NOSIGNAL);
     return sent >= 0 ? sent : errno == EAGAIN ? 0 : size; /* reading finds that it has ended */
 }
 
-static void report(void *arg, const char *line) {
+static void report_reply(void *arg, const char *line) {
     enum { MOST = 200 }; /* because each costs time, and a reply can be endless */
     struct relayed *relayed = arg;
     if (relayed->has_slot && relayed->reports < MOST) {
@@ -342,7 +343,7 @@ static void report(void *arg, const char *line) {
 
 static void note_if_opaque(struct relayed *relayed) {
     if (relayed->smtp.is_lost && relayed->has_message_limit && relayed->has_slot) {
-        const struct slotshare_connection connection = described(relayed);
+        const struct slotshare_connection connection = connection_names(relayed);
         relayed->has_message_limit = false;
         if (slotshare_explain(gate_segment.handle, &connection, &why) == SLOTSHARE_OK) {
             status_note_uncounted(&why, false);
@@ -353,21 +354,21 @@ static void note_if_opaque(struct relayed *relayed) {
 static void read_server(struct relayed *relayed) {
     ssize_t size;
     while ((size = peek(&relayed->server)) > 0) {
-        const ssize_t used = relayed->is_mute ? size : pass_on(&relayed->client, size);
+        const ssize_t used = relayed->is_mute ? size : forward_data(&relayed->client, size);
         if (used == 0) {
             return;
         }
-        smtp_tracker_on_reply(&relayed->smtp, chunk, (size_t)used, report, relayed);
+        smtp_tracker_on_reply(&relayed->smtp, chunk, (size_t)used, report_reply, relayed);
         note_if_opaque(relayed);
         consume(&relayed->server, used, size);
     }
     if (size < 0 && relayed->stage == RESUMING) {
-        refuse(relayed, "4.4.2", "the receiver has closed a new connection");
+        refuse_connection(relayed, "4.4.2", "the receiver has closed a new connection");
     } else if (size < 0 && relayed->is_parked) {
         close_server(relayed);
-        enter(relayed, PARKED);
+        set_stage(relayed, PARKED);
     } else if (size < 0) {
-        end(relayed);
+        end_connection(relayed);
     }
 }
 
@@ -382,19 +383,19 @@ static bool count_message(struct relayed *relayed) {
     relayed->is_paused = !relayed->is_counted;
     if (result == SLOTSHARE_ERECIPIENTS) {
         explain_recipients(gate_segment.handle, reason, sizeof reason);
-        interrupt(relayed, reason);
+        interrupt_connection(relayed, reason);
     }
     return relayed->is_counted;
 }
 
 /* Can the program make this step now? */
-static bool admit(struct relayed *relayed, enum smtp_step step) {
+static bool admit_smtp_step(struct relayed *relayed, enum smtp_step step) {
     const bool is_further = step == STEP_MAIL && relayed->smtp.messages > 0;
     if (!relayed->has_slot || relayed->is_counted) {
         return true;
     }
     if (is_further && relayed->must_yield && smtp_tracker_can_reconnect(&relayed->smtp)) {
-        interrupt(relayed, NULL);
+        interrupt_connection(relayed, NULL);
         return false;
     }
     return (relayed->needs_recipients ? step != STEP_TEXT : !is_further) || count_message(relayed);
@@ -403,12 +404,13 @@ static bool admit(struct relayed *relayed, enum smtp_step step) {
 static void read_client(struct relayed *relayed) {
     ssize_t size;
     while ((size = peek(&relayed->client)) > 0) {
-        if (!admit(relayed, smtp_tracker_find_step(&relayed->smtp, chunk, (size_t)size))) {
+        if (!admit_smtp_step(relayed,
+                             smtp_tracker_find_step(&relayed->smtp, chunk, (size_t)size))) {
             return;
         }
         struct smtp_tracker after = relayed->smtp;
         const ssize_t part = (ssize_t)smtp_tracker_on_command(&after, chunk, (size_t)size);
-        const ssize_t used = pass_on(&relayed->server, part);
+        const ssize_t used = forward_data(&relayed->server, part);
         if (used == 0) {
             return;
         }
@@ -423,7 +425,7 @@ static void read_client(struct relayed *relayed) {
     }
     if (size < 0) {
         relayed->has_ended = true;
-        leave(relayed);
+        half_close_server(relayed);
     }
 }
 
@@ -438,71 +440,71 @@ static void finish_connect(struct relayed *relayed) {
         relayed->is_mute = relayed->is_parked;
         relayed->is_greeted = relayed->smtp.hello.length == 0;
         relayed->active_at = relayed->look_at = clock_ms();
-        enter(relayed, relayed->is_parked ? RESUMING : OPEN);
+        set_stage(relayed, relayed->is_parked ? RESUMING : OPEN);
     } else if (errno != EAGAIN) {
-        refuse(relayed, "4.4.1", strerror(errno));
+        refuse_connection(relayed, "4.4.1", strerror(errno));
     }
 }
 
-static void resume(struct relayed *relayed) {
+static void resume_session(struct relayed *relayed) {
     struct smtp_tracker *smtp = &relayed->smtp;
     if (smtp->awaited > 0) {
         return;
     }
     if (smtp->code / 100 != 2 || smtp->is_lost) {
         smtp->reply.text[strcspn(smtp->reply.text, "\r\n")] = '\0';
-        interrupt(relayed, smtp->reply.text);
+        interrupt_connection(relayed, smtp->reply.text);
     } else if (!relayed->is_greeted) {
         relayed->is_greeted = true;
         smtp->awaited++;
         send_text(&relayed->server, smtp->hello.text);
     } else {
         relayed->is_parked = relayed->is_mute = false;
-        enter(relayed, OPEN);
+        set_stage(relayed, OPEN);
     }
 }
 
-static void wake(struct relayed *relayed) {
+static void wake_parked_connection(struct relayed *relayed) {
     const ssize_t size = peek(&relayed->client);
     if (size >= 4 && strncasecmp(chunk, "QUIT", 4) == 0) {
         send_text(&relayed->client, "221 2.0.0 Bye\r\n");
-        end(relayed);
+        end_connection(relayed);
     } else if (size < 0) {
-        end(relayed);
+        end_connection(relayed);
     } else if (size > 0) {
         begin_to_wait(relayed);
     }
 }
 
-static void drain(struct relayed *relayed) {
+static void discard_client_data(struct relayed *relayed) {
     ssize_t size;
     while ((size = peek(&relayed->client)) > 0) {
         consume(&relayed->client, size, size);
     }
     if (size < 0) {
         relayed->has_ended = true;
-        end(relayed);
+        end_connection(relayed);
     }
 }
 
 /* Do all that is possible now. */
-static void advance(struct relayed *relayed) {
+static void advance_connection(struct relayed *relayed) {
     for (enum stage stage = GONE; stage != relayed->stage;) {
         stage = relayed->stage;
         if (stage <= CONNECTING && relayed->client.hung_up &&
             (relayed->is_parked || peek(&relayed->client) <= 0)) {
-            end(relayed); /* the program has given up */
+            end_connection(relayed); /* the program has given up */
         } else if (stage == CONNECTING) {
             finish_connect(relayed);
         } else if (stage == RESUMING || stage == OPEN || stage == LEAVING) {
             read_server(relayed);
         } else if (stage == PARKED) {
-            wake(relayed);
+            wake_parked_connection(relayed);
         } else if (stage == ENDING) {
-            drain(relayed);
+            discard_client_data(relayed);
         }
         if (stage == RESUMING && relayed->stage == RESUMING) {
-            resume(relayed);
+            resume_session(relayed);
         } else if (stage == OPEN && relayed->stage == OPEN) {
             read_client(relayed);
         }
@@ -514,7 +516,7 @@ static void handle_side(struct watcher *self, uint32_t events) {
     side->has_data = side->has_data || events != EPOLLOUT;
     side->hung_up = side->hung_up || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
     side->is_reset = side->is_reset || (events & EPOLLERR) != 0;
-    advance(side->relayed);
+    advance_connection(side->relayed);
 }
 
 static void relays_fetch(struct watcher *self, uint32_t events) {
@@ -525,8 +527,8 @@ static void relays_fetch(struct watcher *self, uint32_t events) {
         struct relayed *relayed = ready.cookie;
         relayed->slot = ready.slot;
         gate_segment.uses--;
-        take_result(relayed, ready.result);
-        advance(relayed);
+        apply_acquire_result(relayed, ready.result);
+        advance_connection(relayed);
     }
 }
 
@@ -555,7 +557,7 @@ static pid_t find_slot_owner(const struct relayed *relayed, const union address 
 }
 
 /* @return false: the firewall has not led it here */
-static bool begin(struct relayed *relayed, int fd) {
+static bool begin_connection(struct relayed *relayed, int fd) {
     const int family = relayed->from.any.sa_family;
     union address local = {0};
     socklen_t size = sizeof local, to_size = address_size(&relayed->from);
@@ -590,7 +592,7 @@ static void relays_accept(int listener, size_t most) {
             free(relayed);
             return;
         }
-        const bool is_led = begin(relayed, fd);
+        const bool is_led = begin_connection(relayed, fd);
         if (is_led && relayed_count < most) {
             relayed_count++;
             cds_list_add_tail(&relayed->place, &relays);
@@ -618,8 +620,8 @@ static int64_t *awaited_at(const struct slotshare_limit *limit) {
 }
 
 /* Fill `why`, if it is time for that. */
-static bool look(struct relayed *relayed, int64_t now) {
-    const struct slotshare_connection connection = described(relayed);
+static bool refresh_limits(struct relayed *relayed, int64_t now) {
+    const struct slotshare_connection connection = connection_names(relayed);
     if (now < relayed->look_at) {
         return false;
     }
@@ -631,15 +633,15 @@ static void sweep_waiting(struct relayed *relayed, int64_t now) {
     int64_t left_ms = relayed->needs_at + settings.wait_ms - now;
     if (relayed->stage == QUEUED && gate_segment.result != SLOTSHARE_OK) {
         close_server(relayed);
-        enter(relayed, PENDING);
+        set_stage(relayed, PENDING);
     }
     if (relayed->stage == PENDING) {
-        request(relayed);
+        request_slot(relayed);
     } else if (relayed->slot_owner != last_asker) {
-        borrow(relayed);
+        borrow_program_slot(relayed);
         last_asker = relayed->stage == QUEUED ? relayed->slot_owner : 0;
     }
-    if (relayed->stage == QUEUED && left_ms > 0 && look(relayed, now)) {
+    if (relayed->stage == QUEUED && left_ms > 0 && refresh_limits(relayed, now)) {
         left_ms = find_rate_beyond_timeout(&why, left_ms) != NULL ? 0 : left_ms;
         for (uint32_t i = 0; i < why.count; i++) {
             if (!why.counter[i].would_admit) {
@@ -649,10 +651,11 @@ static void sweep_waiting(struct relayed *relayed, int64_t now) {
         }
     }
     if (relayed->stage <= QUEUED && left_ms <= 0) {
-        refuse(relayed, "4.3.2",
-               relayed->result >= SLOTSHARE_OK          ? no_slot
-               : relayed->result == gate_segment.result ? gate_segment.reason
-                                                        : slotshare_strerror(relayed->result));
+        refuse_connection(relayed, "4.3.2",
+                          relayed->result >= SLOTSHARE_OK ? no_slot
+                          : relayed->result == gate_segment.result
+                              ? gate_segment.reason
+                              : slotshare_strerror(relayed->result));
     }
 }
 
@@ -691,7 +694,7 @@ static int64_t time_left(struct relayed *relayed, int64_t now, bool *is_excess) 
         now >= relayed->look_at) {
         relayed->look_at = now + LOOK_MS;
         /* Twice, because the gate may not know yet that another connection has ended. */
-        relayed->doubts = count_spare(relayed, false) < 0 ? relayed->doubts + 1 : 0;
+        relayed->doubts = count_unused_slots(relayed, false) < 0 ? relayed->doubts + 1 : 0;
         if (relayed->doubts > 1) {
             return 0;
         }
@@ -707,20 +710,21 @@ static void sweep_open(struct relayed *relayed, int64_t now, bool must_end) {
     const bool idle = is_idle(relayed, now);
     const bool has_had_turn =
         now - relayed->since >= TURN_MS && !relayed->smtp.is_unique && !relayed->smtp.is_lost;
-    if (relayed->has_slot && (idle || has_had_turn) && look(relayed, now)) {
+    if (relayed->has_slot && (idle || has_had_turn) && refresh_limits(relayed, now)) {
         relayed->must_yield = is_awaited(relayed, now);
         must_end = must_end || relayed->must_yield;
     }
     relayed->must_yield = relayed->must_yield || must_end;
     if (relayed->is_paused && now - relayed->needs_at >= settings.wait_ms) {
-        interrupt(relayed, "a limit for messages or recipients has no room, try again later");
+        interrupt_connection(relayed,
+                             "a limit for messages or recipients has no room, try again later");
     } else if (must_end && idle) {
-        interrupt(relayed, NULL);
+        interrupt_connection(relayed, NULL);
     }
 }
 
 /* Return how long a relayed connection can stay in its stage, in ms. */
-static int64_t patience(const struct relayed *relayed) {
+static int64_t stage_timeout_ms(const struct relayed *relayed) {
     const bool awaits_reply =
         !relayed->is_mute && !relayed->smtp.is_lost && relayed->smtp.awaited > 0;
     return relayed->stage == CONNECTING || relayed->stage == RESUMING ? CONNECT_MS
@@ -729,31 +733,32 @@ static int64_t patience(const struct relayed *relayed) {
                                                                       : CLOSE_MS;
 }
 
-static void sweep(struct relayed *relayed, int64_t now, bool ends) {
+static void sweep_connection(struct relayed *relayed, int64_t now, bool ends) {
     bool is_excess = false;
     if (relayed->stage <= QUEUED) {
         sweep_waiting(relayed, now);
     } else if (time_left(relayed, now, &is_excess) <= 0) {
-        refuse(relayed, "4.4.2", "the slot of this connection has ended, try again later");
+        refuse_connection(relayed, "4.4.2",
+                          "the slot of this connection has ended, try again later");
     } else if (relayed->stage == OPEN && relayed->client.is_reset) {
         relayed->has_ended = true;
         (void)setsockopt(relayed->server.fd, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0},
                          sizeof(struct linger));
-        end(relayed);
+        end_connection(relayed);
     } else if (relayed->stage == OPEN) {
         sweep_open(relayed, now, ends || is_excess);
-    } else if (relayed->stage == GONE || now - relayed->since < patience(relayed)) {
+    } else if (relayed->stage == GONE || now - relayed->since < stage_timeout_ms(relayed)) {
         return;
     } else if (relayed->stage == CONNECTING || relayed->stage == RESUMING) {
-        refuse(relayed, "4.4.1", strerror(ETIMEDOUT));
+        refuse_connection(relayed, "4.4.1", strerror(ETIMEDOUT));
     } else if (relayed->stage == LEAVING && relayed->is_parked) {
         close_server(relayed);
-        enter(relayed, PARKED);
+        set_stage(relayed, PARKED);
     } else {
         relayed->has_ended = relayed->has_ended || relayed->stage == ENDING;
-        end(relayed);
+        end_connection(relayed);
     }
-    advance(relayed);
+    advance_connection(relayed);
 }
 
 /* ends: the gate is going to end. @return the number of relayed connections that have a slot, or
@@ -764,7 +769,7 @@ static size_t relays_sweep(bool ends) {
     size_t busy = 0;
     last_asker = 0;
     cds_list_for_each_entry_safe(relayed, next, &relays, place) {
-        sweep(relayed, now, ends);
+        sweep_connection(relayed, now, ends);
         busy += relayed->stage <= LEAVING;
         if (relayed->stage == GONE) {
             cds_list_del(&relayed->place);
@@ -781,11 +786,11 @@ static void relays_end(void) {
     struct relayed *relayed;
     cds_list_for_each_entry(relayed, &relays, place) {
         if (relayed->stage == RESUMING || relayed->stage == OPEN) {
-            interrupt(relayed, reason);
+            interrupt_connection(relayed, reason);
         } else if (relayed->stage == LEAVING) {
             relayed->is_parked = false;
         } else if (relayed->stage < ENDING) {
-            refuse(relayed, "4.3.2", reason);
+            refuse_connection(relayed, "4.3.2", reason);
         }
     }
 }
@@ -829,16 +834,16 @@ static bool listen_to(struct listener *listener, int family) {
 }
 
 /* Each relayed connection needs two descriptors. */
-static void allow_relays(void) {
+static void raise_connection_limit(void) {
     enum { OTHERS = 64, MOST = 65536 };
     const uint64_t files = service_raise_fd_limit();
     relays_most = files > OTHERS ? (files - OTHERS) / 2 : 0;
     relays_most = relays_most < MOST ? relays_most : MOST;
 }
 
-static bool start(void) {
+static bool start_relay(void) {
     static struct listener v4, v6;
-    allow_relays();
+    raise_connection_limit();
     return listen_to(&v4, AF_INET) && listen_to(&v6, AF_INET6);
 }
 
@@ -847,21 +852,21 @@ static void sweep_all(void) {
 }
 
 /* Handle events until no connection is busy, for at most this time. */
-static void finish(int64_t for_ms) {
+static void finish_busy_connections(int64_t for_ms) {
     for (const int64_t end = clock_ms() + for_ms; relays_sweep(true) > 0 && clock_ms() < end;) {
         gate_handle_events(SWEEP_MS);
     }
 }
 
-static void stop(bool is_off) {
+static void stop_relay(bool is_off) {
     enum { FINISH_MS = 10000 };
     (void)is_off;
     firewall_hold();
-    finish(FINISH_MS);
+    finish_busy_connections(FINISH_MS);
     relays_end();
-    finish(CLOSE_MS + SWEEP_MS);
+    finish_busy_connections(CLOSE_MS + SWEEP_MS);
     supervisor_close(&gate_segment);
 }
 
 const struct mode relay_mode = {
-    .start = start, .fetch = relays_fetch, .sweep = sweep_all, .stop = stop};
+    .start = start_relay, .fetch = relays_fetch, .sweep = sweep_all, .stop = stop_relay};

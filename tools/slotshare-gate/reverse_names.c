@@ -70,7 +70,7 @@ static void look_up_domain(const char *domain) {
 }
 
 /* count: names so far. Long lists are spread over time. */
-static void look_up(const char *name, bool is_host, size_t *count) {
+static void look_up_name(const char *name, bool is_host, size_t *count) {
     enum { AT_ONCE = 500, PAUSE_MS = 50 };
     if (name[0] != '\0' && name[0] != '*') {
         (void)poll(NULL, 0, ++*count > AT_ONCE ? PAUSE_MS : 0);
@@ -89,12 +89,12 @@ static void *look_up_all(void *arg) {
     }
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
         const struct slotshare_connection names = conf_limit_names(&conf->limit[i]);
-        look_up(names.host, true, &count);
-        look_up(names.domain, false, &count);
+        look_up_name(names.host, true, &count);
+        look_up_name(names.domain, false, &count);
     }
     for (size_t i = 0; conf != NULL && i < conf->selectors; i++) {
         if ((conf->selector[i].part & CONF_PART_RECEIVER) != 0) {
-            look_up(conf->selector[i].name, conf->selector[i].part == CONF_PART_HOST, &count);
+            look_up_name(conf->selector[i].name, conf->selector[i].part == CONF_PART_HOST, &count);
         }
     }
     conf_errors_free(&errors);
@@ -173,7 +173,7 @@ bool reverse_names_start(void) {
 
 /* Rate names by the limits that are written for them. If these are equal, an MX host is more likely
  * than another name of its address. */
-static int rate(slotshare *handle, const char *binding, const struct names *names) {
+static int score_names(slotshare *handle, const char *binding, const struct names *names) {
     static struct slotshare_explanation why;
     const struct slotshare_connection connection = {binding, names->domain, names->host};
     int points = strcmp(names->domain, names->host) != 0;
@@ -204,7 +204,7 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
     size_t best = 0;
     int most = -1;
     for (size_t i = 0; i <= count; i++) {
-        const int points = rate(handle, binding, &all[i]);
+        const int points = score_names(handle, binding, &all[i]);
         best = points > most ? i : best;
         most = points > most ? points : most;
     }

@@ -30,7 +30,7 @@ struct question {
 };
 
 /* Only root can have a child of another user. This saves looking into a busy mail server. */
-static bool can_have(uid_t user, const struct question *question) {
+static bool may_own_socket(uid_t user, const struct question *question) {
     return user == 0 || user == question->user;
 }
 
@@ -83,7 +83,7 @@ static size_t list_clients(const struct question *question, pid_t *all, size_t r
         struct ucred peer;
         socklen_t size = sizeof peer;
         if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
-            can_have(peer.uid, question) && is_new(all, count, peer.pid)) {
+            may_own_socket(peer.uid, question) && is_new(all, count, peer.pid)) {
             all[count++] = peer.pid;
         }
         (void)close(copy);
@@ -210,7 +210,7 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
         strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
     (void)snprintf(path, sizeof path, "/proc/%d", (int)owner->pid);
     if (search->question.inode == 0 || stat(path, &process) != 0 ||
-        (!search->question.serves && !can_have(process.st_uid, &search->question))) {
+        (!search->question.serves && !may_own_socket(process.st_uid, &search->question))) {
         return 0;
     }
     search->question.pid = owner->pid;

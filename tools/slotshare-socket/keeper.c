@@ -26,7 +26,7 @@ enum {
 #define STORED_NAME "slots"
 
 /* Replace the descriptor that systemd stores. -1: by none. Does nothing without systemd. */
-static void store(int keep) {
+static void store_in_systemd(int keep) {
     notify_manager("FDSTOREREMOVE=1\nFDNAME=" STORED_NAME, -1);
     if (keep >= 0) {
         notify_manager("FDSTORE=1\nFDPOLL=0\nFDNAME=" STORED_NAME, keep);
@@ -34,7 +34,7 @@ static void store(int keep) {
 }
 
 /* Has systemd passed the descriptor of a service that was killed? */
-static bool is_heir(void) {
+static bool has_inherited_descriptor(void) {
     const char *pid = getenv("LISTEN_PID"), *names = getenv("LISTEN_FDNAMES");
     const bool heir = pid != NULL && strtol(pid, NULL, 10) == getpid() && names != NULL &&
                       strcmp(names, STORED_NAME) == 0;
@@ -120,7 +120,7 @@ struct holdings *keeper_open(struct service *service) {
     struct holdings *holdings =
         mmap(NULL, sizeof *holdings, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies */
-    if (holdings == MAP_FAILED || !is_heir()) {
+    if (holdings == MAP_FAILED || !has_inherited_descriptor()) {
         return holdings != MAP_FAILED ? holdings : NULL;
     }
     /* Nothing is known about its clients. So wait for the mail connections of all users. */
@@ -136,7 +136,7 @@ struct holdings *keeper_open(struct service *service) {
     free(candidates.row);
     if (child > 0) {
         (void)close(FIRST_PASSED);
-        store(-1);
+        store_in_systemd(-1);
     }
     return child > 0 ? holdings : NULL;
 }
@@ -169,7 +169,7 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
                     keep < 0 ? slotshare_strerror(keep) : strerror(errno));
         service->keeper_at += INT64_C(60) * CHECK_MS;
     }
-    store(keep);
+    store_in_systemd(keep);
     (void)close(keep);
     (void)close(line[0]);
     service->keeper = line[1];
@@ -183,7 +183,7 @@ bool keeper_leave(struct service *service, bool keep) {
         (void)send(service->keeper, &stopped, 1, MSG_NOSIGNAL);
         (void)poll(&(struct pollfd){.fd = service->keeper}, 1, kept ? 0 : END_MS);
         (void)close(service->keeper);
-        store(-1);
+        store_in_systemd(-1);
     }
     service->keeper = -1;
     service->keeper_at = 0;

@@ -44,7 +44,7 @@ static double now(void) {
 /* ---- names ---- */
 
 /* Return the link to this name; it leads to NULL if there is none. */
-static struct limited **find(struct service *service, const char *name) {
+static struct limited **find_name(struct service *service, const char *name) {
     struct limited **link = &service->limited[XXH3_64bits(name, strlen(name)) % NAME_HASHES];
     while (*link != NULL && strcmp((*link)->name, name) != 0) {
         link = &(*link)->next;
@@ -53,8 +53,8 @@ static struct limited **find(struct service *service, const char *name) {
 }
 
 /* @return NULL: out of memory, too many names, or the name is too long. */
-static struct limited *find_or_add(struct service *service, const char *name) {
-    struct limited **link = find(service, name);
+static struct limited *find_or_add_name(struct service *service, const char *name) {
+    struct limited **link = find_name(service, name);
     const size_t length = strlen(name);
     if (*link == NULL && service->limited_count < NAMES_MAX && length <= NAME_LENGTH_MAX &&
         (*link = calloc(1, sizeof **link + length + 1)) != NULL) {
@@ -67,7 +67,7 @@ static struct limited *find_or_add(struct service *service, const char *name) {
 /* Log why mail waits, because KumoMTA does not. Each name is logged once a minute at most. */
 static void log_reason(struct service *service, const char *name, const char *reason) {
     enum { QUIET_MS = 60000 };
-    struct limited *limited = find_or_add(service, name);
+    struct limited *limited = find_or_add_name(service, name);
     if (limited != NULL && service_clock() >= limited->quiet_until) {
         limited->quiet_until = service_clock() + QUIET_MS;
         service_log("mail of KumoMTA waits for \"%.300s\": %s", name, reason);
@@ -85,8 +85,8 @@ static struct limited *find_site(struct service *service, const char *site, bool
     char name[NAME_LENGTH_MAX + 1];
     (void)snprintf(name, sizeof name, "\nsite %s", site != NULL ? site : "");
     return site == NULL || site[0] == '\0' ? NULL
-           : add                           ? find_or_add(service, name)
-                                           : *find(service, name);
+           : add                           ? find_or_add_name(service, name)
+                                           : *find_name(service, name);
 }
 
 static void forget_domain(struct site_domain **link) {
@@ -157,7 +157,7 @@ static struct limited *find_queue(struct service *service, const char *binding, 
     char name[NAME_LENGTH_MAX + 1];
     (void)snprintf(name, sizeof name, "\nqueue %s %s", binding != NULL ? binding : "",
                    site != NULL ? site : "");
-    return add ? find_or_add(service, name) : *find(service, name);
+    return add ? find_or_add_name(service, name) : *find_name(service, name);
 }
 
 /* Return how many connections a queue can have now. */
@@ -167,7 +167,7 @@ static double count_allowed(const struct limited *queue) {
                        : INFINITY;
 }
 
-static void slow_down(struct limited *queue) {
+static void limit_queue_leases(struct limited *queue) {
     if (queue != NULL) {
         queue->most = fmax(count_allowed(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
@@ -176,12 +176,13 @@ static void slow_down(struct limited *queue) {
 }
 
 /* Must a further lease of this name wait? */
-static bool is_slowed(struct service *service, const char *text, const struct lease_name *name) {
+static bool queue_is_limited(struct service *service, const char *text,
+                             const struct lease_name *name) {
     struct limited *queue = find_queue(service, name->to.binding, name->site, false);
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;
     }
-    const struct limited *limited = *find(service, text);
+    const struct limited *limited = *find_name(service, text);
     double open = 0;
     for (const struct lease *at = limited != NULL ? limited->leases : NULL; at != NULL;
          at = at->next) {
@@ -236,13 +237,13 @@ static enum name_kind read_name(struct lease_name *out, char *text, const char *
     return kumomta_read_name(out, text);
 }
 
-static int take_site(struct service *service, const char *text, int wanted,
-                     struct site_slots *slots) {
+static int acquire_for_site(struct service *service, const char *text, int wanted,
+                            struct site_slots *slots) {
     char line[NAME_LENGTH_MAX + 1];
     struct lease_name name;
     int result = SLOTSHARE_EGONE;
     (void)read_name(&name, line, text);
-    if (is_slowed(service, text, &name)) {
+    if (queue_is_limited(service, text, &name)) {
         return SLOTSHARE_FULL;
     }
     struct limited *site = find_site(service, name.site, false);
@@ -272,7 +273,8 @@ static bool lacks_domain(struct service *service, const char *text,
 }
 
 /* Describe why there is no slot, or no room for a message. The text can be in *why. */
-static const char *explain(struct service *service, int result, struct slotshare_explanation *why) {
+static const char *explain_refusal(struct service *service, int result,
+                                   struct slotshare_explanation *why) {
     if (result == SLOTSHARE_FULL && service->segment.handle != NULL &&
         slotshare_refused(service->segment.handle, why) == SLOTSHARE_OK && !why->would_admit) {
         return why->reason;
@@ -284,7 +286,7 @@ static const char *explain(struct service *service, int result, struct slotshare
 /* Give a lease with these slots; KumoMTA's own limits have none. */
 static void give_lease(struct service *service, struct client *client, const char *name,
                        const char *id, int64_t lasts, struct site_slots *slots) {
-    struct limited *limited = find_or_add(service, name);
+    struct limited *limited = find_or_add_name(service, name);
     struct lease *lease =
         limited != NULL ? lease_add(service, &limited->leases, client, true) : NULL;
     if (lease == NULL) {
@@ -361,8 +363,8 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
     free(pending_lease);
 }
 
-static int take_pending_lease(struct service *service, struct pending_lease *pending_lease,
-                              int wanted) {
+static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
+                                     int wanted) {
     if (service->end_at != 0) {
         return SLOTSHARE_FULL;
     }
@@ -371,7 +373,8 @@ static int take_pending_lease(struct service *service, struct pending_lease *pen
         return SLOTSHARE_OK;
     }
     pending_lease->slots.count = 0;
-    const int result = take_site(service, pending_lease->name, wanted, &pending_lease->slots);
+    const int result =
+        acquire_for_site(service, pending_lease->name, wanted, &pending_lease->slots);
     pending_lease->segment = service->segment.generation;
     return result;
 }
@@ -402,7 +405,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
         append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
     } else {
         struct slotshare_explanation why;
-        client_append(client, "-ERR slotshare: %s\r\n", explain(service, result, &why));
+        client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
     }
     if (late) {
         client_watch(service, client);
@@ -412,7 +415,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
 /* Return how many leases have this name, but at most MOST. */
 static int count_leases(struct service *service, const char *name) {
     enum { MOST = 32 };
-    const struct limited *limited = *find(service, name);
+    const struct limited *limited = *find_name(service, name);
     const struct lease *lease = limited != NULL ? limited->leases : NULL;
     int count = 0;
     for (; lease != NULL && count < MOST; lease = lease->next) {
@@ -425,14 +428,14 @@ static int count_leases(struct service *service, const char *name) {
  * asked for, so ask the cluster for as many as it has.
  * @return false: it is over */
 static bool try_pending_lease(struct service *service, struct pending_lease *pending_lease) {
-    const int result =
-        take_pending_lease(service, pending_lease, 1 + count_leases(service, pending_lease->name));
+    const int result = acquire_for_pending_lease(service, pending_lease,
+                                                 1 + count_leases(service, pending_lease->name));
     const int64_t now = service_clock();
     if (pending_lease->client != NULL &&
         (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
         struct slotshare_explanation why;
         if (result != SLOTSHARE_OK && service->end_at == 0) {
-            log_reason(service, pending_lease->name, explain(service, result, &why));
+            log_reason(service, pending_lease->name, explain_refusal(service, result, &why));
         }
         answer_pending_lease(service, pending_lease, result);
         pending_lease->until = now + (result == SLOTSHARE_FULL ? AGAIN_MS : 0);
@@ -524,7 +527,7 @@ static void acquire_slots(struct service *service, struct client *client, const 
 
 /* Answer EVALSHA SCRIPT 1 NAME NOW EXPIRES LIMIT ID: give a lease if there are fewer than LIMIT.
  * The script differs between versions of KumoMTA, but its arguments do not. */
-static void acquire(struct service *service, struct client *client, char **word) {
+static void answer_acquire(struct service *service, struct client *client, char **word) {
     const char *name = word[3], *id = word[7];
     double start = 0, expires = 0, limit = 0;
     if (strcmp(word[2], "1") != 0 || strlen(id) != sizeof((struct lease *)0)->id - 1 ||
@@ -537,7 +540,7 @@ static void acquire(struct service *service, struct client *client, char **word)
     char line[NAME_LENGTH_MAX + 1];
     const int64_t lasts = (int64_t)((expires - start) * 1000);
     const enum name_kind kind = read_name(&parts, line, name);
-    struct limited *limited = *find(service, name);
+    struct limited *limited = *find_name(service, name);
     if (kind == NAME_INVALID) {
         static const char advice[] = "write the name as: slotshare binding=B domain=D host=SITE";
         log_reason(service, name, advice);
@@ -555,7 +558,7 @@ static void acquire(struct service *service, struct client *client, char **word)
 
 /* Find the lease if its slots are still valid. NULL: there is none. */
 static struct lease *find_lease(struct service *service, const char *name, const char *id) {
-    struct limited *limited = *find(service, name);
+    struct limited *limited = *find_name(service, name);
     if (limited == NULL || id[0] == '\0') {
         return NULL;
     }
@@ -594,14 +597,14 @@ static bool is_in_excess(const struct service *service, struct limited *limited,
 
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
  * before each message. If it cannot, it ends the connection. */
-static void extend(struct service *service, struct client *client, char **word) {
+static void answer_extend(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[5]);
     double expires = 0;
     if (!number_read(word[4], 0, 1e12, &expires)) {
         append_error(client, "not a time");
         return;
     }
-    struct limited *limited = *find(service, word[1]);
+    struct limited *limited = *find_name(service, word[1]);
     if (lease != NULL) {
         for (struct lease *other = limited->leases; other != NULL; other = other->next) {
             if (other->over) {
@@ -620,12 +623,12 @@ static void extend(struct service *service, struct client *client, char **word) 
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
  * or before it sends QUIT. So look at the connections before the answer. */
-static void release(struct service *service, struct client *client, char **word) {
+static void answer_release(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[2]);
     if (lease != NULL) {
         lease_end(lease);
         service->outgoing_table.at = 0; /* read them again, even in the same millisecond */
-        (void)lease_sweep(service, &(*find(service, word[1]))->leases);
+        (void)lease_sweep(service, &(*find_name(service, word[1]))->leases);
     }
     append_number(client, lease != NULL);
 }
@@ -671,7 +674,7 @@ static bool count_messages(struct service *service, struct client *client, const
         append_error(client, "at most 1000 messages can be counted in one request");
         return true;
     }
-    struct limited *limited = *find(service, name);
+    struct limited *limited = *find_name(service, name);
     const struct lease *lease = limited != NULL ? limited->leases : NULL;
     while (lease != NULL && lease->segment != service->segment.generation) {
         lease = lease->next;
@@ -691,7 +694,7 @@ static bool count_messages(struct service *service, struct client *client, const
         return true;
     }
     service_handle_error(service, result);
-    const char *reason = lease != NULL ? explain(service, result, &why)
+    const char *reason = lease != NULL ? explain_refusal(service, result, &why)
                                        : "no slot has this name: unless this service has just "
                                          "started, use it in additional_connection_limits, too";
     log_reason(service, name, reason);
@@ -708,7 +711,7 @@ static bool count_messages(struct service *service, struct client *client, const
 /* Answer CL.THROTTLE NAME BURST COUNT SECONDS QUANTITY: allow COUNT in SECONDS, and BURST + 1 at
  * once. This is the generic cell rate limit algorithm: each unit delays the time when the whole
  * burst is available again. */
-static void throttle(struct service *service, struct client *client, char **word) {
+static void answer_cl_throttle(struct service *service, struct client *client, char **word) {
     double burst = 0, count = 0, seconds = 0, quantity = 0;
     if (!number_read(word[2], 0, 1e9, &burst) || !number_read(word[3], 1, 1e9, &count) ||
         !number_read(word[4], 1, 1e9, &seconds) || !number_read(word[5], 0, 1e9, &quantity)) {
@@ -723,7 +726,7 @@ static void throttle(struct service *service, struct client *client, char **word
         append_error(client, "not a rate: too slow");
         return;
     }
-    struct limited *limited = find_or_add(service, word[1]);
+    struct limited *limited = find_or_add_name(service, word[1]);
     if (limited == NULL) {
         append_error(client, "too many names, or out of memory");
         return;
@@ -749,7 +752,7 @@ static void add_domain(struct service *service, struct client *client, char **wo
 
 /* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
  * limit is only observed. */
-static bool is_lowered(struct service *service, const struct slotshare_connection *to) {
+static bool is_throttled(struct service *service, const struct slotshare_connection *to) {
     struct slotshare_explanation why;
     const bool known = slotshare_explain(service->segment.handle, to, &why) == SLOTSHARE_OK;
     for (uint32_t i = 0; known && i < why.count; i++) {
@@ -763,7 +766,7 @@ static bool is_lowered(struct service *service, const struct slotshare_connectio
 
 /* Answer REPORT SITE QUEUE PEER RESPONSE, which are fields of a log record, with the number of
  * receivers' replies in it. The record names no peer if all hosts have refused the connection. */
-static void report(struct service *service, struct client *client, char **word) {
+static void answer_report(struct service *service, struct client *client, char **word) {
     struct slotshare_connection to;
     char host[HOST_BYTES], reply[REASON_BYTES];
     const char *rest = word[4];
@@ -783,8 +786,8 @@ static void report(struct service *service, struct client *client, char **word) 
             refused = refused || meaning == SLOTSHARE_REPLY_TOO_MANY ||
                       (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
         }
-        if (refused && is_lowered(service, &to)) {
-            slow_down(find_queue(service, queue.binding, queue.host, true));
+        if (refused && is_throttled(service, &to)) {
+            limit_queue_leases(find_queue(service, queue.binding, queue.host, true));
         }
     }
     append_number(client, count);
@@ -792,7 +795,7 @@ static void report(struct service *service, struct client *client, char **word) 
 
 /* Answer HELLO [2|3 [AUTH USER PASSWORD] [SETNAME NAME]]. The other answers are the same in both
  * versions of the protocol. */
-static void greet(struct service *service, struct client *client, char **word) {
+static void answer_hello(struct service *service, struct client *client, char **word) {
     const char *version = word[1] != NULL ? word[1] : "2";
     (void)service;
     if (strcmp(version, "2") != 0 && strcmp(version, "3") != 0) {
@@ -808,7 +811,7 @@ static void greet(struct service *service, struct client *client, char **word) {
 }
 
 /* Answer COMMAND INFO CL.THROTTLE. Without an answer KumoMTA would send a script for it. */
-static void describe(struct service *service, struct client *client, char **word) {
+static void answer_command_info(struct service *service, struct client *client, char **word) {
     (void)service;
     client_append(client, strcasecmp(word[2], "CL.THROTTLE") == 0
                               ? "*1\r\n*1\r\n$11\r\ncl.throttle\r\n"
@@ -822,12 +825,18 @@ static const struct {
     size_t least, most; /* words */
     void (*answer)(struct service *, struct client *, char **word);
     const char *text; /* instead of `answer` */
-} requests[] = {{"EVALSHA", 8, 8, acquire, NULL},   {"ZADD", 6, 6, extend, NULL},
-                {"ZREM", 3, 3, release, NULL},      {"CL.THROTTLE", 6, 6, throttle, NULL},
-                {"COMMAND", 3, 3, describe, NULL},  {"HELLO", 1, 7, greet, NULL},
-                {"PING", 1, 1, NULL, "+PONG\r\n"},  {"AUTH", 2, 3, NULL, "+OK\r\n"},
-                {"SELECT", 2, 2, NULL, "+OK\r\n"},  {"CLIENT", 2, 4, NULL, "+OK\r\n"},
-                {"DOMAIN", 3, 3, add_domain, NULL}, {"REPORT", 5, 5, report, NULL}};
+} requests[] = {{"EVALSHA", 8, 8, answer_acquire, NULL},
+                {"ZADD", 6, 6, answer_extend, NULL},
+                {"ZREM", 3, 3, answer_release, NULL},
+                {"CL.THROTTLE", 6, 6, answer_cl_throttle, NULL},
+                {"COMMAND", 3, 3, answer_command_info, NULL},
+                {"HELLO", 1, 7, answer_hello, NULL},
+                {"PING", 1, 1, NULL, "+PONG\r\n"},
+                {"AUTH", 2, 3, NULL, "+OK\r\n"},
+                {"SELECT", 2, 2, NULL, "+OK\r\n"},
+                {"CLIENT", 2, 4, NULL, "+OK\r\n"},
+                {"DOMAIN", 3, 3, add_domain, NULL},
+                {"REPORT", 5, 5, answer_report, NULL}};
 
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {
     char *words[WORDS_MAX + 1] = {0}; /* ends with NULL */

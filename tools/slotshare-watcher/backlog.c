@@ -112,7 +112,7 @@ static struct destination *find_destination(const char *service, const char *dom
     return found != NULL ? *found : NULL;
 }
 
-static void add(const char *queue_id, struct parked entry) {
+static void add_entry(const char *queue_id, struct parked entry) {
     enum { ENTRIES_MAX = 1000000 };
     if (entry_count == entry_room && entry_room < ENTRIES_MAX) {
         struct parked *more = reallocarray(entries, 2 * entry_room + 64, sizeof *entries);
@@ -191,11 +191,11 @@ void backlog_add(const char *queue_id, const struct route *route, unsigned recip
     put(&refused, queue_id,
         json_pack("{ss ss ss si sI}", "service", route->service, "domain", route->domain, "host",
                   route->host, "recipients", (int)recipients, "at", (json_int_t)now));
-    add(queue_id, (struct parked){.destination = destination,
-                                  .arrival = time(NULL),
-                                  .noted_at = now,
-                                  .due_at = now + DEFER_MS,
-                                  .recipients = recipients});
+    add_entry(queue_id, (struct parked){.destination = destination,
+                                        .arrival = time(NULL),
+                                        .noted_at = now,
+                                        .due_at = now + DEFER_MS,
+                                        .recipients = recipients});
 }
 
 /* ---- listing the queue ---- */
@@ -234,7 +234,7 @@ static void add_listed(const struct deferral *deferral) {
     }
     const int64_t most = settings->recipient_limit; /* in one delivery */
     entry.recipients = (unsigned)(recipients < most ? recipients : most);
-    add(deferral->queue_id, entry);
+    add_entry(deferral->queue_id, entry);
 }
 
 static int by_arrival(const void *one, const void *other) {
@@ -259,7 +259,7 @@ static void free_unused_destinations(void) {
     }
 }
 
-static bool is_void(const struct parked *entry) {
+static bool is_stale(const struct parked *entry) {
     return entry->destination == NULL ||
            json_integer_value(json_object_get(
                tried, delivery_key(entry->queue_id, entry->destination->route.domain).text)) >
@@ -272,7 +272,7 @@ static void end_scan(bool succeeded, int64_t active) {
     size_t kept = 0;
     for (size_t i = 0; i < entry_count; i++) {
         const struct parked *entry = &entries[i];
-        if (!is_void(entry) &&
+        if (!is_stale(entry) &&
             (!succeeded || entry->noted_at >= (entry->is_listed ? scan_began_at : oldest))) {
             entry->destination->is_used = true;
             entries[kept++] = *entry;
@@ -381,7 +381,7 @@ static struct ahead find_ahead(const struct bound *bound) {
 /* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
  * one goes ahead shortly before it does, because only a waiting delivery requests a larger share.
  */
-static bool admits(const struct bound *bound, unsigned recipients, struct ahead ahead) {
+static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
     enum { PER_SLOT = 3, PRESSED_MS = 500 };
     /* A waiting retry can keep a full active queue from moving. */
     const int64_t lead_ms = settings->wait_ms / 2;
@@ -440,7 +440,8 @@ static bool may_retry(struct parked *entry) {
     for (unsigned i = 0; i < route->bounds; i++) {
         const struct bound *bound = &route->bound[i];
         const struct ahead ahead = find_ahead(bound);
-        if (!admits(bound, entry->recipients, ahead) || !is_fair(bound, ahead, processes)) {
+        if (!route_admits_retry(bound, entry->recipients, ahead) ||
+            !is_fair(bound, ahead, processes)) {
             note_full(bound->line);
             destination->look_at =
                 now + (ahead.count == 0 ? FULL_PAUSE_MS + destination_count : FEED_EVERY_MS);
@@ -494,7 +495,7 @@ static void start_retry(struct parked *entry, pid_t *command) {
     backlog_expect(); /* if Postfix still had it in delivery, only a listing finds it again */
 }
 
-static void feed(void) {
+static void retry_admitted_mail(void) {
     size_t snapshots = 0;
     pid_t *command = find_free_command();
     full_count = 0;
@@ -512,8 +513,8 @@ static void feed(void) {
         }
         if (is_behind(&destination->route) && now - destination->route.read_at < SCAN_MAX_MS) {
             destination->look_at = now + 1;
-        } else if (is_void(entry) || find_retry(entry->queue_id, destination->route.service,
-                                                destination->route.domain) != NULL) {
+        } else if (is_stale(entry) || find_retry(entry->queue_id, destination->route.service,
+                                                 destination->route.domain) != NULL) {
             entry->destination = NULL;
         } else if (snapshots++, may_retry(entry)) {
             start_retry(entry, command);
@@ -533,7 +534,7 @@ bool backlog_tick(void) {
                 retries[i] = retries[--retry_count];
             }
         }
-        feed();
+        retry_admitted_mail();
         scan_if_due();
         next = now + FEED_EVERY_MS + (int64_t)(entry_count / 2000);
     }

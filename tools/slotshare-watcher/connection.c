@@ -32,7 +32,7 @@ void connection_forget(struct connection *connection) {
     free(connection);
 }
 
-static void release(struct connection *connection) {
+static void release_connection(struct connection *connection) {
     (void)slotshare_release(segment.handle, connection->slot);
     connection_forget(connection);
 }
@@ -41,7 +41,7 @@ static void release(struct connection *connection) {
 static void copy_has_ended(struct event_source *source) {
     struct connection *connection = (struct connection *)source;
     if (connection->alias == 0) {
-        release(connection);
+        release_connection(connection);
         return;
     }
     events_close(&connection->copy);
@@ -196,7 +196,7 @@ bool connections_time_out(const char *address) {
 
 /* @return for how long after its close by our side the receiver may still count it; -1: it is open
  */
-static int64_t find_linger(struct connection *connection) {
+static int64_t linger_time(struct connection *connection) {
     const int64_t grace = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
     switch (tcp_state(&connection->ends)) {
     case TCP_SYN_SENT:
@@ -243,7 +243,7 @@ static bool has_ended(struct connection *connection) {
     connection->poll_at = now + (pause < POLL_MIN_MS   ? POLL_MIN_MS
                                  : pause > POLL_MAX_MS ? POLL_MAX_MS
                                                        : pause);
-    const int64_t linger = find_linger(connection);
+    const int64_t linger = linger_time(connection);
     if (linger >= 0 && connection->closed_at == 0) {
         connection->use = USE_ENDING;
         connection->closed_at = now;
@@ -257,7 +257,7 @@ bool connections_sweep(void) {
          connection = next) {
         next = TAILQ_NEXT(connection, link);
         if (has_ended(connection)) {
-            release(connection);
+            release_connection(connection);
         } else {
             is_urgent |= connection->use != USE_BUSY && connection->route.bounds > 0;
         }

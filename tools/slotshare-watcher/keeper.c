@@ -35,7 +35,7 @@ static bool has_connection(enum connection_state state) {
     return false;
 }
 
-static void keep(int slots, int line) {
+static void run_keeper(int slots, int line) {
     enum { UNTIED_MS = 500, RESET_MS = 250 }; /* as RESET_GRACE_MS in connection.c */
     char byte;
     close_others(slots, line);
@@ -68,7 +68,7 @@ void keeper_check(slotshare *handle) {
     const int slots = table != NULL ? slotshare_keep_fd(handle) : SLOTSHARE_ESYSTEM;
     keeper = slots >= 0 && pipe2(line, O_CLOEXEC) == 0 ? fork() : -1;
     if (keeper == 0) {
-        keep(slots, line[0]);
+        run_keeper(slots, line[0]);
         _exit(0);
     }
     if (keeper < 0) {

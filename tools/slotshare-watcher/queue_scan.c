@@ -22,7 +22,7 @@ static struct scan {
     void (*ended)(bool succeeded, int64_t active);
 } scan;
 
-static void finish(bool is_complete) {
+static void finish_scan(bool is_complete) {
     int status = -1;
     events_close(&scan.output); /* so postqueue ends, if it has not */
     while (waitpid(scan.pid, &status, 0) < 0 && errno == EINTR) {
@@ -49,7 +49,7 @@ static void read_more(struct event_source *source) {
     (void)source;
     const ssize_t got = make_room() ? read(scan.output, scan.text + scan.length, CHUNK_BYTES) : -1;
     if (got <= 0) {
-        finish(got == 0);
+        finish_scan(got == 0);
         return;
     }
     char *line = scan.text;
@@ -68,7 +68,7 @@ bool queue_scan_start(void (*found)(const struct deferral *deferral),
     scan = (struct scan){.source = {read_more}, .found = found, .ended = ended};
     scan.pid = child_start((const char *const[]){"postqueue", "-j", NULL}, &scan.output);
     if (scan.pid >= 0 && !events_add(scan.output, EPOLLIN, &scan.source)) {
-        finish(false);
+        finish_scan(false);
     }
     return scan.pid >= 0;
 }

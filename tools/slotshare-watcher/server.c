@@ -38,7 +38,7 @@ static void end_job(struct client *client) {
     client->job = NULL;
 }
 
-static void drop(struct client *client) {
+static void drop_client(struct client *client) {
     end_job(client);
     events_close(&client->fd);
     LIST_REMOVE(client, link);
@@ -46,7 +46,7 @@ static void drop(struct client *client) {
 }
 
 /* copy: set to the attached descriptor; -1: none. The buffer has room for no second one. */
-static ssize_t receive(int fd, char packet[PACKET_BYTES], int *copy) {
+static ssize_t receive_packet(int fd, char packet[PACKET_BYTES], int *copy) {
     union fd_passing_buffer control;
     struct iovec part = {packet, PACKET_BYTES - 1};
     struct msghdr message = {.msg_iov = &part,
@@ -72,7 +72,7 @@ static void send_status(int fd) {
 }
 
 /* @return false: drop the client */
-static bool handle(struct client *client, const struct request *request) {
+static bool handle_request(struct client *client, const struct request *request) {
     if (request->verb == VERB_STATUS) {
         send_status(client->fd);
         return true;
@@ -89,7 +89,7 @@ static void read_request(struct event_source *source) {
     char packet[PACKET_BYTES];
     struct request request;
     int copy;
-    const ssize_t size = receive(client->fd, packet, &copy);
+    const ssize_t size = receive_packet(client->fd, packet, &copy);
     if (size < 0 && errno == EAGAIN) {
         return;
     }
@@ -112,8 +112,8 @@ static void read_request(struct event_source *source) {
     if (copy >= 0) {
         (void)close(copy);
     }
-    if (!is_valid || !handle(client, &request)) {
-        drop(client);
+    if (!is_valid || !handle_request(client, &request)) {
+        drop_client(client);
     }
 }
 
@@ -178,7 +178,7 @@ static void wind_down(void) {
         const struct job *job = client->job;
         if (job == NULL || job->request.verb == VERB_CONNECT || job->request.verb == VERB_REUSE ||
             connection_of_job(job) == NULL) {
-            drop(client);
+            drop_client(client);
         }
     }
     TAILQ_FOREACH(connection, &connections, link) {

@@ -67,7 +67,7 @@ static void copy_line(char *out, size_t size, const char *text) {
 }
 
 /* In a list of Postfix, a word with a comma or a space is in braces. */
-static void read_own(const char *lines, struct settings *out) {
+static void read_slotshare_settings(const char *lines, struct settings *out) {
     static const char name[] = "SLOTSHARE_PRELOAD=";
     const char *word = strstr(lines, name);
     if (word != NULL) {
@@ -84,12 +84,12 @@ static void read_own(const char *lines, struct settings *out) {
     }
 }
 
-static void read_main(const char *lines, struct settings *out) {
+static void read_main_cf(const char *lines, struct settings *out) {
     /* While Postfix runs with the shim, a main.cf without it does not change the settings. */
     if (loaded != NULL && strstr(lines, "libslotshare-") == NULL) {
         memcpy(out->given, loaded->given, sizeof out->given);
     } else {
-        read_own(lines, out);
+        read_slotshare_settings(lines, out);
     }
     memcpy(out->text, out->given, sizeof out->text);
     /* An invalid value keeps its default, and `slotshare postfix check` reports it. */
@@ -144,7 +144,7 @@ static bool read_service(char *line, int64_t process_limit, struct service *out)
     return true;
 }
 
-static bool read_master(char *lines, struct settings *out) {
+static bool read_master_cf(char *lines, struct settings *out) {
     size_t most = 1;
     for (const char *at = lines; *at != '\0'; at++) {
         most += *at == '\n';
@@ -180,7 +180,7 @@ static struct stat status_of(const char *name) {
     return stat(path, &status) == 0 ? status : (struct stat){0};
 }
 
-static bool load(bool *has_moved) {
+static bool load_settings(bool *has_moved) {
     enum { WAIT_MS = 20000 };
     const time_t began = time(NULL);
     struct settings *next = calloc(1, sizeof *next);
@@ -194,8 +194,8 @@ static bool load(bool *has_moved) {
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {
         next->wait_ms = WAIT_MS;
-        read_main(main_cf, next);
-        is_read = read_master(master_cf, next);
+        read_main_cf(main_cf, next);
+        is_read = read_master_cf(master_cf, next);
     }
     free(main_cf);
     free(master_cf);
@@ -217,7 +217,7 @@ static bool load(bool *has_moved) {
 
 bool settings_load(void) {
     bool has_moved;
-    return load(&has_moved);
+    return load_settings(&has_moved);
 }
 
 bool settings_are_stale(void) {
@@ -233,7 +233,7 @@ bool settings_update(void) {
     const time_t changed = main_cf > master_cf ? main_cf : master_cf;
     bool has_moved = false;
     if (changed >= loaded_at && changed + SETTLED_S <= time(NULL)) {
-        (void)load(&has_moved);
+        (void)load_settings(&has_moved);
     }
     return has_moved;
 }

@@ -82,7 +82,7 @@ static int fail_no_mail(const struct lookup *lookup, const char *why) {
 
 /* Request the records of one type. @return EX_OK, also if there are none; otherwise the exit
  * status, after a message. */
-static int ask(struct lookup *lookup, ns_type type) {
+static int query_dns(struct lookup *lookup, ns_type type) {
     static const char *const codes[16] = {[ns_r_formerr] = "FORMERR",
                                           [ns_r_servfail] = "SERVFAIL",
                                           [ns_r_notimpl] = "NOTIMPL",
@@ -142,7 +142,7 @@ static int find_address(struct lookup *lookup, struct mx_list *out) {
     static const ns_type types[] = {ns_t_aaaa, ns_t_a};
     for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
         ns_rr record;
-        const int status = ask(lookup, types[i]);
+        const int status = query_dns(lookup, types[i]);
         if (status != EX_OK) {
             return status;
         }
@@ -161,7 +161,7 @@ static int find_address(struct lookup *lookup, struct mx_list *out) {
 }
 
 static int find_hosts(struct lookup *lookup, struct mx_list *out) {
-    const int status = ask(lookup, ns_t_mx);
+    const int status = query_dns(lookup, ns_t_mx);
     const int records = ns_msg_count(lookup->message, ns_s_an);
     bool any = false;
     out->host = calloc((size_t)records + 1, sizeof *out->host);

@@ -26,7 +26,7 @@ void exim_log(const char *text) {
 
 /* Is this line new in the file of logged problems? Then add it. Another process that has the lock
  * is logging now. */
-static bool mark_line(const char *path, const char *line) {
+static bool record_logged_problem(const char *path, const char *line) {
     enum { MARK_BYTES = 8192 }; /* after so many bytes of different problems, log no more */
     char old[MARK_BYTES + 1];
     const int fd = open(path, O_RDWR | O_CREAT | O_APPEND | O_CLOEXEC | O_NOFOLLOW, 0600);
@@ -49,14 +49,15 @@ static void log_problem(const struct settings *settings, int result, const char 
     char line[3 * TEXT_BYTES];
     (void)snprintf(line, sizeof line, "%.1000s; until that is mended, mail is %s", reason,
                    effect_on_mail(result, settings->hold != 0));
-    if (result != logged && (settings->mark == NULL || mark_line(settings->mark, line))) {
+    if (result != logged &&
+        (settings->mark == NULL || record_logged_problem(settings->mark, line))) {
         exim_log(line);
     }
     logged = result;
 }
 
 /* If some processes can use the segment and others cannot, do not fill the log. */
-static bool mark_is_old(const struct settings *settings) {
+static bool problem_file_is_old(const struct settings *settings) {
     enum { OLD_S = 60 };
     struct stat found;
     return settings->mark != NULL && lstat(settings->mark, &found) == 0 &&
@@ -71,7 +72,7 @@ int segment_call(const struct settings *settings, struct call *call,
         exim_log(call->reason);
     } else if (result < 0) {
         log_problem(settings, result, call->reason);
-    } else if (mark_is_old(settings) && unlink(settings->mark) == 0) {
+    } else if (problem_file_is_old(settings) && unlink(settings->mark) == 0) {
         exim_log("the segment is there again");
     }
     return result;

@@ -59,7 +59,7 @@ SLOTSHARE_API exim_function slotshare_hold, slotshare_event, slotshare_begin, sl
     slotshare_retry_pattern, slotshare_awaited;
 
 /* Exim wants a pointer to writable text, but does not write to it. */
-static int answer(unsigned char **yield, const char *text) {
+static int set_expansion(unsigned char **yield, const char *text) {
     if (yield != NULL) {
         memcpy(yield, &text, sizeof text);
     }
@@ -72,7 +72,7 @@ static const char *argument(int argc, unsigned char *argv[], int i) {
 }
 
 /* Without a segment and a configuration, the operator's setting decides. */
-static bool refuse(const struct settings *settings, int result) {
+static bool result_without_segment(const struct settings *settings, int result) {
     return slotshare_must_hold(result) || (result != SLOTSHARE_OK && settings->hold);
 }
 
@@ -108,28 +108,29 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
         const size_t length = strcspn(hosts, blanks);
         if (length < sizeof host) {
             (void)snprintf(host, sizeof host, "%.*s", (int)length, hosts);
-            hold = refuse(&settings, slot_peek(&settings, &connection, 1));
+            hold = result_without_segment(&settings, slot_peek(&settings, &connection, 1));
         }
         hosts += length;
     } while (hold && hosts[strspn(hosts, blanks)] != '\0');
-    return answer(yield, hold ? "*" : "");
+    return set_expansion(yield, hold ? "*" : "");
 }
 
 static char recipient[TEXT_BYTES]; /* of the latest connection */
 static const char no_slot[] = "slotshare: no slot is free";
 
 /* @return "": connect; otherwise why not */
-static const char *connecting(const struct settings *settings,
-                              const struct slotshare_connection *connection, const char *ends,
-                              const char *local_part) {
+static const char *on_tcp_connect(const struct settings *settings,
+                                  const struct slotshare_connection *connection, const char *ends,
+                                  const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
     if (!settings->equal && waits_for_other(connection->host, recipient)) {
         refused_add(connection->host, NULL);
         return "slotshare: mail waits for a slot of another host";
     }
     const struct slotshare_connection to = limited_names(settings, connection);
-    if (refuse(settings, slot_acquire(settings, &to,
-                                      count_recipients(settings, to.domain, local_part), ends))) {
+    if (result_without_segment(
+            settings,
+            slot_acquire(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
         refused_add(connection->host, recipient);
         return no_slot;
     }
@@ -160,13 +161,13 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     struct settings settings;
     settings_read(&settings, argument(argc, argv, 5));
     if (strcmp(event, "tcp:connect") == 0) {
-        return answer(yield, connecting(&settings, &connection, ends, data));
+        return set_expansion(yield, on_tcp_connect(&settings, &connection, ends, data));
     }
     const struct slotshare_connection to = limited_names(&settings, &connection);
     if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
-        refuse(&settings, slot_greeted(&settings, &to))) {
+        result_without_segment(&settings, slot_greeted(&settings, &to))) {
         refused_add(connection.host, recipient);
-        return answer(yield, no_slot);
+        return set_expansion(yield, no_slot);
     }
     if (strcmp(event, "tcp:close") == 0) {
         slots_release_closed(&settings, &to, ends);
@@ -177,7 +178,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
             slot_report(&settings, &to, data, replies[i][1]);
         }
     }
-    return answer(yield, "");
+    return set_expansion(yield, "");
 }
 
 /* multi_domain: -> "false". Exim expands this in the process that will write the retry database,
@@ -187,25 +188,25 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argv;
     refused_begin();
     slots_prepare_child();
-    return answer(yield, "false");
+    return set_expansion(yield, "false");
 }
 
 /* retry_include_ip_address: {HOST} -> "no" after a refusal. Then the retry record has another key
  * than those of real failures, and Exim never looks it up. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    return answer(yield, refused_before(argument(argc, argv, 0)) ? "no" : "yes");
+    return set_expansion(yield, refused_before(argument(argc, argv, 0)) ? "no" : "yes");
 }
 
 /* Return the host for which this process was refused a slot, or "". */
 int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return answer(yield, awaited_host());
+    return set_expansion(yield, awaited_host());
 }
 
 /* Return the pattern of the retry rule for such records. */
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return answer(yield, refused_pattern());
+    return set_expansion(yield, refused_pattern());
 }

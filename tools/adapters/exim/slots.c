@@ -36,7 +36,7 @@ static char skipped[HOST_BYTES]; /* mail of this process waits for this host; em
 static char first_refusal[HOST_BYTES]; /* of this process, if it is a child; empty: none */
 
 /* Is this the process of a transport? Others make call-outs. */
-static bool is_child(void) {
+static bool is_transport_process(void) {
     return parent != 0 && parent != getpid();
 }
 
@@ -68,8 +68,8 @@ void refused_add(const char *host, const char *recipient) {
         refused_begin();
     }
     /* Call-outs run in the parent, and may ask the backup. */
-    refusal_add(shared, message, is_child() ? recipient : NULL, host, DAY_S);
-    if (is_child() && first_refusal[0] == '\0') {
+    refusal_add(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
+    if (is_transport_process() && first_refusal[0] == '\0') {
         (void)snprintf(first_refusal, sizeof first_refusal, "%s", host);
     }
 }
@@ -186,7 +186,7 @@ void slots_prepare_child(void) {
 }
 
 /* Put a copy of a descriptor into the box. A child has one connection at a time. */
-static void box_put(int keep) {
+static void stash_descriptor(int keep) {
     char byte = 0;
     if (box_maker != getpid()) {
         (void)fd_passing_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -194,7 +194,7 @@ static void box_put(int keep) {
 }
 
 /* Close the copy in the box. The kernel does that if a message is read without its descriptor. */
-static void box_clear(void) {
+static void clear_stashed_descriptor(void) {
     char byte;
     if (box_maker != getpid()) {
         (void)recv(box[0], &byte, 1, MSG_DONTWAIT);
@@ -211,7 +211,7 @@ static const char *find_remote(const char *ends) {
 }
 
 /* Log when mail can leave. A process delivers one message, so it does that once. */
-static void log_late(const struct slotshare_limit *rate) {
+static void log_retry_time(const struct slotshare_limit *rate) {
     static bool logged;
     char line[2 * TEXT_BYTES];
     if (!logged) {
@@ -223,7 +223,8 @@ static void log_late(const struct slotshare_limit *rate) {
 }
 
 /* Do enough deliveries wait for the limit that refuses? */
-static bool is_crowded(const struct settings *settings, const struct slotshare_explanation *why) {
+static bool has_too_many_waiters(const struct settings *settings,
+                                 const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
     return !why->would_admit &&
            limit->waiting >=
@@ -242,10 +243,10 @@ int slot_peek(const struct settings *settings, const struct slotshare_connection
     }
     const struct slotshare_limit *rate = find_rate_beyond_timeout(&call.why, settings->wait_ms);
     if (rate != NULL) {
-        log_late(rate);
+        log_retry_time(rate);
         return SLOTSHARE_FULL;
     }
-    return is_crowded(settings, &call.why) ? SLOTSHARE_FULL : SLOTSHARE_OK;
+    return has_too_many_waiters(settings, &call.why) ? SLOTSHARE_FULL : SLOTSHARE_OK;
 }
 
 /* A call with more arguments and results. safe_call() passes the address of the first member. */
@@ -273,7 +274,7 @@ static int call_rates(struct call *call) {
 }
 
 /* As call_acquire(), without counting a message. */
-static int call_take_connection(struct call *call) {
+static int call_acquire_connection(struct call *call) {
     struct held_slot *held = &call->held;
     const int result =
         slotshare_acquire_until(call->handle, &call->connection, &held->slot, call->wait_ms, -1);
@@ -285,7 +286,7 @@ static int call_take_connection(struct call *call) {
     return result;
 }
 
-static int call_takes(struct call *call) {
+static int call_count_takes(struct call *call) {
     struct attempt_call *attempt_call = (struct attempt_call *)call;
     attempt_call->takes = count_takes(call->handle, attempt_call->counter);
     return SLOTSHARE_OK;
@@ -306,9 +307,9 @@ struct slotshare_connection limited_names(const struct settings *settings,
     return names.call.connection;
 }
 
-static void give(const struct settings *settings, struct slot *slot) {
+static void release_slot(const struct settings *settings, struct slot *slot) {
     struct call call = {.held = slot->held};
-    box_clear();
+    clear_stashed_descriptor();
     (void)segment_call(settings, &call, call_release);
     (void)close(call.held.keep);
     slot->held.keep = 0;
@@ -321,7 +322,7 @@ static void give(const struct settings *settings, struct slot *slot) {
 /* Will Exim have an event for the greeting? Not with TLS on connect, which uses other ports. */
 static bool can_count_later(const char *ends) {
     const char *port = strrchr(ends, ' ');
-    return is_child() && !attempt.is_early && port != NULL &&
+    return is_transport_process() && !attempt.is_early && port != NULL &&
            (strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0);
 }
 
@@ -340,10 +341,10 @@ static int choose_wait(const struct settings *settings, const struct call *look,
     const int64_t wait_ms = again ? AGAIN_MS : settings->wait_ms - waited_ms;
     const struct slotshare_limit *rate = is_counted ? NULL : find_rate_beyond_timeout(why, wait_ms);
     if (rate != NULL) {
-        log_late(rate);
+        log_retry_time(rate);
     }
     /* The first check can have let this mail pass because of a later host. */
-    const bool crowded = !again && settings->waiters != 0 && is_crowded(settings, why);
+    const bool crowded = !again && settings->waiters != 0 && has_too_many_waiters(settings, why);
     return wait_ms <= 0 || rate != NULL || crowded || find_closed(why) != NULL ? 0 : (int)wait_ms;
 }
 
@@ -358,7 +359,8 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
     for (int64_t left = call->wait_ms; result == SLOTSHARE_FULL && left > 0;
          left = end - clock_ms()) {
         const uint64_t before = take->takes;
-        if (segment_call(settings, call, call_takes) == SLOTSHARE_OK && take->takes == before) {
+        if (segment_call(settings, call, call_count_takes) == SLOTSHARE_OK &&
+            take->takes == before) {
             break;
         }
         call->wait_ms = left < BURST_SLICE_MS ? (int)left : BURST_SLICE_MS;
@@ -375,11 +377,11 @@ static int acquire(const struct settings *settings, struct attempt_call *take, b
         return result;
     }
     const uint64_t key = take->rates.key;
-    const bool is_counted = is_child() && key != 0 && key == attempt.counted;
+    const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted;
     later = later && !is_counted && key != 0 && take->rates.can_wait;
     call->wait_ms = choose_wait(settings, call, is_counted);
     const int64_t began = clock_ms();
-    int (*function)(struct call *) = later || is_counted ? call_take_connection : call_acquire;
+    int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 && !has_greeted(call->connection.host)) {
         /* Without a wait first, because count_takes() reads the whole table. */
         const int wait_ms = call->wait_ms;
@@ -405,7 +407,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
     reported[0] = '\0';
     if (slot != NULL && strcmp(attempt.host, host) == 0 &&
         (attempt.due == 0 || can_count_later(ends))) {
-        box_clear();
+        clear_stashed_descriptor();
     } else {
         slots_release_closed(settings, connection,
                              NULL); /* of connections that could not be opened */
@@ -422,7 +424,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         if (result == SLOTSHARE_OK && attempt.due != 0 &&
             segment_call(settings, &look.call, call_rates) == SLOTSHARE_OK &&
             !look.rates.can_wait) { /* others have used it meanwhile */
-            give(settings, slot);
+            release_slot(settings, slot);
             result = acquire(settings, &look, false);
             slot->held = look.call.held;
         }
@@ -432,10 +434,10 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
         (void)fcntl(slot->held.keep, F_SETFD, 0); /* cannot fail */
     }
-    box_put(slot->held.keep);
+    stash_descriptor(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote(ends));
     (void)snprintf(attempt.host, sizeof attempt.host, "%s", host);
-    attempt.unused = is_child() ? slot : NULL;
+    attempt.unused = is_transport_process() ? slot : NULL;
     attempt.recipients = recipients;
     return SLOTSHARE_OK;
 }
@@ -445,7 +447,7 @@ int slot_greeted(const struct settings *settings, const struct slotshare_connect
     const struct slot *slot = attempt.unused;
     if (slot == NULL || !connection_is_ours(slot->remote)) {
         /* smtp:ehlo follows smtp:connect in each session. Any other event has no connection yet. */
-        attempt.is_early = attempt.is_early || (is_child() && !attempt.is_open);
+        attempt.is_early = attempt.is_early || (is_transport_process() && !attempt.is_open);
         return SLOTSHARE_OK;
     }
     const uint64_t due = attempt.due;
@@ -468,7 +470,7 @@ int slot_greeted(const struct settings *settings, const struct slotshare_connect
 
 void slot_failed(const struct settings *settings, const struct slotshare_connection *connection) {
     if (attempt.unused != NULL) {
-        box_clear();
+        clear_stashed_descriptor();
     } else {
         slots_release_closed(settings, connection, NULL);
     }
@@ -520,7 +522,7 @@ void slots_release_closed(const struct settings *settings,
             has_limit(&call.why)) {
             await_receiver(slot, closed);
         }
-        give(settings, slot);
+        release_slot(settings, slot);
         attempt.is_open = false;
     }
 }

@@ -4,19 +4,19 @@
 #include <string.h>
 
 /* Has the last byte completed this beginning of a line? */
-static bool has_said(const struct dialogue *dialogue, const char *text) {
+static bool line_starts_with(const struct dialogue *dialogue, const char *text) {
     return dialogue->command_length == strlen(text) &&
            memcmp(dialogue->command, text, strlen(text)) == 0;
 }
 
 static void note_command(struct dialogue *dialogue) {
     if (dialogue->in_data) {
-        dialogue->in_data = !has_said(dialogue, ".\r\n");
-    } else if (has_said(dialogue, "MAIL FROM:")) {
+        dialogue->in_data = !line_starts_with(dialogue, ".\r\n");
+    } else if (line_starts_with(dialogue, "MAIL FROM:")) {
         dialogue->has_mail = true;
-    } else if (has_said(dialogue, "RCPT TO:")) {
+    } else if (line_starts_with(dialogue, "RCPT TO:")) {
         dialogue->recipients++;
-    } else if (has_said(dialogue, "QUIT\r\n")) {
+    } else if (line_starts_with(dialogue, "QUIT\r\n")) {
         dialogue->has_quit = true;
     }
 }

@@ -19,7 +19,7 @@ static bool is_active(void) {
 }
 
 /* Runs before main(), with the same arguments. master(8) passes "-n SERVICE". */
-__attribute__((constructor)) static void start(int argc, char **argv) {
+__attribute__((constructor)) static void init_shim(int argc, char **argv) {
     if (argc < 1 || argv[0] == NULL || strcmp(basename(argv[0]), "smtp") != 0) {
         return;
     }
@@ -32,7 +32,7 @@ __attribute__((constructor)) static void start(int argc, char **argv) {
 
 /* ---- the queue file ---- */
 
-static int has_opened(int fd, const char *path) {
+static int after_open(int fd, const char *path) {
     if (fd >= 0 && is_active()) {
         delivery_opened(fd, path);
     }
@@ -46,7 +46,7 @@ static int has_opened(int fd, const char *path) {
         const bool has_mode = (flags & O_CREAT) != 0 || (flags & O_TMPFILE) == O_TMPFILE;          \
         const mode_t mode = has_mode ? va_arg(arguments, mode_t) : 0;                              \
         va_end(arguments);                                                                         \
-        return has_opened(NEXT(name)(path, flags, mode), path);                                    \
+        return after_open(NEXT(name)(path, flags, mode), path);                                    \
     }
 OPEN_CALL(open)   /* NOLINT(clang-analyzer-valist.Uninitialized): it has va_start() */
 OPEN_CALL(open64) /* NOLINT(clang-analyzer-valist.Uninitialized) */
@@ -63,7 +63,7 @@ EXPORT int close(int fd) {
 
 /* ---- lookups. A delivery waits for its turn in the first one that finds an address ---- */
 
-static int learn(const unsigned char *answer, int size, int length) {
+static int learn_dns_answer(const unsigned char *answer, int size, int length) {
     if (is_active() && length > 0 && length <= size) {
         const int error = errno;
         struct turn turn;
@@ -90,17 +90,17 @@ static int soften(int length, int type, int *error) {
 EXPORT int res_nsearch(res_state state, const char *name, int class, int type,
                        unsigned char *answer, int size) {
     const int length = NEXT(res_nsearch)(state, name, class, type, answer, size);
-    return learn(answer, size, soften(length, type, &state->res_h_errno));
+    return learn_dns_answer(answer, size, soften(length, type, &state->res_h_errno));
 }
 
 EXPORT int res_search(const char *name, int class, int type, unsigned char *answer, int size) {
     const int length = NEXT(res_search)(name, class, type, answer, size);
-    return learn(answer, size, soften(length, type, &h_errno));
+    return learn_dns_answer(answer, size, soften(length, type, &h_errno));
 }
 
 EXPORT int res_nsend(res_state state, const unsigned char *query, int bytes, unsigned char *answer,
                      int size) {
-    return learn(answer, size, NEXT(res_nsend)(state, query, bytes, answer, size));
+    return learn_dns_answer(answer, size, NEXT(res_nsend)(state, query, bytes, answer, size));
 }
 
 /* The names in programs that were built with a glibc before 2.34. */
@@ -158,7 +158,7 @@ static bool may_write(int fd, enum layer layer, const void *data, size_t size) {
     return may;
 }
 
-static void has_read(int fd, enum layer layer, const void *data, ssize_t size) {
+static void after_read(int fd, enum layer layer, const void *data, ssize_t size) {
     const int error = errno;
     if (fd >= 0) {
         session_has_read(fd, layer, data, size);
@@ -178,7 +178,7 @@ EXPORT ssize_t write(int fd, const void *data, size_t size) {
 
 EXPORT ssize_t read(int fd, void *data, size_t size) {
     const ssize_t result = NEXT(read)(fd, data, size);
-    has_read(is_active() ? fd : -1, LAYER_SOCKET, data, result);
+    after_read(is_active() ? fd : -1, LAYER_SOCKET, data, result);
     return result;
 }
 
@@ -238,6 +238,6 @@ EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size) {
     static any_function *_Atomic cache;
     __typeof__(&SSL_read) next = (__typeof__(&SSL_read))find_in_openssl(&cache, "SSL_read");
     const int result = next != NULL ? next(ssl, data, size) : -1;
-    has_read(socket_of(ssl), LAYER_TLS, data, result);
+    after_read(socket_of(ssl), LAYER_TLS, data, result);
     return result;
 }

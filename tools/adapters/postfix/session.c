@@ -31,7 +31,7 @@ static bool is_counted(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
 }
 
-static void tie(int fd, const struct sockaddr *to) {
+static void report_socket_ends(int fd, const struct sockaddr *to) {
     struct sockaddr_storage storage = {0};
     struct sockaddr *from = (struct sockaddr *)&storage;
     char local[INET6_ADDRSTRLEN];
@@ -53,7 +53,7 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
     const int error = errno;
     if (verdict != VERDICT_UNCOUNTED) {
         session = (struct session){.fd = fd, .verdict = verdict, .may_continue = true};
-        tie(fd, to);
+        report_socket_ends(fd, to);
     } else if (session.fd < 0) { /* otherwise, this is a table that the session looks up */
         session.may_continue = false;
     }
@@ -61,32 +61,32 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
     return result;
 }
 
-static bool begins(const char *data, size_t size, const char *text) {
+static bool starts_with(const char *data, size_t size, const char *text) {
     return size >= strlen(text) && memcmp(data, text, strlen(text)) == 0;
 }
 
 /* Does a session begin with this write to another descriptor? */
-static void adopt(int fd, const char *data, size_t size) {
-    if (begins(data, size, "EHLO ") || begins(data, size, "HELO ")) {
+static void adopt_session(int fd, const char *data, size_t size) {
+    if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
         const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
         session = (struct session){.fd = fd, .verdict = verdict};
         if (is_counted()) {
             (void)watcher_tell(-1, "alias %llu", socket_cookie(fd));
         }
     } else if (session.fd < 0 &&
-               (begins(data, size, "RSET\r\n") || begins(data, size, "MAIL FROM:"))) {
+               (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
         session = (struct session){.fd = fd, .verdict = delivery_reuse(fd)};
     }
 }
 
 /* Is this the plain text of a session that has a slot? */
-static bool follows(int fd, enum layer layer) {
+static bool is_tracked_plaintext(int fd, enum layer layer) {
     return fd == session.fd && is_counted() && session.is_encrypted == (layer == LAYER_TLS);
 }
 
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
     if (fd != session.fd && layer == LAYER_SOCKET) {
-        adopt(fd, data, size);
+        adopt_session(fd, data, size);
     }
     if (fd != session.fd) {
         return true;
@@ -94,10 +94,10 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
     session.is_used = true;
     session.sees_tls |= layer == LAYER_TLS;
     if (layer == LAYER_SOCKET && !session.dialogue.has_mail) {
-        session.is_encrypted |= begins(data, size, "\x16\x03"); /* a ClientHello */
+        session.is_encrypted |= starts_with(data, size, "\x16\x03"); /* a ClientHello */
         session.unseen += session.is_encrypted;
     }
-    if (follows(fd, layer) && !session.dialogue.in_data) {
+    if (is_tracked_plaintext(fd, layer) && !session.dialogue.in_data) {
         struct dialogue after = session.dialogue;
         dialogue_on_write(&after, data, size);
         const unsigned recipients = dialogue_recipients(&after);
@@ -112,19 +112,19 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
 }
 
 void session_has_written(int fd, enum layer layer, const char *data, ssize_t size) {
-    if (size > 0 && follows(fd, layer)) {
+    if (size > 0 && is_tracked_plaintext(fd, layer)) {
         dialogue_on_write(&session.dialogue, data, (size_t)size);
     }
 }
 
-static void report(const char *reply) {
+static void report_reply(const char *reply) {
     delivery_report(reply, session.dialogue.has_mail);
 }
 
 void session_has_read(int fd, enum layer layer, const char *data, ssize_t size) {
     session.is_used |= fd == session.fd;
-    if (size > 0 && follows(fd, layer)) {
-        dialogue_on_read(&session.dialogue, data, (size_t)size, report);
+    if (size > 0 && is_tracked_plaintext(fd, layer)) {
+        dialogue_on_read(&session.dialogue, data, (size_t)size, report_reply);
     }
 }
 

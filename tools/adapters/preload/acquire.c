@@ -19,7 +19,7 @@ _Thread_local bool must_not_move;
 
 /* Call the library where it can find its files. A daemon that changes its root directory has no
  * path to files outside, but a working directory outside still reaches them. */
-static int at_root(struct call *call, int (*function)(struct call *)) {
+static int call_from_root(struct call *call, int (*function)(struct call *)) {
     const bool outside = atomic_load(&is_confined) && !must_not_move;
     const int back = outside ? open(".", O_PATH | O_DIRECTORY | O_CLOEXEC) : -1;
     /* Change the directory only if it can be restored. */
@@ -38,7 +38,7 @@ static int at_root(struct call *call, int (*function)(struct call *)) {
 /* Open the segment, because this process may be unable to find it later. */
 static void open_now(void) {
     struct call call = {0};
-    (void)at_root(&call, call_explain);
+    (void)call_from_root(&call, call_explain);
 }
 
 void segment_prepare(void) {
@@ -63,7 +63,7 @@ void segment_confine(void) {
 
 /* Write why the limits could not be asked, and log it once for all processes of a kind. If it
  * lasts, a later process logs it again. */
-static void describe(const char *reason, int result, char out[REASON_BYTES]) {
+static void describe_failure(const char *reason, int result, char out[REASON_BYTES]) {
     char name[TEXT_BYTES];
     char line[REASON_BYTES + TEXT_BYTES];
     /* A path at the beginning can be relative to the root directory. */
@@ -78,27 +78,27 @@ static void describe(const char *reason, int result, char out[REASON_BYTES]) {
 }
 
 /* Is a connection or message allowed after this result? */
-static bool allows(int result) {
+static bool result_allows_mail(int result) {
     return !slotshare_must_hold(result) && (result != SLOTSHARE_ENOSEGMENT || !settings.hold);
 }
 
 /* ---- waiting ---- */
 
 /* An event loop has other work meanwhile. */
-static bool waits(void) {
+static bool may_block(void) {
     return settings.wait_ms > 0 && !in_event_loop;
 }
 
-static int take(struct call *call, int wait_ms) {
+static int acquire_within(struct call *call, int wait_ms) {
     call->wait_ms = wait_ms;
     call->until = -1;
-    return at_root(call, call_acquire);
+    return call_from_root(call, call_acquire);
 }
 
 /* Has a rate limit no room within this time? Then it is the reason of the refusal. */
-static bool is_late(struct call *call, int wait_ms) {
+static bool rate_outlasts_timeout(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
-    const struct slotshare_limit *rate = at_root(&look, call_explain) == SLOTSHARE_OK
+    const struct slotshare_limit *rate = call_from_root(&look, call_explain) == SLOTSHARE_OK
                                              ? find_rate_beyond_timeout(&look.why, wait_ms)
                                              : NULL;
     if (rate != NULL) {
@@ -109,7 +109,7 @@ static bool is_late(struct call *call, int wait_ms) {
 
 /* The connections that have the slots may need this thread, or a lock that it holds. Then they
  * cannot end while the thread waits, so no slot becomes free. */
-static int take_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
+static int acquire_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
     int result = SLOTSHARE_FULL;
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
         const bool alone = connections_with_slots(stalled) == 0;
@@ -117,16 +117,16 @@ static int take_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
             break;
         }
         const int part_ms = alone || wait_ms < STALL_MS / 2 ? wait_ms : STALL_MS / 2;
-        result = take(call, part_ms);
+        result = acquire_within(call, part_ms);
         wait_ms -= part_ms;
     }
     return result;
 }
 
-static int take_in_time(struct call *call, struct connection *connection) {
+static int acquire_before_deadline(struct call *call, struct connection *connection) {
     const int wait_ms = (int)settings.wait_ms;
-    const bool in_vain = call->why.counter[0].limit == 0 || is_late(call, wait_ms);
-    return in_vain ? SLOTSHARE_FULL : take_unless_stalled(call, wait_ms, &connection->stalls);
+    const bool in_vain = call->why.counter[0].limit == 0 || rate_outlasts_timeout(call, wait_ms);
+    return in_vain ? SLOTSHARE_FULL : acquire_unless_stalled(call, wait_ms, &connection->stalls);
 }
 
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has
@@ -134,20 +134,20 @@ static int take_in_time(struct call *call, struct connection *connection) {
 static int await_segment(struct call *call, int result) {
     enum { PAUSE_MS = 500, BRIDGE_MS = 10000 };
     char reason[REASON_BYTES];
-    describe(call->reason, result, reason);
+    describe_failure(call->reason, result, reason);
     int left = (int)settings.wait_ms;
     while ((result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE) && left > 0) {
         (void)poll(NULL, 0, PAUSE_MS);
         left = result == SLOTSHARE_EGONE && left > BRIDGE_MS ? BRIDGE_MS : left;
         left -= PAUSE_MS;
-        result = take(call, 0);
+        result = acquire_within(call, 0);
     }
     return result;
 }
 
 /* ---- slots ---- */
 
-static struct slotshare_connection described(const struct connection *connection) {
+static struct slotshare_connection connection_names(const struct connection *connection) {
     const struct names *names = &connection->names;
     return (struct slotshare_connection){settings.binding, names->domain, names->host};
 }
@@ -162,8 +162,8 @@ static void note_address(const struct connection *connection) {
         strcmp(host, "127.0.0.1") == 0 || strcmp(host, "::1") == 0) {
         return;
     }
-    struct call call = {.connection = described(connection)};
-    const bool named = at_root(&call, call_detail) != SLOTSHARE_OK || call.names_host;
+    struct call call = {.connection = connection_names(connection)};
+    const bool named = call_from_root(&call, call_detail) != SLOTSHARE_OK || call.names_host;
     (void)snprintf(text, sizeof text, "address/%u/%s", geteuid(), settings.binding);
     if (!named && claim_name(name_address(text)) >= 0) {
         (void)snprintf(text, sizeof text,
@@ -175,12 +175,12 @@ static void note_address(const struct connection *connection) {
 }
 
 bool segment_acquire(struct connection *connection, bool known, char why[REASON_BYTES]) {
-    struct call call = {.connection = described(connection)};
+    struct call call = {.connection = connection_names(connection)};
     int result;
     if (known || !atomic_load(&is_confined)) {
-        result = take(&call, 0);
+        result = acquire_within(&call, 0);
     } else {
-        result = at_root(&call, call_explain);
+        result = call_from_root(&call, call_explain);
         if (result == SLOTSHARE_OK) {
             result = SLOTSHARE_ENAME;
             (void)snprintf(call.reason, sizeof call.reason,
@@ -190,11 +190,11 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
                            settings.program, connection->names.host);
         }
     }
-    if (waits() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
+    if (may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
         result = await_segment(&call, result);
     }
-    if (waits() && result == SLOTSHARE_FULL) {
-        result = take_in_time(&call, connection);
+    if (may_block() && result == SLOTSHARE_FULL) {
+        result = acquire_before_deadline(&call, connection);
     }
     if (result == SLOTSHARE_OK) {
         connection->held = call.held;
@@ -209,28 +209,28 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
         (void)snprintf(why, REASON_BYTES, "no slot for %s is free, try again %s",
                        connection->names.host, when);
     } else {
-        describe(call.reason, result, why);
+        describe_failure(call.reason, result, why);
     }
-    return allows(result);
+    return result_allows_mail(result);
 }
 
 void segment_note_port(uint16_t port) {
     struct call call = {.port = port};
-    (void)at_root(&call, call_note_port);
+    (void)call_from_root(&call, call_note_port);
 }
 
 void segment_release(const struct connection *connection) {
     struct call call = {.held = connection->held};
-    (void)at_root(&call, call_release);
+    (void)call_from_root(&call, call_release);
     (void)close(call.held.keep);
 }
 
 void segment_report(const struct connection *connection, const char *reply) {
     struct call call = {.held = connection->held, .reply = reply};
-    (void)at_root(&call, call_report);
+    (void)call_from_root(&call, call_report);
 }
 
 bool segment_is_limited(const struct connection *connection) {
-    struct call call = {.connection = described(connection)};
-    return at_root(&call, call_explain) != SLOTSHARE_OK || has_limit(&call.why);
+    struct call call = {.connection = connection_names(connection)};
+    return call_from_root(&call, call_explain) != SLOTSHARE_OK || has_limit(&call.why);
 }

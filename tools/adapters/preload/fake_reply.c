@@ -25,7 +25,7 @@ static bool write_refusal(int fd, const char *why, bool in_greeting) {
            (!in_greeting || shutdown(fd, SHUT_WR) == 0);
 }
 
-static bool replace(int fd, int by) {
+static bool replace_socket(int fd, int by) {
     const int status = fcntl(fd, F_GETFL);
     const int flags = fcntl(fd, F_GETFD);
     return status >= 0 && flags >= 0 &&
@@ -49,8 +49,8 @@ bool refuse(int fd, uint16_t port, struct connection *connection, const char *wh
         return false;
     }
     connection->refusal = pair[0];
-    const bool done =
-        write_refusal(pair[0], why, in_event_loop || connection->stalls) && replace(fd, pair[1]);
+    const bool done = write_refusal(pair[0], why, in_event_loop || connection->stalls) &&
+                      replace_socket(fd, pair[1]);
     const int saved = errno;
     (void)close(pair[1]);
     errno = saved;

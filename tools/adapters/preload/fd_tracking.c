@@ -39,7 +39,7 @@ static int connection_next(int fd) {
     return -1;
 }
 
-static void put(int fd, struct connection *connection) {
+static void track_descriptor(int fd, struct connection *connection) {
     (void)pthread_mutex_lock(&mutex);
     table[fd] = connection;
     connection->copies++;
@@ -57,7 +57,7 @@ struct connection *connection_add(int fd, const struct names *names) {
     connection->inode = inode_of(fd);
     connection->names = *names;
     connection->held.keep = connection->refusal = -1;
-    put(fd, connection);
+    track_descriptor(fd, connection);
     return connection;
 }
 
@@ -165,7 +165,7 @@ void connection_copied(int from, int to) {
     }
     connection_end(connection_remove(to));
     if (connection_at(from) != NULL && to >= 0 && to < DESCRIPTORS) {
-        put(to, table[from]);
+        track_descriptor(to, table[from]);
         keep_over_exec(to);
     }
 }

@@ -70,13 +70,13 @@ static bool is_running(void) {
     return !atomic_load(&totals->stop) && !atomic_load(&broken) && clock_ms() < totals->deadline;
 }
 
-static uint64_t draw(void) {
+static uint64_t random_number(void) {
     uint64_t number = 0;
     return getrandom(&number, sizeof number, 0) > 0 ? number : (uint64_t)clock_ms();
 }
 
-static const struct destination *choose(void) {
-    uint64_t at = draw() % options.weights;
+static const struct destination *choose_destination(void) {
+    uint64_t at = random_number() % options.weights;
     const struct destination *to = options.destination;
     while (at >= to->weight) {
         at -= to->weight;
@@ -119,7 +119,7 @@ static bool run_session(struct session *session) {
             atomic_fetch_add(&totals->left, 1);
             return false;
         }
-        snprintf(id, sizeof id, "%016" PRIx64, draw());
+        snprintf(id, sizeof id, "%016" PRIx64, random_number());
         const enum session_result result = session_send(session, id);
         if (result != SESSION_DELIVERED) {
             record_failure(session, result);
@@ -138,7 +138,7 @@ static void *run_thread(void *arg) {
     bool more = true;
     while (more && is_running()) {
         struct session session;
-        if (session_begin(&session, &options.session, choose())) {
+        if (session_begin(&session, &options.session, choose_destination())) {
             more = run_session(&session);
         } else {
             fprintf(stderr, "mailworker: out of memory\n");
@@ -194,7 +194,7 @@ static int run_process(void) {
 
 /* ---- the parent ---- */
 
-static void stop(int signal) {
+static void on_stop_signal(int signal) {
     (void)signal;
     atomic_store(&totals->stop, 1);
 }
@@ -212,7 +212,7 @@ static bool start_process(void) {
     }
     if (pid < 0) {
         perror("mailworker: fork");
-        stop(0);
+        on_stop_signal(0);
     }
     return pid > 0;
 }
@@ -224,8 +224,8 @@ static int run(void) {
     int status = 0;
     totals->left = options.messages;
     totals->deadline = start + options.deliver_ms;
-    signal(SIGTERM, stop);
-    signal(SIGINT, stop);
+    signal(SIGTERM, on_stop_signal);
+    signal(SIGINT, on_stop_signal);
     for (int64_t i = 0; i < options.processes && !failed; i++) {
         failed = !start_process();
     }

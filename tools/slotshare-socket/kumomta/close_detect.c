@@ -24,7 +24,7 @@ static int by_cookie(const void *one, const void *other) {
     return a->cookie < b->cookie ? -1 : a->cookie > b->cookie;
 }
 
-static struct outgoing *find(const struct outgoing_table *all, uint64_t cookie) {
+static struct outgoing *find_by_cookie(const struct outgoing_table *all, uint64_t cookie) {
     const struct outgoing key = {.cookie = cookie};
     return all->count > 0 ? bsearch(&key, all->row, all->count, sizeof key, by_cookie) : NULL;
 }
@@ -44,7 +44,7 @@ struct reading {
     struct outgoing_table *now;
 };
 
-static bool add(const struct inet_diag_msg *found, void *arg) {
+static bool add_connection(const struct inet_diag_msg *found, void *arg) {
     const struct reading *reading = arg;
     struct outgoing_table *now = reading->now;
     struct sock_diag_traffic use = {0};
@@ -67,7 +67,7 @@ static bool add(const struct inet_diag_msg *found, void *arg) {
         .port = there,
         .user = found->idiag_uid,
     };
-    const struct outgoing *before = find(reading->before, row->cookie);
+    const struct outgoing *before = find_by_cookie(reading->before, row->cookie);
     row->since = before != NULL ? before->since : now->at;
     if (found->idiag_state == TCP_SYN_SENT) {
         row->idle_ms = UINT32_MAX;
@@ -98,9 +98,9 @@ static bool read_all(struct outgoing_table *all, int64_t now, int64_t ahead_ms) 
     }
     const int64_t began = clock_of(CLOCK_THREAD_CPUTIME_ID);
     wanted.sdiag_family = AF_INET;
-    fresh.known = sock_diag_query(&wanted, true, add, &reading);
+    fresh.known = sock_diag_query(&wanted, true, add_connection, &reading);
     wanted.sdiag_family = AF_INET6;
-    fresh.known = fresh.known && sock_diag_query(&wanted, true, add, &reading);
+    fresh.known = fresh.known && sock_diag_query(&wanted, true, add_connection, &reading);
     fresh.next =
         (all->next > now ? all->next : now) + PART * (clock_of(CLOCK_THREAD_CPUTIME_ID) - began);
     if (fresh.count > 0) {
@@ -167,7 +167,7 @@ bool candidates_left(struct candidates *candidates, struct outgoing_table *all, 
     }
     for (size_t i = 0; i < candidates->count; i++) {
         const struct candidate *candidate = &candidates->row[i];
-        const struct outgoing *row = find(all, candidate->cookie);
+        const struct outgoing *row = find_by_cookie(all, candidate->cookie);
         if (row != NULL && can_end(candidate, row, now - candidates->at, candidates->goes_on)) {
             candidates->row[kept++] = *candidate;
         }
@@ -202,7 +202,7 @@ bool survivors_left(const struct candidates *survivors, struct outgoing_table *a
         return past < MAIL_MS;
     }
     for (size_t i = 0; i < survivors->count && !left; i++) {
-        const struct outgoing *row = find(all, survivors->row[i].cookie);
+        const struct outgoing *row = find_by_cookie(all, survivors->row[i].cookie);
         left = row != NULL && past < (port_is_for_mail(row->port) ? MAIL_MS : OTHER_MS) &&
                (row->closing == 0 || now - row->closing < STALE_MS);
     }

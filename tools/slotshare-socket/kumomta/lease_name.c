@@ -9,7 +9,7 @@
 /* ---- names ---- */
 
 /* Cut the text at the first separator. @return what follows it; NULL: there is none */
-static char *cut(char *text, const char *separator) {
+static char *cut_at_separator(char *text, const char *separator) {
     char *found = strstr(text, separator);
     if (found == NULL) {
         return NULL;
@@ -90,9 +90,9 @@ enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
 /* ---- log records ---- */
 
 bool kumomta_read_record(struct slotshare_connection *out, char *site, char *queue) {
-    char *hosts = cut(site, "->");
-    const char *protocol = hosts != NULL ? cut(hosts, "@") : NULL;
-    char *routing = cut(queue, "!");
+    char *hosts = cut_at_separator(site, "->");
+    const char *protocol = hosts != NULL ? cut_at_separator(hosts, "@") : NULL;
+    char *routing = cut_at_separator(queue, "!");
     char *domain = strrchr(queue, '@');
     char *colon = strchr(queue, ':');
     if (domain == NULL && colon != NULL && strchr(queue, '[') == NULL) {
@@ -106,7 +106,7 @@ bool kumomta_read_record(struct slotshare_connection *out, char *site, char *que
 }
 
 /* Return what follows the first such text; NULL: there is none. */
-static const char *after(const char *text, const char *wanted) {
+static const char *text_after(const char *text, const char *wanted) {
     const char *found = text != NULL ? strstr(text, wanted) : NULL;
     return found != NULL ? found + strlen(wanted) : NULL;
 }
@@ -124,15 +124,15 @@ bool kumomta_next_reply(const char **rest, char *out, size_t size) {
         (void)snprintf(out, size, "%s", text);
         return true;
     }
-    const char *code = after(text, "Response { code: ");
-    const char *content = after(code, "content: \"");
+    const char *code = text_after(text, "Response { code: ");
+    const char *content = text_after(code, "content: \"");
     if (content == NULL) {
         return false;
     }
     (void)snprintf(out, size, "%.3s ", code);
     /* The parts of an enhanced status code, such as 4.7.0 */
-    const char *kind = after(code, "class: "), *subject = after(kind, "subject: ");
-    const char *detail = after(subject, "detail: ");
+    const char *kind = text_after(code, "class: "), *subject = text_after(kind, "subject: ");
+    const char *detail = text_after(subject, "detail: ");
     if (detail != NULL && detail < content) {
         (void)snprintf(out, size, "%.3s %.1s.%.*s.%.*s ", code, kind, count_digits(subject),
                        subject, count_digits(detail), detail);

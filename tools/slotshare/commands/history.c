@@ -33,7 +33,7 @@ static void print_numbers(const json_t *item) {
 }
 
 /* Say which limits matter: those that were full, and those that never were. */
-static void print_first(const json_t *answer) {
+static void print_summary(const json_t *answer) {
     const json_t *counters = json_object_get(answer, "counters");
     const int64_t seconds = time(NULL) - field_number(answer, "since");
     size_t never = 0;
@@ -55,7 +55,7 @@ static void print_counters(const json_t *answer) {
     char name[4 * NAME_WIDTH];
     size_t i;
     json_t *item;
-    print_first(answer);
+    print_summary(answer);
     printf("%-*s  %6s  %8s  %8s  %7s  %7s\n", NAME_WIDTH, "COUNTER", "LIMIT", "SENT", "REFUSED",
            "LONGEST", "FULL");
     json_array_foreach(json_object_get(answer, "counters"), i, item) {

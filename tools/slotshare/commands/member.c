@@ -62,7 +62,7 @@ static char *read_text(const char *path) {
 }
 
 /* Parse the text, and print its errors. */
-static int check(struct edit *edit) {
+static int check_text(struct edit *edit) {
     struct conf_errors errors = {0};
     conf_free(edit->conf);
     edit->conf = NULL;
@@ -84,7 +84,7 @@ static int edit_open(struct edit *edit, const char *program, const char *path) {
     if (edit->path != NULL) {
         edit->text = read_text(edit->path);
     }
-    int status = edit->text != NULL ? check(edit) : fail_file(program, path, "read it");
+    int status = edit->text != NULL ? check_text(edit) : fail_file(program, path, "read it");
     if (status == EX_OK && !edit->conf->clustered) {
         fprintf(stderr, "%s: %s: has no [cluster] section, so there are no members\n", program,
                 path);
@@ -146,8 +146,8 @@ static int edit_save(const struct edit *edit, const char *program) {
 
 /* ---- the member list ---- */
 
-static int add(struct edit *edit, const struct command *self, const struct settings *settings,
-               const char *name, const char *url) {
+static int add_member(struct edit *edit, const struct command *self,
+                      const struct settings *settings, const char *name, const char *url) {
     char line[1024];
     uint32_t last = 0;
     if (conf_member_find(edit->conf, name) != NULL) {
@@ -165,7 +165,7 @@ static int add(struct edit *edit, const struct command *self, const struct setti
     return edit_replace(edit, last + 1, last + 1, line);
 }
 
-static int take_away(struct edit *edit, const struct command *self, const char *name) {
+static int remove_member(struct edit *edit, const struct command *self, const char *name) {
     const struct conf_member *member = conf_member_find(edit->conf, name);
     if (member == NULL) {
         fprintf(stderr, "%s: %s: has no member %s\n", self->program, edit->path, name);
@@ -174,7 +174,7 @@ static int take_away(struct edit *edit, const struct command *self, const char *
     return edit_replace(edit, member->line, member->line + 1, "");
 }
 
-static void print_next(const struct settings *settings, char **operand, bool adding) {
+static void print_next_steps(const struct settings *settings, char **operand, bool adding) {
     if (adding) {
         printf("On %s: copy the file, except [node], with the line \"%s %s = %s\".\n"
                "Take it from a node whose file is in force. With TLS, install a key and a "
@@ -224,8 +224,8 @@ static void save_if_possible(const struct edit *edit, const char *program) {
     }
 }
 
-static int change(const struct command *self, const struct settings *settings, char **operand,
-                  bool adding) {
+static int change_members(const struct command *self, const struct settings *settings,
+                          char **operand, bool adding) {
     struct edit edit;
     json_t *answer = NULL;
     const char *path = settings->config;
@@ -247,11 +247,11 @@ static int change(const struct command *self, const struct settings *settings, c
         adding ? member != NULL && strcmp(member->url, operand[2]) == 0 : member == NULL;
     const bool edits = !done || settings->config != NULL;
     if (edits) {
-        status = adding ? add(&edit, self, settings, operand[1], operand[2])
-                        : take_away(&edit, self, operand[1]);
+        status = adding ? add_member(&edit, self, settings, operand[1], operand[2])
+                        : remove_member(&edit, self, operand[1]);
     }
     if (status == EX_OK) {
-        status = check(&edit);
+        status = check_text(&edit);
     }
     if (status == EX_OK && settings->dead) {
         status = declare_dead(&settings->ask, operand[1]);
@@ -270,7 +270,7 @@ static int change(const struct command *self, const struct settings *settings, c
         }
     }
     if (status == EX_OK || status == EX_TEMPFAIL) {
-        print_next(settings, operand, adding);
+        print_next_steps(settings, operand, adding);
     }
     edit_close(&edit);
     return status;
@@ -295,7 +295,7 @@ static int run(const struct command *self, int argc, char **argv) {
         return command_usage(self, "--dead needs the bridge, so it excludes --config");
     }
     ask_init(&settings.ask, self);
-    return command_flush(self->program, change(self, &settings, operand, adding));
+    return command_flush(self->program, change_members(self, &settings, operand, adding));
 }
 
 const struct command command_member = {

@@ -68,7 +68,7 @@ static void watched_signals(sigset_t *set) {
 }
 
 /* Start a child that the kernel kills if this process dies. @return as fork() */
-static pid_t fork_tied(const char *program) {
+static pid_t fork_dying_with_parent(const char *program) {
     const pid_t parent = getpid();
     const pid_t child = fork();
     if (child < 0 || (child == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) != 0)) {
@@ -97,7 +97,7 @@ _Noreturn static void become(const char *program, char **command, int keep, cons
 
 /* @return true: the signal was typed at the terminal. It reaches the command anyway, because both
  * are in one process group. */
-static bool is_typed(const siginfo_t *info) {
+static bool is_from_terminal(const siginfo_t *info) {
     return info->si_code == SI_KERNEL && (info->si_signo == SIGINT || info->si_signo == SIGQUIT);
 }
 
@@ -105,7 +105,7 @@ static bool is_typed(const siginfo_t *info) {
  * @param from   pass on only the signals of this process; 0: of all
  * @param stays  set if the child is a keeper that stays
  * @return the exit status */
-static int wait_for(const char *program, pid_t child, pid_t from, bool *stays) {
+static int wait_for_command(const char *program, pid_t child, pid_t from, bool *stays) {
     sigset_t watched;
     watched_signals(&watched);
     for (;;) {
@@ -128,7 +128,8 @@ static int wait_for(const char *program, pid_t child, pid_t from, bool *stays) {
             *stays = true;
             return info.si_value.sival_int;
         }
-        if (!is_typed(&info) && (from == 0 || info.si_pid == from || info.si_pid == child)) {
+        if (!is_from_terminal(&info) &&
+            (from == 0 || info.si_pid == from || info.si_pid == child)) {
             (void)kill(child, info.si_signo);
         }
     }
@@ -148,7 +149,7 @@ enum {
 };
 
 /* Return whether a process is left that needs the slot. */
-static bool is_needed(struct watch *watch) {
+static bool slot_is_needed(struct watch *watch) {
     pid_t done;
     do {
         done = waitpid(-1, NULL, WNOHANG);
@@ -181,18 +182,18 @@ static int keep_slot(const char *program, char **command, slotshare *handle, int
     const pid_t parent = getppid();
     bool killed;
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
-    const pid_t child = fork_tied(program);
+    const pid_t child = fork_dying_with_parent(program);
     if (child == 0) {
         become(program, command, keep, mask);
     }
-    const int status = child < 0 ? EX_OSERR : wait_for(program, child, parent, &killed);
+    const int status = child < 0 ? EX_OSERR : wait_for_command(program, child, parent, &killed);
     struct stat own = {0};
     (void)fstat(keep, &own);
     struct watch watch = {
         .inherited = (uint32_t)own.st_ino, .began = clock_ms(), .needed = clock_ms()};
     /* Wait a moment, so that the slot of an idle daemon is free when `run` returns. */
     do {
-        if (!is_needed(&watch)) {
+        if (!slot_is_needed(&watch)) {
             end_hold(keep);
             return status;
         }
@@ -206,7 +207,7 @@ static int keep_slot(const char *program, char **command, slotshare *handle, int
     (void)close(STDERR_FILENO);
     (void)syscall(SYS_close_range, 1U, ~0U, 0);
     (void)sigqueue(parent, SIGNAL_STAYS, (union sigval){.sival_int = status});
-    while (is_needed(&watch)) {
+    while (slot_is_needed(&watch)) {
         (void)poll(NULL, 0, POLL_MS);
     }
     end_hold(0);
@@ -215,7 +216,8 @@ static int keep_slot(const char *program, char **command, slotshare *handle, int
 }
 
 /* Run the command, and close `keep`. @param stays  set if processes of the command may be left */
-static int start(const char *program, char **command, slotshare *handle, int keep, bool *stays) {
+static int start_command(const char *program, char **command, slotshare *handle, int keep,
+                         bool *stays) {
     sigset_t watched;
     sigset_t before;
     struct sigaction usual = {.sa_handler = SIG_DFL};
@@ -225,17 +227,17 @@ static int start(const char *program, char **command, slotshare *handle, int kee
     (void)sigaction(SIGCHLD, &usual, NULL);
     (void)sigprocmask(SIG_BLOCK, &watched, &before);
     (void)fflush(NULL);
-    const pid_t keeper = fork_tied(program);
+    const pid_t keeper = fork_dying_with_parent(program);
     if (keeper == 0) {
         _exit(keep_slot(program, command, handle, keep, &before));
     }
     (void)close(keep);
-    return keeper < 0 ? EX_OSERR : wait_for(program, keeper, 0, stays);
+    return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, 0, stays);
 }
 
 /* late: the rate limit that has no room in time; NULL: none */
-static int refused(const struct command *self, slotshare *handle,
-                   const struct slotshare_limit *late) {
+static int report_refusal(const struct command *self, slotshare *handle,
+                          const struct slotshare_limit *late) {
     struct slotshare_explanation why;
 
     if ((late != NULL ? slotshare_explain_counter(handle, late->counter, &why)
@@ -284,9 +286,9 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     }
     const int keep = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
     const int status = result == SLOTSHARE_FULL || result == SLOTSHARE_ERECIPIENTS
-                           ? refused(self, handle, recipients > 1 ? NULL : late)
+                           ? report_refusal(self, handle, recipients > 1 ? NULL : late)
                        : keep < 0 ? command_fail(self->program, keep, "")
-                                  : start(self->program, command, handle, keep, &stays);
+                                  : start_command(self->program, command, handle, keep, &stays);
     if (!stays) {
         slotshare_close(handle); /* releases the slot */
     } else {

@@ -127,7 +127,7 @@ static void print_head(const json_t *status) {
     putchar('\n');
 }
 
-static const char *role(const json_t *member) {
+static const char *member_role(const json_t *member) {
     if (field_is_true(member, "vouched_dead")) {
         return "dead, by an operator's word";
     }
@@ -155,7 +155,7 @@ static void print_member(const json_t *status, const json_t *member,
     }
     const bool down = !field_is_true(member, "vouched_dead") &&
                       problem_list_find(problems, "down", field_text(member, "name"), NULL) != NULL;
-    printf("%s%s\n", role(member), down ? ", down" : "");
+    printf("%s%s\n", member_role(member), down ? ", down" : "");
 }
 
 static bool is_unnamed(const json_t *found) {
@@ -225,7 +225,7 @@ static void print_cluster(const json_t *status, const struct problem_list *probl
 }
 
 /* Return the exit status for a monitoring system. */
-static int grade(const struct problem_list *problems, bool known) {
+static int monitoring_exit_status(const struct problem_list *problems, bool known) {
     return known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
 
@@ -270,7 +270,7 @@ static int show(const struct settings *settings, const struct segment_reader *so
         if (settings->check) {
             tables_show_problem(stdout, &problems);
         }
-        return settings->check ? grade(&problems, problems.count > 0) : result;
+        return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
     }
     if (single) {
         compare_file(settings, source, &problems);
@@ -286,7 +286,7 @@ static int show(const struct settings *settings, const struct segment_reader *so
         json_decref(status);
         result = command_flush(ask->program, EX_OK);
     }
-    return settings->check && result == EX_OK ? grade(&problems, known) : result;
+    return settings->check && result == EX_OK ? monitoring_exit_status(&problems, known) : result;
 }
 
 static int run(const struct command *self, int argc, char **argv) {

@@ -13,7 +13,7 @@
 
 enum { PATIENCE_S = 3, AGE_MAX = 1000000 };
 
-static bool is_for(const char *address, const char *domain) {
+static bool is_for_domain(const char *address, const char *domain) {
     const char *at = address != NULL ? strrchr(address, '@') : NULL;
     return *domain == '\0' || (at != NULL && strcasecmp(at + 1, domain) == 0);
 }
@@ -36,7 +36,8 @@ void backlog_parse_postfix(FILE *list, const char *domain, struct backlog *out) 
         json_t *recipient;
         json_array_foreach(json_object_get(message, "recipients"), i, recipient) {
             counts =
-                counts || is_for(json_string_value(json_object_get(recipient, "address")), domain);
+                counts ||
+                is_for_domain(json_string_value(json_object_get(recipient, "address")), domain);
         }
         if (counts && (queue == NULL || strcmp(queue, "hold") != 0)) {
             add_message(out, arrived > 0 ? time(NULL) - arrived : 0);
@@ -61,7 +62,7 @@ void backlog_parse_exim(FILE *list, const char *domain, struct backlog *out) {
             const int64_t unit = *text == 'm' ? 60 : *text == 'h' ? 3600 : *text == 'd' ? 86400 : 0;
             age_s = unit != 0 && number >= 0 && number < AGE_MAX ? number * unit : -1;
         } else if (age_s >= 0 && *text != '\0' && strncmp(text, "D ", 2) != 0 &&
-                   strncmp(text, "+D ", 3) != 0 && is_for(text, domain)) {
+                   strncmp(text, "+D ", 3) != 0 && is_for_domain(text, domain)) {
             add_message(out, age_s);
             age_s = -1;
         }
@@ -97,7 +98,8 @@ static void on_alarm(int signal) {
     (void)fcntl(reading, F_SETFL, O_NONBLOCK);
 }
 
-static void ask(const struct lister *lister, const char *domain, struct backlog *out) {
+static void run_queue_listing(const struct lister *lister, const char *domain,
+                              struct backlog *out) {
     int ends[2];
     int status = EXIT_FAILURE;
     if (pipe2(ends, O_CLOEXEC) != 0) {
@@ -132,7 +134,7 @@ void backlog_read(const char *domain, struct backlog *out) {
                                             {"Exim", "exim", "-bp", backlog_parse_exim}};
     *out = (struct backlog){0};
     for (size_t i = 0; i < sizeof listers / sizeof *listers && out->server == NULL; i++) {
-        ask(&listers[i], domain, out);
+        run_queue_listing(&listers[i], domain, out);
         *out = out->server != NULL ? *out : (struct backlog){0};
     }
 }

@@ -34,7 +34,7 @@ static void show_step(const struct slotshare_step *step, bool wins) {
 }
 
 /* Does this scope count the connection? Overrides can make that true of several. */
-static bool counts(const struct found *found, enum slotshare_scope scope) {
+static bool scope_counts_connection(const struct found *found, enum slotshare_scope scope) {
     for (uint32_t i = 0; i < found->why.count; i++) {
         const struct slotshare_limit *limit = &found->why.counter[i];
         if (limit->scope == scope && name_find_option(limit->option) == CONF_OPEN) {
@@ -137,7 +137,7 @@ void explain_show(const struct found *found) {
         show_name("host", found->connection.host);
         puts("scopes, in order of precedence:");
         for (size_t i = 0; i < SLOTSHARE_STEPS; i++) {
-            show_step(&found->step[i], counts(found, found->step[i].scope));
+            show_step(&found->step[i], scope_counts_connection(found, found->step[i].scope));
         }
     }
     for (uint32_t i = 0; i < why->count; i++) {
