@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Read what receivers' replies mean for limits. The rules are lines "MEANING = TEXT", as
- * slotshare.ini(5) describes them: those of the operator, and the built-in ones of replies.ini. The
- * last line that fits counts, and the operator's lines come last.
+ * Classify SMTP replies: does the receiver complain about too many connections, about the sending
+ * rate, or about the sender as such? There is no standard for this, so replies are matched against
+ * rules of the form "MEANING = TEXT", which slotshare.ini(5) describes. The built-in rules of
+ * replies.ini come first and the operator's last, and the last matching rule wins.
  *
  * Thread-safe on different objects; on rule sets as in ruleset.h.
  */
@@ -28,21 +29,21 @@ enum reply_meaning {
 /** The option in slotshare.ini that gives replies each meaning; NULL for REPLY_UNKNOWN. */
 extern const char *const reply_option[];
 
-/** The line that fits a reply. */
+/** The rule that matches a reply. */
 struct reply_rule {
     const char *text; /**< without the option; not terminated */
     size_t length;
     const char *source; /**< software or receiver; NULL: a line of slotshare.ini */
 };
 
-/** The lines of a new configuration. Earlier versions read them from the segment. */
+/** The default rules that libraries before 0.3.0 expect to find in the segment. */
 extern const char reply_legacy_rules[];
 
-/** Add a line after the others. @return 0; -1: out of memory. */
+/** Append a rule, which takes precedence over the existing ones. @return 0; -1: out of memory. */
 int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text);
 
-/** Get a built-in line by its index; its text is terminated. @return REPLY_UNKNOWN: there is none
- */
+/** Get a built-in rule by its index. Its text is NUL-terminated.
+ * @return REPLY_UNKNOWN: there is none */
 enum reply_meaning reply_built_in(size_t index, struct reply_rule *rule);
 
 /**

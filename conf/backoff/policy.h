@@ -1,19 +1,21 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Decide which counter a receiver's reply lowers, and to what. It stays lowered for the time that
- * back_off sets. Then the limit rises by a step every quarter of that time, until it is back at its
- * old value.
+ * The back-off policy: which counter to throttle when a receiver complains, how far, and how it
+ * recovers. Receivers do not publish their limits, so slotshare finds them by multiplicative
+ * decrease, followed by a binary search.
  *
- * If a step causes such replies again, the limit returns to the step before. The next steps go to
- * the middle between the two. So the search ends close to the number that the receiver accepts. The
- * limit stays there for the whole time, and then tries a little more.
+ * A throttled counter stays at its lower limit for the time that the option back_off sets. The
+ * limit then rises by one step every quarter of that time, until it is back at its old value. If a
+ * step provokes new complaints, the limit returns to the previous step, and further steps bisect
+ * the interval between the two. The search thus ends close to the number that the receiver accepts.
+ * The limit stays there for the whole back-off time, and then probes a little higher.
  *
- * A throttled counter is described by an override of that counter. shm/table/throttle.h stores
- * these. Earlier versions made overrides of sections instead. Those are read, and end after their
- * step.
+ * A throttle is represented as a struct conf_override of one counter, and is stored by
+ * shm/table/throttle.h. Older releases overrode whole sections instead. Such overrides are still
+ * read, and end after their current step.
  *
- * All functions are thread-safe on different objects; those on rule sets as in ruleset.h.
+ * All functions are thread-safe on different objects; for rule sets, see ruleset.h.
  */
 #include <slotshare/slotshare.h>
 
@@ -29,22 +31,22 @@ struct back_off_report {
     const char *reply; /**< any bytes */
 };
 
-/** Copy the beginning of a reply, without bytes that have a meaning in a log, a terminal or an INI
- * file.
- * @param out  CONF_REPLY_MAX + 1 bytes; never empty afterwards */
+/** Copy the beginning of a reply, leaving out bytes that have a special meaning in a log, a
+ * terminal or an INI file.
+ * @param out CONF_REPLY_MAX + 1 bytes; never empty afterwards */
 void back_off_sanitize_reply(char *out, const char *reply);
 
 enum { BACK_OFF_WINDOW_MAX_S = 60 };
 
-/** Return whether replies can lower a limit with this window. One of more than a minute is a quota,
- * not a speed. Half of what it has counted would stop the mail, and only back_off = 0% may do so.
- */
+/** Return whether replies may throttle a rate limit with this window. A window of more than a
+ * minute is a quota, not a speed. Halving what it has counted would stop the mail, which only
+ * back_off = 0% may do. */
 static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back_off back_off) {
     return seconds <= BACK_OFF_WINDOW_MAX_S || conf_back_off_closes(back_off);
 }
 
 /**
- * Return how well a reply to a connection fits one of its limits. In the order of their weight:
+ * Score one limit of a refused connection as the one to throttle. In order of weight:
  * - An enforced limit comes before one that is only observed.
  * - "Too many" is about open connections, so it lowers a rate limit only if there is nothing else.
  * - A limit of the refused address comes before one of all. If the receiver does count all
@@ -58,16 +60,16 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
 unsigned back_off_rank_limit(const struct ruleset *rules, const struct ruleset_match *match,
                              bool fast);
 
-/** Return how long the current step of a lowered limit lasts. */
+/** Return how long the current recovery step of a throttle lasts. */
 uint64_t back_off_step_ms(const struct conf_override *override);
 
-/** Return whether the current step is above one that caused no such replies. */
+/** Return whether the current step probes above the highest limit that is known to be accepted. */
 bool back_off_is_probing(const struct conf_override *override);
 
-/** Lower an override, or the limit that it has from the file, because `open` connections were too
- * many. UINT32_MAX: as many as the limit. The times of the override do not change. */
+/** Lower a throttle, or the configured limit that it starts from, because the receiver found `open`
+ * connections too many (UINT32_MAX: as many as the limit). Its times do not change. */
 void back_off_decrease(struct conf_override *override, uint32_t open);
 
-/** At the end of an override's step, raise it to the next one, which begins at that time.
+/** At the end of a recovery step, raise the throttle to the next step, which begins at that time.
  * @return false: the next step is the former limit, so the override ends; it is unchanged. */
 bool back_off_recover_step(struct conf_override *override);

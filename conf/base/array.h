@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Arrays that grow, or are searched. */
+/** Growable arrays, and wrappers of qsort() and bsearch() that accept empty arrays. */
 #include <search.h>
 #include <stddef.h>
 #include <stdint.h>
@@ -8,10 +8,10 @@
 #include <string.h>
 
 /**
- * Add an element of zeros.
+ * Append a zeroed element, and grow the array if necessary.
  *
  * @param array  address of the pointer to the elements, which can move
- * @param room   for how many elements there is memory
+ * @param room   the capacity, in elements
  * @param size   of an element
  * @return the element; NULL: out of memory, and nothing has changed
  */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Questions about the members and settings of a loaded configuration. */
+/* Queries about the members and settings of a loaded configuration. */
 #include <string.h>
 
 #include "conf/base/array.h"

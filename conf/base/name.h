@@ -27,8 +27,8 @@ enum { LIMIT_NAME_MAX = 64, LIMIT_NAME_RATE_MAX = 60, LIMIT_NAME_RECIPIENTS_MAX 
 int name_normalize_binding(const char *in, char *out, size_t max);
 int name_normalize_domain(const char *in, char *out, size_t max);
 
-/** Return whether a host or domain can have this name from name_normalize_domain(): an address, or
- * labels of letters, digits, '-' and '_'. */
+/** Return whether a result of name_normalize_domain() is a valid host or domain name: an IP
+ * address, or labels of letters, digits, '-' and '_'. */
 bool name_is_valid_host(const char *name);
 
 /** Return whether this is a pattern: *.example.net matches every name that ends in .example.net. */
@@ -36,11 +36,11 @@ static inline bool name_is_pattern(const char *name) {
     return name[0] == '*' && name[1] == '.';
 }
 
-/** Replace a domain or host by the longest pattern that it matches, and a pattern by the next one.
+/** Generalise a name by one label, in place: a.b.net becomes *.b.net, and that becomes *.net.
  * @return false: there is none, and the name stays */
 bool name_next_pattern(char *name);
 
-/** How the limits of an option are named. */
+/** How counters, messages and overrides refer to each option that sets a limit. */
 extern const struct name_option {
     const char *suffix;   /**< end of the names of their counters */
     const char *text;     /**< follows the name of their section in messages: " for messages" */
@@ -49,15 +49,16 @@ extern const struct name_option {
     uint32_t longest;     /**< bytes of the name of a [limit], so that those of its counters fit */
 } name_option[CONF_OPTIONS];
 
-/** Find the rate limit that counts this unit. local: of each node. @return CONF_OPTIONS: there is
- * none */
+/** Find the option that limits the rate of this unit, such as "messages". local: for each node
+ * separately, not for the cluster.
+ * @return CONF_OPTIONS: there is none */
 enum conf_option name_find_rate(const char *unit, bool local);
 
 /** Find an option by conf_option_name(). @return CONF_OPEN also for another name */
 enum conf_option name_find_option(const char *name);
 
-/** Write the counter that a section's names are enough for. binding: or of the [limit]; name: of
- * the host or domain */
+/** Write the name of the counter that a section header identifies by itself. binding: or the name
+ * of a [limit]; name: the host or domain */
 void name_of_section(enum slotshare_scope scope, const char *binding, const char *name,
                      enum conf_option option, char out[SLOTSHARE_COUNTER_MAX + 1]);
 
@@ -68,7 +69,8 @@ struct name_parts {
     struct slotshare_connection connection; /**< NULL: a part that the name does not have */
     char copy[SLOTSHARE_COUNTER_MAX + 1];   /**< contains the parts */
 };
-/** Split a counter's name, whose parts have one order. @return false: no counter has such a name */
+/** Split the name of a counter into its parts, which must be in the canonical order.
+ * @return false: no counter has such a name */
 bool name_split(const char *name, struct name_parts *out);
 
 /** Return whether this is the name of a counter of a limit that the cluster shares. */

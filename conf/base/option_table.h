@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A table of options: options.c has those of a file, and serialize.c those that only
- * conf_changes_text() writes.
+ * Table-driven parsing of options. options.c has the table for configuration files, and serialize.c
+ * the table for the text of runtime changes (conf_changes_text()).
  */
 #include "conf/base/parser.h"
 
@@ -38,13 +38,13 @@ struct option {
 __attribute__((format(printf, 2, 3))) void option_bad_value(struct parse *parse, const char *format,
                                                             ...);
 
-/** Return where to store the value. */
+/** Return the address at which the value of the current option is to be stored. */
 void *option_destination(struct parse *parse);
 
 /** Store a number: as uint64_t if the range needs that, otherwise as uint32_t or int32_t. */
 void option_set_number(struct parse *parse);
 
-/** Store the index of a word, as uint8_t or bool. */
+/** Parse a value that must be one of option.word, and store its index as uint8_t or bool. */
 void option_set_word(struct parse *parse);
 
 /** Read the next name of a list. @return false: there is none */

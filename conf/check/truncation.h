@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A file that is being saved can be empty, or end after any section. It is valid then, but has lost
- * its limits. So nobody loads such a file unless an operator says that it is whole.
+ * Detect a truncated configuration. While an editor saves a file, it can be empty or end after any
+ * section. It is then still valid, but has lost its limits, so it is loaded only if an operator
+ * confirms that it is complete.
  */
 #include <stdbool.h>
 
 #include "conf/conf.h"
 
-/** What to say about a file that conf_loses_limits(). */
+/** The error message for a file for which conf_loses_limits() is true. */
 #define CONF_LOSES_LIMITS                                                                          \
     "sets no limits, but limits are in force, so it may be cut off: nothing is loaded. If you "    \
     "want no limits, use 'slotshare reload --no-limits'"
@@ -19,8 +20,6 @@
  */
 bool conf_loses_limits(const struct conf *now, const struct conf *next);
 
-/**
- * Return whether the file has no text, so that it may just be being saved.
- * @param conf  from this file. It has limits if they are in its directory
- */
+/** Return whether the file is empty, which may mean that it is just being saved.
+ * @param conf loaded from this file. It can still have limits, from its drop-in directory */
 bool conf_is_empty(const struct conf *conf, const char *path);

@@ -1,9 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The initial allocation divides a limit before any node wants more than its part. Every node
- * computes it from the limit, the members and the name of the counter, so it needs no message. Pure
- * functions, thread-safe.
+ * The initial allocation: how a limit is divided while no member wants more than its part.
+ *
+ * A cluster can have a million counters, and cannot exchange messages about each. So every member
+ * computes its *base share* by itself, from the limit, the member list and the name of the counter.
+ * The remainder of the division is assigned by rendezvous hashing. With a limit of 11 and three
+ * members, the base shares are 4, 4 and 3, and the counter's name decides who gets the 3.
+ *
+ * Invariant: the base shares of a counter never add up to more than its limit. All functions are
+ * pure.
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -23,7 +29,7 @@ struct share_holders {
     uint32_t count;
     uint32_t reserve_percent;           /**< 0 to 100 */
     uint64_t hash[CONF_MEMBERS_MAX];    /**< name_hash() of each name; all different */
-    bool quarantined[CONF_MEMBERS_MAX]; /**< nobody has the part of hash[i] */
+    bool quarantined[CONF_MEMBERS_MAX]; /**< nobody may use the share of hash[i] */
 };
 
 /**
@@ -44,10 +50,10 @@ int32_t base_share_of(const struct share_holders *members, uint64_t member, uint
  */
 int32_t base_reserve_of(const struct share_holders *members, uint64_t member, int32_t limit);
 
-/** Divide among these nodes, too, but let nobody have their parts. */
+/** Count these nodes in the division, but let nobody use their shares. */
 void share_holders_quarantine(struct share_holders *members, const uint64_t *hash, uint32_t count);
 
-/** Divide among the others only. The last member stays. */
+/** Remove a member from the division, unless it is the last one. */
 void share_holders_remove(struct share_holders *members, uint64_t member);
 
 /** Return true if both give the same base shares and reserves, whatever the order of their
@@ -61,15 +67,16 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
 bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to);
 
 /**
- * The number of a grant also names its grant limit: the limit of which the share is a part, if that
- * is not the committed one. Members of all versions store this number with the share, and report
- * it. A coordinator counts from GRANT_NUMBER_FIRST in steps of GRANT_NUMBER_STEP, and subtracts the
- * grant limit.
+ * The number of a grant also encodes its grant limit: the limit that the share was computed from,
+ * if that is not the committed one. Members of all versions store this number with the share, and
+ * report it. A coordinator counts from GRANT_NUMBER_FIRST in steps of GRANT_NUMBER_STEP, and
+ * subtracts the grant limit.
  */
 #define GRANT_NUMBER_FIRST (UINT64_C(1) << 40)
 #define GRANT_NUMBER_STEP (UINT64_C(1) << 20)
 
-/** Return the grant limit of a grant. 0: the committed limit, or the coordinator names none. */
+/** Return the grant limit that is encoded in the number of a grant. 0: the committed limit, or the
+ * coordinator encodes none. */
 static inline int32_t grant_limit_of(uint64_t grant) {
     return grant > GRANT_NUMBER_FIRST ? (int32_t)((0 - grant) % GRANT_NUMBER_STEP) : 0;
 }

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Where the URLs of members lead. These functions send nothing. */
+/** Split and classify the URLs of members. These functions send nothing over the network. */
 #include <stdbool.h>
 #include <stddef.h>
 
@@ -27,4 +27,7 @@ enum address_kind address_kind(const char *url);
  * @return false: no, or its URL has an address or "localhost", or all members are on this host
  */
 enum { ADDRESS_TEXT = 16 };
+/** Find out whether /etc/hosts maps the name at which other hosts must reach this node to a
+ * loopback address, as Debian's installer does with "127.0.1.1 HOST". Not thread-safe, because of
+ * gethostent(). */
 bool address_is_loopback_alias(const struct conf *conf, char *name, size_t size, char *address);

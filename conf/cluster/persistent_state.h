@@ -1,16 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What the share protocol (bridge/core) keeps in the segment (shm/control). */
+/**
+ * The state that the share protocol (bridge/core) keeps in the segment (shm/control), so that a
+ * restarted bridge can continue its session and does not vote twice.
+ */
 #include <stdint.h>
 
-/** A leadership. Ordered by number, then by candidate. No two leaderships have the same term. */
+/** An election term, which identifies one leadership. Terms are ordered by number, then by
+ * candidate. */
 struct core_term {
     uint64_t number;    /**< 0: none */
     uint64_t candidate; /**< made from name, incarnation and generation of the winner */
 };
 
-/** A session is the right of one member to use its shares. An admission starts it, and
- * acknowledgements prolong it. */
+/** A session is the lease under which a member uses its shares. The coordinator starts it by
+ * admitting the member, and renews it with each acknowledged heartbeat. */
 struct core_session {
     struct core_term term;
     uint64_t number; /**< 0: none */

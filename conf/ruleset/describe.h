@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Turn the facts about a limit into text for people. No code reads these texts back. */
+/** Format the facts about a limit as text for operators. No code parses these texts. */
 #include <stddef.h>
 
 #include <slotshare/slotshare.h>

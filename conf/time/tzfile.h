@@ -8,7 +8,7 @@
 
 enum { ZONE_STEPS = 512 };
 
-/** The differences to UTC from 2020 to 2100. */
+/** The UTC offsets of a time zone from 2020 to 2100. */
 struct zone {
     uint32_t steps; /**< at least 1 */
     struct zone_step {

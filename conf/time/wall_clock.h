@@ -1,20 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The time of day and the date that limits go by. A wall clock can jump or be wrong, and must not
- * open or close a limit then. So limits do not use time(). They use clock_boot(), which never
- * jumps, plus `clock_offset`: the seconds from the boot of this host to 1970 on its wall clock.
- * Only this changes `clock_offset`:
+ * The time of day for `hours` and `warm_up`. A wall clock can jump or be wrong, and that must not
+ * open or close a limit. So limits do not call time(). They use the monotonic clock_boot() plus a
+ * *clock offset*, the wall-clock time of the boot in seconds since 1970, which changes only in
+ * these ways:
  *
- * - In a cluster, more than half of all members must have the same time. Each bridge does this for
- *   itself, in daemon->changes.clock_offset. The coordinator sets in conf_changes what follows from
- *   it, so that all members have the same limits. Each member sets the minute for `hours`, so that
- *   a limit also closes without a coordinator.
- * - On a single host, a clock that has jumped counts after a day: reload.c, in header.clock_offset.
+ * - In a cluster, when a majority of the members agree on the time. Each bridge finds that for
+ *   itself, in daemon->changes.clock_offset. The coordinator publishes the resulting day and minute
+ *   in conf_changes, so that all members have the same limits. Each member also sets the minute for
+ *   `hours` itself, so that a limit closes even without a coordinator.
+ * - On a single host, when a jump of the clock has lasted for a day (reload.c,
+ *   header.clock_offset).
  *
- * So a limit that depends on the time needs wall_time(ahead, clock_boot()), and a time at which it
- * changes is wall_to_boot_time(ahead, seconds) on clock_boot(). Pure, except wall_clock_offset().
- * Thread-safe.
+ * wall_time() converts from clock_boot() to the time of day, and wall_to_boot_time() converts back.
+ * All functions except wall_clock_offset() are pure, and all are thread-safe.
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -24,8 +24,8 @@ enum {
     WALL_DAY_S = 86400
 };
 
-/** Return by how many seconds the wall clock of this host is ahead now. It is never 0, which means
- * "unknown" everywhere. boot_ms: clock_boot() */
+/** Return the current offset of this host's wall clock from clock_boot(), in seconds. It is never
+ * 0, which means "unknown" everywhere. boot_ms: clock_boot() */
 int64_t wall_clock_offset(uint64_t boot_ms);
 
 /** Return the time in seconds since 1970, UTC. */
@@ -43,11 +43,10 @@ static inline bool wall_is_same(int64_t clock_offset, int64_t other) {
 }
 
 /**
- * Find the time that most members have.
- * @param clock_offset  by how many seconds the clock of each is ahead of clock_boot() of this host;
- *                      0:
- *               unknown
- * @param count  number of members, also of those whose clocks are unknown
- * @return one that more than half of all members agree with; 0: there is none
+ * Find the clock offset on which a majority of the members agree.
+ * @param clock_offset of each member's wall clock from this host's clock_boot(), in seconds; 0:
+ * unknown
+ * @param count number of members, including those with unknown clocks
+ * @return 0: there is no majority
  */
 int64_t wall_majority_offset(const int64_t *clock_offset, uint32_t count);
