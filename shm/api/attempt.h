@@ -17,10 +17,11 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
 int take_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
              struct waiter *waiter, slotshare_slot *out);
 
-/** Return the counters for which `first` lists the binding of a connection, as waiter.first. */
+/** Return the set of counters at which the binding of a connection has priority, as in
+ * waiter.first. */
 uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *counters);
 
-/** Note that the waiter wants the next slot of the counter where it waits (priority.h). */
+/** Announce that the waiter wants the next slot of the counter that it waits on (priority.h). */
 void waiter_note_priority(const slotshare *handle, const struct thread *self,
                           const slotshare_counters *counters, const struct waiter *waiter,
                           bool listed);

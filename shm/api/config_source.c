@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The configuration that a segment comes from. */
+/* Find the configuration of a segment, and create or replace the segment if necessary. */
 #include "shm/api/config_source.h"
 
 #include <errno.h>

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The configuration that a segment comes from: where it puts the segment, and whether this host has
- * one although there is no segment.
+ * Open the segment that belongs to a configuration, and create it on first use. A single host has
+ * no daemon, so whichever worker comes first reads the configuration file and creates the segment.
  */
 #include "shm/segment/segment.h"
 
@@ -22,7 +22,7 @@ int config_source_load(const char *path, struct conf **conf, const struct error_
 int config_source_locate(const char *path, struct conf **place, bool *whole,
                          const struct error_text *error);
 
-/** From what to create a segment. */
+/** The configuration from which to create a segment if there is none. */
 struct config_source {
     const struct conf *conf;    /**< its rule set will be in force; NULL: read config */
     const struct conf *pending; /**< NULL; or its rule set is pending from the start */
@@ -31,7 +31,7 @@ struct config_source {
 };
 
 /**
- * Map the segment. If there is none, create it from the origin, unless it is opened read-only. A
+ * Map the segment. If there is none, create it from `source`, unless it is opened read-only. A
  * new segment also replaces one that no process uses, if it is from before a reboot or of another
  * version: it then keeps its limits and overrides.
  * @return as slotshare_open(); SLOTSHARE_EBUSY: processes use the one that must be replaced. Call

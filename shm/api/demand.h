@@ -14,10 +14,11 @@ enum shortage {
 enum shortage take_shortage(const slotshare *handle, const slotshare_counters *counters,
                             uint32_t at, uint32_t recipients);
 
-/** Request slots of a counter from the bridge. */
+/** Ask the bridge for a larger share of a counter. */
 void take_request_share(const struct segment *segment, uint32_t index);
 
-/** After a refusal by counter number `at`: count it, and request slots from the bridge. */
+/** Record that counter number `at` has refused the caller, and ask the bridge for a larger
+ * share. */
 void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                        const struct waiter *waiter, uint32_t at);
 

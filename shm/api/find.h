@@ -5,14 +5,14 @@
 #include "conf/ruleset/ruleset.h"
 #include "shm/api/handle.h"
 
-/** Find the counter of a limit, or create it, and revalidate it.
+/** Find or create the counter of a limit, and revalidate its cap.
  * @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS, SLOTSHARE_EDAMAGED */
 int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                     uint32_t *index, uint32_t *generation);
 
-/** Find the counters of a message in the connection, which are all rate limits.
- * @return as slotshare_counters_find(); SLOTSHARE_ERECIPIENTS, which slotshare_refused() explains
- */
+/** Find the counters that apply to a message in this connection. All of them are rate limits.
+ * @return as slotshare_counters_find(); SLOTSHARE_ERECIPIENTS, which slotshare_refused()
+ * explains */
 int find_message(slotshare *handle, const struct slotshare_connection *connection,
                  uint32_t recipients, slotshare_counters *counters);
 

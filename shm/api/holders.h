@@ -14,13 +14,14 @@
 #include "shm/segment/segment.h"
 
 /**
- * Return whether to keep a slot of each counter before number `at`, while waiting for that one.
- * Also false if other waiters keep enough already: one slot of a counter, or a twentieth.
- * @param kept  of how many leading counters the caller has a slot already
+ * Return whether to reserve a slot of each counter before number `at` while waiting for that one.
+ * The answer is also no if other waiters already reserve enough: one slot of a counter, or a
+ * twentieth of it.
+ * @param kept how many leading counters the caller already has a slot of
  */
 bool should_reserve_slots(const struct segment *segment, const slotshare_counters *counters,
                           uint32_t at, uint32_t kept);
 
-/** Return whether to claim room of the rate limit `rate` while waiting for a slot of `awaited`.
- * Both are indexes of the table. */
+/** Return whether to reserve capacity of the rate limit `rate` while waiting for a slot of
+ * `awaited`. Both are indexes into the counter table. */
 bool should_reserve_rate(const struct segment *segment, uint32_t awaited, uint32_t rate);

@@ -1,14 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Make and end throttles (throttle.h) for an operator. This needs no agreement, so it works in a
- * cluster, too. */
+/**
+ * An operator's override of a single counter, which is stored as a throttle (throttle.h). A
+ * throttle only lowers a limit, so it needs no agreement among the members of a cluster.
+ */
 #include "shm/api/handle.h"
 
-/** Return whether these names are those of one of the counters of a [limit]. */
+/** Return whether these names select a single counter of a [limit], and not a whole section. */
 bool override_names_one_counter(const struct slotshare_section *names);
 
-/** Lower such a counter.
- * @param wanted  its limit, ms and until count
+/** Throttle the counter that these names select.
+ * @param wanted only its limit, ms and until are used
  * @return as slotshare_override_set() */
 int override_counter_set(slotshare *handle, const struct slotshare_section *names,
                          const struct conf_override *wanted, const struct error_text *error);

@@ -3,8 +3,8 @@
 #include "shm/api/handle.h"
 
 /**
- * Give up the owner records of this handle, and become the leader of a process that has ended.
- * Finish the operations of that process. The caller holds the mutex, and rebuilds the free list.
+ * Give up the owner records of this handle, take over those of a process that has exited, and
+ * complete its unfinished operations. The caller holds the mutex, and rebuilds the free list.
  * @param kept  the description of the lock file that keeps the leader's byte locked
  * @param fd    a new description of that file
  * @return SLOTSHARE_OK; otherwise as slotshare_take_over(), and nothing has changed.

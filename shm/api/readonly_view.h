@@ -1,17 +1,17 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Look at a segment to show it. Nothing is written, except that a handle that can write applies a
- * change that is due. */
+/**
+ * Read a segment for monitoring. Nothing is written, except that a writable handle applies a change
+ * of the limits that is due.
+ */
 #include "shm/limits/caps.h"
 #include "shm/segment/segment.h"
 
 /* Relaxed loads: these values are only displayed, each independent of the others. */
 #define READ(place) atomic_load_explicit(&(place), memory_order_relaxed)
 
-/**
- * A segment under the current limits. On a single host, an override that has ended stays in the
- * segment until a connection is refused.
- */
+/** A segment as it would be under the current limits. On a single host, an expired override stays
+ * in the segment until it refuses a connection, so a reader must leave it out by itself. */
 struct readonly_view {
     struct segment segment; /**< a copy, with the rules below */
     void *rules;            /**< without such overrides; NULL: the segment's own rules */
@@ -20,22 +20,24 @@ struct readonly_view {
 void readonly_open(slotshare *handle, struct readonly_view *out);
 void readonly_close(struct readonly_view *view);
 
-/** As segment_in_session(). With other rules than the segment's, there would be a new session. */
+/** As segment_in_session(), but also true if the view has newer rules, which would begin a new
+ * session. */
 bool readonly_in_session(const struct readonly_view *view);
 
 /** Return the cap of a counter with this name and setup. */
 uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
                       const char *name, const struct counter_setup *setup);
 
-/** Return the most slots that a ceiling allows; CAP_UNLIMITED: there is none. */
+/** Return the ceiling of a counter; CAP_UNLIMITED: it has none. */
 uint32_t readonly_ceiling(const struct counter_setup *setup);
 
-/** Return how many slots the host can hold now under this cap, without and with the ceiling. */
+/** Return how many slots the host may hold now under this cap: the first function ignores the
+ * ceiling, and the second applies it. */
 uint32_t readonly_share_before_ceiling(const struct readonly_view *view, uint64_t cap);
 int readonly_share(const struct readonly_view *view, uint64_t cap,
                    const struct counter_setup *setup);
 
-/** Return the latest sum over all nodes, and at least what is in use here. */
+/** Return the latest known usage of the whole cluster, but at least the usage of this host. */
 int readonly_cluster_in_use(const struct counter *counter, int here);
 
 /** Collect the facts about a limit, apart from those that depend on the caller's binding. */

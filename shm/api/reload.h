@@ -1,19 +1,19 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Change the configuration while workers run, as rule sets in the segment (caps.h).
+ * Change the configuration while workers run, by publishing a new rule set in the segment (caps.h).
  *
- * On a single host, an operator can also override limits and drain the node without changing the
- * file. These changes are part of the rule set, so they last as long as the segment.
+ * On a single host, an operator can also override limits and drain the node without editing the
+ * file. These runtime changes are part of the rule set, so they last as long as the segment.
  *
- * No process runs that could end an override in time. So an override lends what it allows above the
- * file's limit, like a share in a cluster. The session of a single host ends with the first such
- * override; without one, it never ends. After that, a take above the file's limit fails. The
- * refused caller sees that the time has come, loads the limits without that override, and tries
- * again. An override that lowered a limit ends in the same way, because it matters only when it
- * refuses a caller. So does a day of warm_up, after which the limit is higher. A limit with hours
- * is lent as a whole, until it closes. Observers change nothing: they read a copy of the limits
- * without it. All times are on the host's own CLOCK_BOOTTIME.
+ * A single host has no daemon that could end an override on time, so overrides expire lazily. What
+ * an override allows above the configured limit is treated like a leased share in a cluster: the
+ * host's session ends when the first such override does, and otherwise never. After that, an
+ * acquire above the configured limit fails. The refused caller notices that the time has come,
+ * loads the limits without the override, and retries. An override that lowers a limit expires in
+ * the same way, because it only matters when it refuses a caller, and so does a day of warm_up. A
+ * limit with hours is leased as a whole, until it closes. Monitors change nothing, and read a
+ * private copy of the limits instead. All times are on the host's CLOCK_BOOTTIME.
  */
 #include "conf/conf.h"
 #include "shm/api/handle.h"
@@ -35,8 +35,8 @@ int reload_compile(const struct segment *segment, const struct conf *conf, void 
 int reload_publish(const struct segment *segment, uint32_t me, const struct conf *conf,
                    const struct error_text *error);
 
-/** On a single host: has an override ended that is still in the limits? This is one load if there
- * is no override. */
+/** On a single host, return whether the rule set still contains an override that has expired.
+ * Without overrides this costs one load. */
 static inline bool reload_is_due(const struct segment *segment) {
     /* acquire: limits without it are visible with the new end */
     uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);

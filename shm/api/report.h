@@ -1,28 +1,28 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Lower a counter because receivers reply that too many connections are open, or that connections
- * or messages come too fast.
+ * Back off when receivers reply that there are too many connections, or that mail comes too fast.
  *
- * slotshare_report() stores such replies in the segment. One reply proves nothing, so a counter is
- * lowered only after REFUSED of its connections got one within WITHIN_MS, or fewer if only FEW are
- * open. Connections that were opened under the former limit say nothing about the new one, so
- * replies are ignored for a pause. After QUICK times in a row, each pause is twice as long as the
- * one before. A limit that an operator has overridden is not changed.
+ * slotshare_report() stores such replies in a ring in the segment. One reply proves nothing, so a
+ * counter is throttled only after REFUSED of its connections got one within WITHIN_MS, or fewer if
+ * only FEW are open. Connections that were opened under the previous limit say nothing about the
+ * new one, so replies are then ignored for a hold-down time. After QUICK decreases in a row, that
+ * time doubles with each further one. A limit that an operator has overridden is left alone.
  *
- * The process that stores the deciding reply lowers the counter (throttle.h). In a cluster, bridges
- * also send their reports to the coordinator, so the refused connections of all nodes add up there.
+ * The process that stores the deciding reply throttles the counter (throttle.h). In a cluster,
+ * bridges also forward their reports to the coordinator, where the refusals of all nodes add up.
  */
 #include "conf/backoff/policy.h"
 #include "shm/table/throttle.h"
 
-/** Store a throttle as throttle_store() does, apply it to takes, and wake the bridge. */
+/** Store a throttle as throttle_store() does, enforce it, and wake the bridge. */
 bool back_off_apply(const struct segment *segment, uint32_t index,
                     const struct conf_override *throttle, bool received);
 
 /**
- * Correct the throttle of a reply. End it if the limits no longer let replies lower its counter.
- * Raise it if it is new, and the other nodes had more connections open than this one knew.
+ * Correct a throttle that a reply has caused. End it if the configuration no longer lets replies
+ * throttle its counter. Raise it if it is new and the other nodes had more connections open than
+ * this one knew.
  * @return whether it has changed
  */
 bool back_off_review(const struct segment *segment, const struct throttle_entry *found);

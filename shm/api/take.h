@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Take a slot of each counter of a connection, or none. This layer knows only whether there is
- * room. attempt.h adds the order among callers.
+ * Acquire a slot of each counter of a connection, all or nothing (a *take*). This layer only checks
+ * the limits. attempt.h adds the order among callers.
  *
  * A connection with several counters has an ordinary slot of each, so recovery needs nothing
  * special for it. The slots are linked, and the caller gets the last one (slot_more()). Rates come
@@ -15,7 +15,7 @@
 enum { TAKE_TRIES = 1000 };   /* to find counters that do not change meanwhile */
 enum { REAP_EVERY_MS = 100 }; /* for all processes of the host together */
 
-/** Slots taken of the first `count` counters of a connection. */
+/** The slots that an acquire in progress holds: one of each of the first `count` counters. */
 struct acquired_slots {
     uint32_t count;
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
@@ -23,8 +23,8 @@ struct acquired_slots {
     enum slot_cover cover[SLOTSHARE_LIMITS_MAX]; /* also of rate limits */
 };
 
-/** A caller that tries until it gets a slot. Counters are given by their index in a
- * slotshare_counters. */
+/** The state of a caller that retries until it gets a slot. Counters are identified by their index
+ * in a slotshare_counters. */
 struct waiter {
     uint32_t recipients;      /* of its message; 0: one */
     uint32_t refused;         /* the counter that refused the last try */
@@ -46,13 +46,13 @@ struct waiter {
     struct acquired_slots acquired;
 };
 
-/** Return how many of the counters have slots. The others, at the end, are rate limits. */
+/** Return how many of the counters are connection limits. The rest, at the end, are rate limits. */
 static inline uint32_t slots_of(const slotshare_counters *counters) {
     return counters->count - counters->rates;
 }
 
-/** Count in a statistic. relaxed load and store, not an atomic add: this thread has the cache line
- * already, and a statistic that can miss a few is not worth a locked instruction. */
+/** Increment a statistic. relaxed load and store, not an atomic add: this thread already owns the
+ * cache line, and a statistic that may miss a few is not worth a locked instruction. */
 static inline void count_one(_Atomic uint64_t *statistic) {
     atomic_store_explicit(statistic, atomic_load_explicit(statistic, memory_order_relaxed) + 1,
                           memory_order_relaxed);
@@ -86,8 +86,8 @@ static inline bool limits_are_current(const slotshare *handle, const slotshare_c
            counters->counter[0].index < handle->segment.counter_max;
 }
 
-/** Return how many events of counter number `at` a message needs.
- * @param recipients  as in struct waiter */
+/** Return how many events a message counts as in counter number `at`: 1, or its recipients.
+ * @param recipients as in struct waiter */
 uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
                      uint32_t recipients);
 

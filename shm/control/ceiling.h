@@ -13,17 +13,17 @@
  */
 #include "shm/control/control.h"
 
-/** Limit a throttled counter to what this node can use of it now. */
+/** Set the ceiling of a throttled counter to what this node can use of it now. */
 void control_ceiling_hold(struct control *control, uint32_t index);
 
-/** Limit it to this node's reserve of the throttle, because the node is cut off. */
+/** Set the ceiling to this node's reserve of the throttle, because the node is partitioned. */
 void control_ceiling_reserve(struct control *control, uint32_t index);
 
 /** Remove the ceiling. */
 void control_ceiling_lift(struct control *control, uint32_t index);
 
-/** Remove it if a grant raises the share to this. Outside an admission, the coordinator does so
- * only with slots that are free under the throttle. */
+/** Remove the ceiling if a grant raises the share to `share`. Outside an admission, the coordinator
+ * only grants slots that are free under the throttle. */
 void control_ceiling_grant(struct control *control, uint32_t index, int32_t share);
 
 /** Return whether the commit of the pending limits resets the share. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The bridge's access to rate limits whose usage it stores (shm/table/rate_window.h): visit them,
- * allow more, and count what was sent before this segment existed, or by another node. */
+/* The bridge's access to quotas (shm/table/rate_window.h): read their usage, extend the allowance
+ * of workers, and add usage from before this segment existed, or from another node. */
 #include "shm/control/sample.h"
 
 #include "shm/limits/caps.h"

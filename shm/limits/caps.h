@@ -1,31 +1,41 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Change limits while workers run. There is one rule set in force, and sometimes a pending one that
- * will replace it. While one is pending, a counter that the two allocate differently keeps to the
- * lower of both. A connection then needs a slot of each counter that either of them limits. When
- * the pending set is committed, the counters start from its initial allocation. But a counter keeps
- * its share if only its limit rises. Held slots stay in their counters, and also count where they
- * would be taken now (recount.h). No worker restarts.
+ * Per-counter caps, and how a reload changes them while workers run.
  *
- * A change takes the same time with any number of counters, because it does not allocate them. It
- * writes the rule sets and then advances the limits generation. Each cap has the limits generation
- * under which it was computed. A process that finds a counter from an earlier limits generation
- * revalidates it first: it looks up the counter's name in the rule sets, and replaces the cap by
- * compare-and-swap. A take that used an older cap finds afterwards that the limits generation has
- * advanced, and releases the slot before its caller gets it.
+ * A *cap* is the 64-bit word that an acquire compares the count with. It packs this host's share
+ * and reserve of one counter. It is a cache, computed from up to four inputs:
  *
- * A new cap follows only from the old one and the rule sets. So any number of processes can
- * revalidate a counter at once, and can die while they do. A granted share needs more: it starts
- * again if the set before the one in force computed the counter differently. So a change is
- * complete when all counters with a record are revalidated, and the previous set stays in the
- * segment until then.
+ *   active rule set    the committed configuration
+ *   pending rule set   proposed, but not committed; where it changes a counter, the lower cap wins
+ *   ceiling rule set   lower limits that cannot be proposed yet, enforced on this host only
+ *   throttle           a temporary limit of one counter (throttle.h)
+ *
+ * The last two leave the share that the bridge reports alone. They set counter.ceiling, which is
+ * checked in addition, so they can end at any time.
+ *
+ * There can be a million counters, so caps are invalidated lazily, by a generation counter. A
+ * writer stores the rule set and then advances header.limits_gen. A worker that finds a cap stamped
+ * with an older generation *revalidates* it: it looks the counter up in the rule sets, and installs
+ * the new cap by compare-and-swap. After acquiring, it reads the generation again, and undoes the
+ * acquire if that has changed. So no caller gets a slot under outdated limits.
+ *
+ * The new cap is a pure function of the old cap and the inputs. Any number of processes can
+ * therefore revalidate one counter at once, and any of them can die halfway.
+ *
+ * At a commit, a counter returns to its base share, but keeps a granted share if its limit is
+ * unchanged or only rises. Deciding that needs the previous rule set, so caps_commit() revalidates
+ * all counters with a grant eagerly, before that set can be overwritten.
+ *
+ * While a set is pending, a connection needs a slot of every counter that either set limits. Open
+ * connections keep their slots, and are also charged to the counters that now cover them
+ * (recount.h).
  */
 #include "conf/ruleset/ruleset.h"
 #include "shm/segment/segment.h"
 #include "shm/table/counter.h"
 
-/** The limit of a counter on this node, by one rule set. -1: unlimited */
+/** This node's part of a counter's limit, according to one rule set. -1: unlimited */
 struct node_limit {
     int32_t limit;
     int32_t base_share; /* share at the initial allocation */
@@ -34,7 +44,7 @@ struct node_limit {
     bool observed;    /* the limit refuses nothing */
 };
 
-/** The same by all rule sets. */
+/** The limits of a counter according to all rule sets and its throttle: the inputs of its cap. */
 struct counter_setup {
     struct node_limit now;
     bool node;              /* a limit of this node alone */
@@ -57,14 +67,14 @@ struct counter_setup {
         ceiling; /* most slots in use by the third rule set, + 1; 0: it does not lower the limit */
 };
 
-/** Return the limit of the counter in this match, by all rule sets. rules: generation of the set
- * that `match` was resolved with.
+/** Collect the setup of the counter in this match. rules: the generation of the rule set that
+ * `match` was resolved with
  * @return SLOTSHARE_OK, SLOTSHARE_EDAMAGED. */
 int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
                           uint64_t rules, struct counter_setup *setup);
 
-/** Return the limit to display. A throttle, and an override or a file that lowers, apply before
- * any commit. */
+/** Return the limit to show in monitoring. A throttle, and an override or a file that lowers the
+ * limit, take effect before any commit. */
 static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
     const int32_t limit = setup->lowered != 0 ? (int32_t)setup->lowered - 1 : setup->now.limit;
     const int32_t next = setup->waits ? setup->next.limit : limit;
@@ -73,25 +83,25 @@ static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
                : next;
 }
 
-/** Return the limit of a counter by its name and the current rule sets. If none of them has a
- * counter of this name, it is unlimited, and only drains.
- * @return false: none has */
+/** Collect the setup of a counter by its name. A counter that no rule set has any more is
+ * unlimited, and only drains.
+ * @return false: no rule set has it */
 bool caps_setup_by_name(const struct segment *segment, const char *name,
                         struct counter_setup *setup);
-/** Do the same, and return the counter's rule in the set in force, too. */
+/** As caps_setup_by_name(), and also return the counter's rule in the active set. */
 bool caps_setup_and_match(const struct segment *segment, const char *name,
                           struct ruleset_match *match, struct counter_setup *setup);
 
-/** Return the cap of a counter at the initial allocation, and at most that of the pending set. */
+/** Return the cap of a counter at its base share, but at most its cap under the pending rule
+ * set. */
 uint64_t caps_initial(const struct counter_setup *setup);
 
-/** Return whether this cap was computed under this limits generation. */
+/** Return whether the cap was computed under this generation of the limits. */
 static inline bool cap_is_current(uint64_t cap, uint64_t limits_gen) {
     return !(cap & CAP_UNSET) && cap_gen(cap) == (limits_gen & CAP_GEN_MASK);
 }
 
-/** Allocate a counter under the current limits, unless that was done. Call it before using its
- * cap. */
+/** Recompute the cap of a counter if it is stale. Call caps_revalidate() before using a cap. */
 void caps_revalidate_slow(const struct segment *segment, uint32_t index);
 static inline void caps_revalidate(const struct segment *segment, uint32_t index) {
     /* acquire: the new cap is visible */
@@ -106,16 +116,17 @@ static inline void caps_revalidate(const struct segment *segment, uint32_t index
  * pending rule set, because it has reported shares that this set lowered. */
 void caps_revalidate_known(const struct segment *segment);
 
-/** Return the cap that caps_revalidate() would set, for observers. Without the ceiling, which is in
- * setup. */
+/** Return the cap that caps_revalidate() would install, for readers that must not write. It does
+ * not include the ceiling, which is in `setup`. */
 uint64_t caps_preview(const struct segment *segment, const struct counter_setup *setup,
                       const char *name, uint64_t cap);
 
-/** Return the cap of a revalidated counter with another share, by this grant. */
+/** Return the cap of a revalidated counter after this grant has set its share. */
 uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t before,
                          uint32_t share, uint64_t grant);
 
-/** relaxed: only the bridge calls this, and only the bridge creates records */
+/** Return whether a grant has set the counter's share. relaxed: only the bridge calls this, and
+ * only the bridge stores grants */
 static inline bool counter_has_grant(const struct counter *counter) {
     return (atomic_load_explicit(&counter->cap, memory_order_relaxed) & CAP_GRANTED) != 0;
 }
@@ -124,8 +135,8 @@ static inline bool counter_has_grant(const struct counter *counter) {
  * caps_restore_active(). */
 void caps_withdraw_pending(const struct segment *segment);
 
-/** After a withdrawal, set caps to the rule set in force. A counter with a record keeps its share.
- * died: a predecessor may have died in one of these functions. */
+/** After a withdrawal, return the caps to the active rule set. A counter with a grant keeps its
+ * share. died: a previous bridge may have died in one of these functions */
 void caps_restore_active(const struct segment *segment, bool died);
 
 /**
@@ -137,11 +148,9 @@ void caps_restore_active(const struct segment *segment, bool died);
 void caps_publish_pending(const struct segment *segment, uint32_t me, const void *rules,
                           size_t size);
 
-/**
- * Apply only what a rule set lowers, at once, before the cluster has agreed on it, and also while
- * another set is pending. Only takes use it. The share that the bridge knows for this host stays
- * the same, so you can end this at any time. size 0: end it. Only the bridge calls this.
- */
+/** Set the ceiling rule set: enforce its lower limits at once, before the cluster has agreed on
+ * them, and even while another set is pending. The share that the bridge reports stays the same, so
+ * the ceiling can be removed at any time, by size 0. Only the bridge calls this. */
 void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const void *rules,
                             size_t size);
 
@@ -149,14 +158,14 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
  * unchanged there; or a limit of this node alone, which does not matter to other nodes. */
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index);
 
-/** Put the pending rule set in force. Counters that it allocates differently start again from their
- * base share, without a record. Continues where a predecessor died. */
+/** Activate the pending rule set. Counters whose allocation changes lose their grants, and return
+ * to their base shares. This also finishes the commit of a process that has died in it. */
 void caps_commit(const struct segment *segment);
 
-/** Let all counters be recomputed. Any process can call this. */
+/** Invalidate the caps of all counters. Any process can call this. */
 void caps_invalidate(const struct segment *segment);
 
-/** Do so if the throttle of this counter has begun, risen or ended since the counter was
+/** Invalidate the caps if this counter's throttle has begun, risen or ended since its cap was
  * computed. */
 void caps_apply_throttle(const struct segment *segment, uint32_t index);
 

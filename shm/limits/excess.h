@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Connections that must end because more is in use than the share. They are not marked. Every
- * worker computes from the segment which ones they are, so all agree, even without a bridge. If a
- * counter has n slots more than its host can hold, these are the n slots that have been held
- * longest. Of two from the same tick of the clock, it is the one with the lower record. When one of
- * them is released, n decreases by one, and the others stay the same.
+ * Decide which connections must end when a host holds more slots than its share. Slots are not
+ * marked. Instead, every worker derives the same answer from the segment, even without a bridge: if
+ * a counter is n slots above the share, the n oldest slots are in *excess*, and the index of the
+ * slot record breaks ties. When one of them is released, n falls by one and the others remain the
+ * same.
  */
 #include "shm/segment/segment.h"
 
@@ -14,7 +14,7 @@ struct slot_age {
     uint32_t slot;
 };
 
-/** What a thread knows of the counter that it has checked last. */
+/** A thread's cached result for the counter that it checked last. */
 struct excess_known {
     uint32_t counter;   /* (index + 1) */
     uint32_t count;     /* slots in excess */
@@ -22,12 +22,13 @@ struct excess_known {
     struct slot_age last;
 };
 
-/** A cap was replaced. If more is in use than the new share, store the time, unless that was so
- * before. before: the share that was enforced */
+/** Call this after replacing a cap. If the usage has just come to exceed the share, it starts the
+ * drain timer. before: the share that was enforced until now */
 void excess_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
                     uint64_t after);
 
-/** The same when a counter counts more connections (recount.h). Any process can call it. */
+/** As excess_lowered(), after carried-over connections have raised the usage (recount.h). Any
+ * process can call it. */
 void excess_grown(struct counter *counter, uint32_t before, uint32_t after);
 
 /** Return how many of `count` are above what the host can hold under this cap. ceiling: from
@@ -37,7 +38,8 @@ uint32_t excess_under(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t co
 /** Return how many slots of this counter are in use above what the host can hold now. */
 uint32_t excess_count(const struct segment *segment, const struct counter *counter);
 
-/** Carried-over connections end first. Return how many slots are in excess after them. */
+/** Return how many slots are in excess once the carried-over connections, which end first, are
+ * gone. */
 uint32_t excess_slots(const struct segment *segment, const struct counter *counter);
 
 /** Return the time (CLOCK_BOOTTIME, ms) by which the first of the slots in excess must be released;

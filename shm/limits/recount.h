@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Count connections that were opened under earlier limits.
+ * Count the connections that are *carried over* a change of the limits.
  *
- * After a change of the limits, another counter can apply to an open connection. For example, you
- * override the limit of one MX host, and connections to it hold slots of their domain's counter.
- * They keep these slots. The other counter stores the number of such connections
- * (counter.carried_over). Takes compare the sum with the limit, and what is above it is in excess.
+ * After a change, another counter can cover an open connection. For example, you override the limit
+ * of one MX host, while the connections to it hold slots of their domain's counter. They keep these
+ * slots, and the host's counter stores their number in counter.carried_over. An acquire compares
+ * the sum of both with the limit, and what exceeds the limit is in excess.
  *
- * For this, each slot stores the names of its connection (struct slot_names), and the last limits
- * generation under which the connection had a slot of every counter that applies (slot.limits_gen).
- * After a change that lowers limits, a pass reads the older slots. Reaping makes further passes
- * until there are no such connections. So one that has ended can count there for about 0.1 s more.
- * Passes can overlap. Their results have a number, and the result of the later pass stays.
+ * To find them, each slot stores the names of its connection (struct slot_names), and the last
+ * generation of the limits under which the connection had a slot of every counter that covers it
+ * (slot.limits_gen). After a change that lowers limits, a pass scans the older slots. Reaping
+ * repeats the pass until no such connection is left, so one that has ended can count for about 0.1
+ * s longer. Passes may overlap. Their results are numbered, and the later pass wins.
  */
 #include "shm/segment/segment.h"
 
@@ -21,7 +21,7 @@
 bool recount_pack_names(const struct slotshare_connection *connection,
                         slotshare_counters *counters);
 
-/** Return the binding of those names; "": there is none, or it did not fit. */
+/** Return the binding among the names in `counters`; "": there is none, or it did not fit. */
 const char *recount_binding(const slotshare_counters *counters);
 
 /** Copy the names into a free slot record of the caller. */
@@ -53,7 +53,7 @@ static inline void recount_schedule(struct header *header) {
     atomic_store_explicit(&header->carried_over, RECOUNT_PASSES, memory_order_relaxed);
 }
 
-/** Make a pass if one is due. Otherwise this is one load.
+/** Recount the carried-over connections if a pass is due. Otherwise this costs one load.
  * @param me  the caller's owner record
  * @return true: a counter counts fewer connections than before, and may have a free slot */
 bool recount_run_if_due(const struct segment *segment, uint32_t me);

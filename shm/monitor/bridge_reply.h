@@ -9,15 +9,16 @@
 
 #include "shm/monitor/snapshot.h"
 
-/** Read a member of an object; "", 0 or false if it is missing, or of another type. */
+/** Get a field of a JSON object; "", 0 or false if it is missing or has another type. */
 const char *field_text(const json_t *object, const char *key);
 int64_t field_number(const json_t *object, const char *key);
 bool field_is_true(const json_t *object, const char *key);
 
-/** Return whether a member of an object is this text. */
+/** Return whether a field of a JSON object equals this text. */
 bool field_equals(const json_t *object, const char *key, const char *text);
 
-/** Return whether the bridge does not hear this node, a row of its answer to "nodes". */
+/** Return whether the bridge receives nothing from this node, which is a row of its answer to
+ * "nodes". */
 static inline bool node_is_unreachable(const json_t *node) {
     return field_equals(node, "state", NODE_STATE_SILENT) ||
            field_equals(node, "state", NODE_STATE_NO_CONTACT);

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * What the bridge knows about the whole cluster, for all displays: a JSON object in the file
- * NAME.bulletin next to the segment. It has "trouble", as from problems_json(), and "cluster", the
- * nodes as snapshot_json_help() describes them. The bridge holds a lock on that file, so the file
- * of a dead bridge does not count. Thread-safe.
+ * The status file, NAME.bulletin next to the segment, in which the bridge publishes the state of
+ * the whole cluster for monitoring. It is a JSON object with "trouble", as from problems_json(),
+ * and "cluster", the nodes as snapshot_json_help() describes them. The bridge holds a lock on the
+ * file, so readers can ignore the stale file of a dead bridge. Thread-safe.
  */
 #include <jansson.h>
 

@@ -24,8 +24,8 @@ static inline void atomic_copy_store(_Atomic uint64_t *to, const void *from, siz
     }
 }
 
-/** Store a row whose first word is its number, which is never 0 and never used twice. A reader
- * finds the row whole or not at all, unless two processes write it at once. */
+/** Store a row under a sequence lock. Its first word is its number, which is never 0 and never
+ * reused. A reader sees either the whole row or none, unless two processes write it at once. */
 static inline void atomic_copy_store_row(_Atomic uint64_t *to, uint64_t number, const void *from,
                                          size_t size) {
     atomic_store_explicit(to, 0, memory_order_relaxed);
@@ -36,7 +36,8 @@ static inline void atomic_copy_store_row(_Atomic uint64_t *to, uint64_t number, 
     atomic_store_explicit(to, number, memory_order_release);
 }
 
-/** Copy such a row. @return its number; 0: there is none, or a process is writing it */
+/** Copy a row that atomic_copy_store_row() has written.
+ * @return its number; 0: there is none, or a process is writing it */
 static inline uint64_t atomic_copy_load_row(void *to, const _Atomic uint64_t *from, size_t size) {
     /* acquire: the number was stored last */
     const uint64_t number = atomic_load_explicit(from, memory_order_acquire);

@@ -9,7 +9,7 @@
  */
 #include "shm/segment/segment.h"
 
-/** Refuse all further takes in the segment, if no process uses it. Then it can be replaced.
+/** If no process uses the segment, close it to all further acquires, so that it can be replaced.
  * @param fd  of the lock file
  * @return the number of processes that use it, at most 1000 */
 uint32_t incompatible_close_if_unused(const struct segment *old, int fd);

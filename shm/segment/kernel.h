@@ -33,7 +33,8 @@ ssize_t host_read_file(const char *path, char *out, size_t size);
 /** Split a line at spaces. @return false: it has fewer words */
 bool host_split(char *line, char **word, int count);
 
-/** Replace control characters, and all that are not ASCII, by '?', for terminals. */
+/** Replace control characters and non-ASCII bytes by '?', so that the text is safe for a
+ * terminal. */
 void text_sanitize_ascii(char *text);
 
 /** Read the kernel's boot id. It is remembered, because a process that changes its root directory

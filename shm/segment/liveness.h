@@ -1,21 +1,23 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Find out which processes are alive. Each process keeps a lock on the byte of NAME.lock that
- * belongs to its owner record (lock_hold()). If the byte is not locked, the process is dead and its
- * connections are closed. Other processes can share the lock, to keep the slots after the death of
- * the process (slotshare_keep_fd()).
+ * Failure detection: which owners of slots are still alive? Timeouts cannot tell a dead process
+ * from a slow one, so slotshare asks the kernel. Each process holds a lock on the byte of NAME.lock
+ * that belongs to its owner record (lock_hold()). If the byte is unlocked, the process is dead and
+ * its connections are closed. Other processes can share the lock, to keep the slots beyond its
+ * death (slotshare_keep_fd()).
  *
- * A process cannot always open the lock file, for example if it is a child of one that has changed
- * its root directory or its user. Other processes then check its pid instead: whether there is a
- * process with this pid that started before it was recorded. Processes in another pid namespace
- * cannot see that. They ask for the lock of its family: a byte that such processes lock through the
- * descriptor that they have inherited. It stays locked until all processes with this descriptor
- * have ended, so at the latest when the namespace ends.
+ * A process cannot always open the lock file, for example after its parent has changed its root
+ * directory or its user. Others then check its pid instead: whether a process with this pid exists
+ * that started before it was recorded. Processes in another pid namespace cannot see that, and test
+ * the lock of its *family*: a byte that such processes lock through the descriptor that they have
+ * inherited. It stays locked until all processes with that descriptor have exited, so at the latest
+ * until the namespace ends.
  *
- * Some tasks must run in one process at a time. That process claims the task in the segment, with
- * its owner record. The claim ends with the process. So the kernel must only report which processes
- * are alive, and any descriptor of the lock file can ask, even an inherited one.
+ * Some tasks must run in one process at a time. They are guarded by a robust try-lock: a word in
+ * the segment that names the holder's owner record, and that others may take over once the holder
+ * is dead. So the kernel only has to report liveness, and any descriptor of the lock file can ask,
+ * even an inherited one.
  */
 #include "shm/segment/lock.h"
 #include "shm/segment/segment.h"
@@ -48,12 +50,9 @@ enum { LIVENESS_DETACHED = 1 };
  */
 bool liveness_seems_dead(const struct segment *segment, uint32_t leader);
 
-/**
- * Claim a task for this process.
- * @param me  the leader's record of this process; OWNER_NOBODY: the process has none, but
- *            has LOCK_GUEST
- * @return false: another living process has the claim.
- */
+/** Try to lock a task for this process.
+ * @param me the leader's record of this process; OWNER_NOBODY: it has none, but holds LOCK_GUEST
+ * @return false: another living process holds the lock */
 bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *claim, uint32_t me);
 void liveness_unlock(_Atomic uint64_t *claim);
 
@@ -61,8 +60,8 @@ void liveness_unlock(_Atomic uint64_t *claim);
 uint64_t liveness_process_id(const struct segment *segment);
 
 /**
- * Write into the record of this process what distinguishes it from later ones with its pid. Set
- * owner.process and owner.attached before.
+ * Store in this process's owner record what distinguishes it from later processes with the same
+ * pid. Set owner.process and owner.attached first.
  * @param family  has locked the byte of its family (liveness_join_family()); otherwise it has a
  *                lock of its own, and other namespaces ask only for that
  */

@@ -4,7 +4,7 @@
 #include <stdint.h>
 #include <time.h>
 
-/** Return a clock's time in milliseconds. */
+/** Return the time of a clock in milliseconds. */
 static inline int64_t clock_of(clockid_t clock) {
     struct timespec now = {0};
     (void)clock_gettime(clock, &now);

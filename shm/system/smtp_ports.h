@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The ports of mail. Connections to those of `mail_ports` always need a slot. A program that limits
+ * The SMTP ports. Connections to those of `mail_ports` always need a slot. A program that limits
  * a further port creates the empty file PORT.port next to the segment. Then monitors look for
  * connections without a slot on that port, too.
  */

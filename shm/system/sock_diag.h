@@ -25,7 +25,7 @@ bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
 bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
                           bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg);
 
-/** What a connection has done. */
+/** Traffic statistics of a TCP connection. */
 struct sock_diag_traffic {
     uint64_t acked;             /**< bytes that the other end has received */
     uint64_t received;          /**< bytes from the other end */
@@ -34,6 +34,7 @@ struct sock_diag_traffic {
     uint32_t segment;           /**< most bytes of data that it sends in one packet */
 };
 
-/** Read this of a socket in take(), if `wanted` had 1 << (INET_DIAG_INFO - 1) in idiag_ext.
- * @return false: the kernel does not say it */
+/** Get the statistics of a socket from within take(). `wanted` must have had 1 << (INET_DIAG_INFO -
+ * 1) in idiag_ext.
+ * @return false: the kernel does not provide them */
 bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out);

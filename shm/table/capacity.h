@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Room in the tables.
+ * Keep the segment's tables from filling up: evict idle counters, and grow in place.
  *
  * The tables of owners and slots are as large as their highest use. But recipients choose the
  * domains, so there can be millions of counters. Two things make room for more:
@@ -17,8 +17,8 @@
 #include "shm/api/handle.h"
 
 /**
- * Visit up to `visits` entries, from where the last pass ended, and retire idle ones. Does nothing
- * while another process does it.
+ * Advance the clock hand by up to `visits` entries, and retire (evict) the idle ones. This does
+ * nothing while another process is at it.
  * @param me  the caller's owner record
  * @return the number of entries that are free now.
  */

@@ -53,11 +53,9 @@ static inline uint64_t counter_key(const struct segment *segment, uint32_t index
  */
 bool counter_is_live(const struct counter *counter);
 
-/**
- * Limit `most` by the counter's ceiling, if this cap has one. The ceiling applies a lower limit
- * that the cluster has not agreed on yet, without changing the share that other nodes know. While
- * the ceiling changes, it is 0, so every take under this cap fails.
- */
+/** Limit `most` by the counter's ceiling, if this cap has one. A ceiling enforces a lower limit
+ * that the cluster has not agreed on, without changing the share that other nodes know. While it is
+ * being changed it reads as 0, so every acquire under this cap fails. */
 static inline uint32_t counter_apply_ceiling(const struct counter *counter, uint64_t cap,
                                              uint32_t most) {
     if (!(cap & CAP_HAS_CEILING)) {
@@ -81,8 +79,8 @@ static inline uint32_t counter_carried_over(const struct counter *counter) {
     return carried_over_count(atomic_load_explicit(&counter->carried_over, memory_order_acquire));
 }
 
-/** Return how many connections the counter counts: its slots in use, and those of earlier limits.
- * For a rate limit, return how many have begun within its time; for a retired counter, 0. */
+/** Return the usage of a counter: its held slots plus its carried-over connections. For a rate
+ * limit, that is the number of events in its window, and for a retired counter 0. */
 int counter_in_use(const struct segment *segment, const struct counter *counter);
 
 /** Return whether the counter is a rate limit. Then its word has the number of events, not the
@@ -96,7 +94,7 @@ static inline bool counter_is_rate(const struct segment *segment, const struct c
 /** Finish what a dead owner was inserting if it is in its chain. Otherwise free it. */
 void counter_recover(const struct segment *segment, uint32_t victim);
 
-/** Mark a counter as wanted, for the bridge. */
+/** Tell the bridge that this counter needs a larger share. */
 void counter_mark_wanted(const struct segment *segment, uint32_t index);
 
 /** Sets of counters in the segment: add one; find the first from `from` on, UINT32_MAX: none.

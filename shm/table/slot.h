@@ -107,8 +107,8 @@ int slot_find_all(const struct segment *segment, slotshare_slot slot,
 int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint64_t tag,
                  struct counter **counter);
 
-/** Replace the tag of a counter and keep its count, so that takes fail which have read the old
- * word.
+/** Replace the tag in a counter's word without changing its count, so that the compare-and-swap of
+ * every acquire in progress fails.
  * @return the count at that moment. */
 uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
                                   struct counter *counter);

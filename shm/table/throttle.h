@@ -1,19 +1,20 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A throttle is what a receiver's reply, or an operator, has left of the limit of one counter. It
- * is a row of a table in the segment, and the counter has the number of its row. The steps by which
- * the limit rises again follow from the clock (conf/backoff/policy.h), so no process has to raise
- * or end it.
+ * A *throttle* is a temporary lower limit of one counter, caused by a receiver's reply or set by an
+ * operator. It is a row of a table in the segment, to which the counter points. The steps by which
+ * it recovers are computed from the clock (conf/backoff/policy.h), so no process has to raise or
+ * end it.
  *
- * A throttle is no part of the configuration, and never above the limit there. So nobody has to
- * agree on it. Bridges send each other their throttles, and the later one of a counter counts. Each
- * node keeps to it by a ceiling (caps.h), and the coordinator divides it (rule 20 in protocol.md).
- * One that was ended early stays as a tombstone (`over`) until an hour after its own end, so that
- * neither a late message nor a node that was down restores it.
+ * A throttle is not part of the configuration and never exceeds the configured limit, so it needs
+ * no agreement. Bridges gossip their throttles, and the last writer wins. Each node enforces a
+ * throttle as a ceiling (caps.h), and the coordinator divides it among the nodes (rule 20 in
+ * protocol.md). A throttle that was ended early stays as a tombstone (`over`) until an hour after
+ * its natural end, so that neither a late message nor a returning node revives it.
  *
- * A change writes a free row, and then swaps the number in the counter. So all functions are
- * lock-free, and a process that dies in them has changed all or nothing. Times are on clock_boot().
+ * Updates are copy-on-write: they fill a free row, and then swap the counter's reference to it. So
+ * all functions are lock-free, and a process that dies in one has changed all or nothing. Times are
+ * on clock_boot().
  */
 #include "shm/segment/segment.h"
 
@@ -30,14 +31,14 @@ static inline uint64_t throttle_tombstone_ms(const struct conf_override *tombsto
  * @return false: there is none. Then only out->last.version counts: that of the last one, or 0. */
 bool throttle_read(const struct segment *segment, uint32_t index, struct conf_override *out);
 
-/** Return whether a throttle matters under this limit. That of an operator always does. */
+/** Return whether a throttle has an effect under this limit. An operator's always has. */
 static inline bool throttle_is_effective(const struct conf_override *throttle, int32_t limit) {
     /* as unsigned, "unlimited" is the highest limit */
     return !throttle->over &&
            (!conf_is_back_off(throttle) || (uint32_t)throttle->limit < (uint32_t)limit);
 }
 
-/** Return whether the counter has a throttle, and must be kept for that. */
+/** Return whether the counter has a throttle, and therefore must not be evicted. */
 bool throttle_exists(const struct segment *segment, uint32_t index);
 
 /**
@@ -50,15 +51,15 @@ bool throttle_exists(const struct segment *segment, uint32_t index);
 bool throttle_store(const struct segment *segment, uint32_t index,
                     const struct conf_override *throttle, bool received);
 
-/** Raise what replies have left of a rate limit to the size of a message, which could not be sent
- * at all otherwise. Then call caps_apply_throttle(). */
+/** Raise the back-off throttle of a rate limit to the size of a message that could otherwise never
+ * be sent. Then call caps_apply_throttle(). */
 void throttle_fit_message(const struct segment *segment, uint32_t index, uint32_t recipients);
 
 /** Return how much of a throttled counter this node may use, whatever its share is: see
  * shm/control/ceiling.h. UINT32_MAX: all of it. */
 uint32_t throttle_ceiling(const struct segment *segment, uint32_t index);
 
-/** Set that, if the counter has a throttle. Then call caps_apply_throttle(). */
+/** Set this node's ceiling of a counter, if it is throttled. Then call caps_apply_throttle(). */
 void throttle_set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling);
 
 /** A throttle with the names of its counter. */

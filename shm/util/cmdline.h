@@ -75,7 +75,7 @@ struct command {
  */
 int command_parse(const struct command *self, int argc, char **argv, void *settings, int *first);
 
-/** Parse the same way, but end the process after --help and errors.
+/** As command_parse(), but exit after --help and after an error.
  * @return the index of the first operand; argc: none */
 int command_begin(const struct command *self, int argc, char **argv, void *settings);
 

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Repeat a task on a thread of its own until the process ends, with at most 1% of a CPU, but
- * at least every 10 s. */
+/**
+ * Run a task periodically on a thread of its own, until the process exits. The pauses keep it below
+ * 1% of a CPU, but it runs at least every 10 s.
+ */
 #include <stdbool.h>
 #include <stdint.h>
 

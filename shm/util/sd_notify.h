@@ -9,6 +9,6 @@
  */
 void notify_send(const char *state);
 
-/** The same, but wait until the manager has room for it.
- * @param fd  a descriptor to send with it; -1: none */
+/** As notify_send(), but block until the service manager can receive the message.
+ * @param fd a descriptor to send with it; -1: none */
 void notify_manager(const char *state, int fd);

@@ -13,7 +13,7 @@
 #include <stdio.h>
 #include <sys/types.h>
 
-/** Write why something has failed. @return -1 */
+/** Format an error message into `out`. @return -1 */
 int text_error(char *out, size_t size, const char *format, ...)
     __attribute__((format(printf, 3, 4)));
 
@@ -78,7 +78,8 @@ struct short_text text_span(int64_t seconds);
  * "yesterday 05:27", "tomorrow 05:27" or "2027-01-31 05:27". */
 struct short_text text_when(int64_t seconds);
 
-/** Write a time that is so far ahead: "in 40s", "at about 05:27", "tomorrow, about 05:27". */
+/** Format a time that lies `ms` in the future: "in 40s", "at about 05:27", "tomorrow, about
+ * 05:27". */
 struct short_text text_ahead(int64_t ms);
 
 /** Print a word, in quotes if a shell needs them. */
@@ -96,9 +97,9 @@ void text_escape(char *out, size_t size, const char *in);
  * @return NULL: out of memory. */
 json_t *text_json(const char *in);
 
-/** The same, but return NULL for "", so that json_pack("s:o*") leaves the field out. */
+/** As text_json(), but return NULL for "", so that json_pack("s:o*") omits the field. */
 json_t *text_json_given(const char *in);
 
-/** Return the path of a configuration file from the root, because the segment stores it. Valid
- * until the next call. NULL: none */
+/** Return the absolute path of a configuration file, as the segment stores it. It is valid until
+ * the next call. NULL: there is none */
 const char *text_full_path(const char *path);

@@ -1,16 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Let the bindings that `first` lists get the next free slot of a counter. A refused caller of such
- * a binding notes that in counter.first. Other callers then leave free slots alone, until it is
- * served. If others wait, too, they get every fourth slot.
+ * Priority for the bindings that the option `first` lists, so that transactional mail overtakes a
+ * campaign. A refused priority caller leaves a note in counter.first, and other callers then leave
+ * free slots alone until it is served. To prevent starvation, waiting ordinary callers still get
+ * every fourth slot.
  *
- * A note counts for PRIORITY_MS, and a caller that waits renews it. So a caller that is stopped or
- * killed keeps slots free for no longer than that. While no such caller wants a slot, the word is
- * 0, and takes stay on their fast path.
+ * The note is a lease of PRIORITY_MS, which a waiting caller renews. So a stopped or killed caller
+ * keeps slots idle for no longer than that. While no priority caller waits, the word is 0, and
+ * acquires stay on their fast path.
  *
- * All this affects only the order of callers, not how many slots they take. So accesses are
- * relaxed.
+ * All this affects only the order of callers, not how many slots they get, so accesses are relaxed.
  */
 #include "shm/segment/segment.h"
 
@@ -46,7 +46,7 @@ void priority_note_served(struct counter *counter, bool listed, bool more);
 /** Return whether a listed caller was refused within the last second, and has no slot yet. */
 bool priority_is_wanted(const struct counter *counter);
 
-/** Listed bindings take turns among themselves. Return the one that had the last turn, and set it.
- */
+/** Get or set the priority binding that was served last, for the round-robin among such
+ * bindings. */
 uint32_t priority_last_binding(const struct counter *counter);
 void priority_set_last_binding(struct counter *counter, uint32_t binding);

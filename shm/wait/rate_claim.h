@@ -22,7 +22,7 @@
 
 enum { RATE_CLAIM_MS = 1000, RATE_CLAIMS_ALSO = 3 };
 
-/** What a caller knows of the message that a rate limit keeps refusing. Times: clock_boot() */
+/** A caller's state for a message that a rate limit keeps refusing. Times are on clock_boot(). */
 struct rate_claim {
     struct counter *counter; /* NULL: there is no such message */
     uint32_t count;          /* that it needs at once */

@@ -43,7 +43,7 @@ enum { WAIT_ALL = WAIT_SLEEPERS | WAIT_QUEUES | WAIT_BRIDGE };
  */
 uint32_t wait_register(struct counter *counter, uint32_t bit);
 
-/** The last turn and the last tries of a thread. */
+/** A thread's history at a counter, from which its place among the waiters follows. */
 struct wait_pass {
     const struct counter *counter; /* where it had its turn, waiting or not */
     uint32_t round;                /* and in which round */
@@ -71,7 +71,7 @@ struct wait_turn {
 bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass *last,
                 struct wait_turn *turn, uint64_t timeout_ms);
 
-/** Record that a thread has waited and has its slot. */
+/** Record that a thread has got its slot after waiting. */
 void wait_served(const struct counter *counter, struct wait_pass *last);
 
 /** Withdraw WAIT_NEXT, unless a slot was released since. since: from wait_register() */
@@ -115,12 +115,12 @@ static inline uint32_t wait_yields(const struct counter *counter) {
 /** Return whether the next free slot is claimed. */
 bool wait_is_claimed(struct counter *counter);
 
-/** Return whether a thread that only tries can take a claimed slot. If so, this uses its turn in
- * this round. */
+/** Return whether a non-blocking caller may take a slot that is claimed for a waiter. If so, this
+ * uses up its turn in this round. */
 bool wait_pass(const struct counter *counter, struct wait_pass *last);
 
-/** After a refusal of a thread that only tries: if there are waiters, announce when it will
- * probably try again. */
+/** After a non-blocking caller was refused while others wait, announce when it will probably try
+ * again. */
 void wait_announce_retry(struct counter *counter, struct wait_pass *last);
 
 /** Wake, or sleep on, the futex that the threads of all queues on this host share. */

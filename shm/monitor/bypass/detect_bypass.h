@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Find connections to receivers that have no slot, because a program does not use slotshare. Only
- * the kernel knows them, so compare its list with the slots of all segments in the directory.
+ * Detect SMTP connections that bypass slotshare, and so count against no limit. Only the kernel
+ * knows them, so this compares its socket table with the slots of all segments in the directory.
  *
- * Connections that are open both before and after the slots are read were open all the time
- * between. Those that have a slot had it then, because a program takes it before connect() and
- * releases it after close(). So the difference of the sums is never too high. But each slot without
- * a connection hides one, so processes are compared, too, or users where this process may not see
- * more. socket_owners.c knows which processes hold slots for others.
+ * The sockets are listed both before and after the slots are read. A connection in both lists was
+ * open all the time between. If it has a slot at all, it had it then, because a program acquires
+ * before connect() and releases after close(). So the difference of the two totals is never too
+ * high. But each slot without a connection hides one connection without a slot, so the totals are
+ * also compared per process, or per user where this process may not see more. socket_owners.c knows
+ * which processes hold slots on behalf of others.
  *
  * Thread-safe.
  */
@@ -17,16 +18,16 @@
 #include "conf/conf.h"
 
 /**
- * Look as often as necessary, which takes about a second. For programs that run once.
+ * Take enough samples for a result, which needs about a second. For programs that run once.
  *
- * Some looks are necessary, because many connections are short. A connection counts when 3 of the
- * last 16 looks have found it, because one that a program hands to another one can seem to have no
- * slot for a moment.
+ * Several samples are necessary, because many connections are short. A connection is reported when
+ * 3 of the last 16 samples have found it, because one that a program hands to another one can seem
+ * to have no slot for a moment.
  *
  * @param name, directory  of the segment, as for slotshare_open()
  * @param conf             has the networks to ignore; NULL: none
  * @return a new object, {"count", "connections", "slots", "local", "holders"}: connections without
- * a slot; all to SMTP ports of other hosts, and the slots in use, at the last look; connections
+ * a slot; all to SMTP ports of other hosts, and the slots in use, in the last sample; connections
  * that lead to this host itself. The most likely holders are [{"pid", "program", "user",
  * "connections", "slots", "to": [ADDRESS, ...]}]; pid 0: all processes of the user, because only
  * root may ask which process of another user has a connection. "idle", if slots have had no
@@ -35,7 +36,7 @@
  */
 json_t *bypass_detect_once(const char *name, const char *directory, const struct conf *conf);
 
-/** A thread that looks all the time, with at most 1% of a CPU. */
+/** A thread that samples continuously, with at most 1% of a CPU. */
 struct bypass_detector;
 
 /** Start the thread, which runs until the process ends. As for bypass_detect_once(), but the
@@ -51,7 +52,7 @@ void bypass_detector_ignore(struct bypass_detector *detector, const struct conf 
 /** Return the latest result, as bypass_detect_once(). bypass detector: NULL: it is unknown */
 json_t *bypass_detector_read(struct bypass_detector *detector);
 
-/** Return the number of connections without a slot in such an object; -1: it is unknown. */
+/** Return the number of connections without a slot in a result of the detector; -1: unknown. */
 int without_slot_count(const json_t *found);
 
 /** Write the holders as "python3 (PID 4711, user www-data) to 192.0.2.1, 192.0.2.7; ...", as far as

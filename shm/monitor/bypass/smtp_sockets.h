@@ -28,7 +28,7 @@ struct ignored {
     uint32_t count;
 };
 
-/** Initialise with zeros, `ignored` and `further`. */
+/** A list of SMTP connections. Zero it, and then set `ignored` and `further`. */
 struct connections {
     const struct ignored *ignored;
     const struct ports *further; /**< than those that are always for mail */
@@ -40,10 +40,8 @@ struct connections {
     size_t omitted; /**< further connections that lead to ignored networks */
 };
 
-/**
- * Read the list again. With 1,000 connections for mail this takes about 1 ms.
- * @return false: error says why the kernel cannot be asked, and what to do
- */
+/** Refresh the list from the kernel. With 1,000 SMTP connections this takes about 1 ms.
+ * @return false: error says why the kernel cannot be asked, and what to do */
 bool connections_read(struct connections *connections, char *error, size_t size);
 
 /** Remove the rows that are not in `other`. */

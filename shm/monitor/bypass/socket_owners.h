@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Compare the connections of each process with its slots. Not thread-safe.
+ * Match the SMTP connections of each process against the slots that it holds, to name the programs
+ * that bypass slotshare. Not thread-safe.
  */
 #include <jansson.h>
 
@@ -30,5 +31,5 @@ struct holders_found {
     json_t *idlers;       /**< some of these processes */
 };
 
-/** Compare. Changes the order of the connections, and sets their `pid`. */
+/** Match connections against slots. This reorders the connections, and sets their `pid`. */
 struct holders_found slot_holders_compare(struct holders *holders, struct connections *connections);

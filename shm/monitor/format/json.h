@@ -12,13 +12,13 @@
 
 enum { JSON_FORMAT = 1 /**< increased when the meaning of a field changes */ };
 
-/** @return a new object, for the caller; NULL: out of memory */
+/** Convert a snapshot to JSON. @return a new object, which the caller owns; NULL: out of memory */
 json_t *snapshot_json(const struct snapshot *snapshot);
 
 /** The rows of one view. @return a new array, for the caller; NULL: out of memory */
 json_t *snapshot_rows_json(const struct snapshot *snapshot, enum view_name name);
 
-/** Print it on one line. @return false: out of memory, or not written */
+/** Print a snapshot as one line of JSON. @return false: out of memory, or not written */
 bool snapshot_print_json(FILE *out, const struct snapshot *snapshot);
 
 /** Print the meaning of each field, for --help. */

@@ -10,7 +10,7 @@
 #include "shm/monitor/snapshot.h"
 
 /**
- * Print trouble, the facts about the segment, then tables.
+ * Print the problems, the facts about the segment, then tables.
  * @param views    the tables, as bits 1U << VIEW_COUNTERS and so on; members and nodes only if
  *               there are any
  * @param problem  why the bridge has not answered; "": it has, or was not asked
@@ -22,5 +22,5 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, con
 bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned views,
                        const char *problem);
 
-/** Print one line for each trouble. */
+/** Print one line for each problem. */
 void tables_show_problem(FILE *out, const struct problem_list *problems);

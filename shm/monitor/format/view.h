@@ -71,7 +71,7 @@ struct view {
     size_t sort;        /**< the column for the initial order */
 };
 
-/** The tables. */
+/** Return the description of a table. */
 const struct view *view_get(enum view_name name);
 
 /** Return the column with this field; NULL: there is none. */
@@ -117,7 +117,7 @@ void view_lay_out(const struct view *view, unsigned where, const void **list, si
 const void **view_list(const struct snapshot *snapshot, enum view_name name, size_t *count);
 
 /**
- * Sort such a list.
+ * Sort a list from view_list().
  * @param column  to sort by, as view_compare(). Equal rows are sorted by the first column, and then
  *                keep their order. In their initial order, counters that hold mail back are first
  * @param reverse in the opposite order

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Find in a snapshot what is wrong: list.h. */
+/* The health checks that need only a snapshot of the segment: see list.h. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,13 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The list of problems. Each entry says what, since when, what it costs, and what to type. All
- * displays begin with it, and monitoring systems get its worst level.
+ * The list of problems: the result of all health checks. Each entry says what is wrong, since when,
+ * what it costs, and which command helps. Every status output begins with the list, and monitoring
+ * systems get its worst level.
  *
- * Each bridge finds what is wrong on its node, sends that to the members, and posts the list of the
- * whole cluster: status_file.h. Without a bridge, a display finds what the segment shows.
+ * Each bridge checks its own node, gossips the result to the other members, and publishes the list
+ * for the whole cluster (status_file.h). Without a bridge, the reader checks the segment itself.
  *
- * list.c has the list, and detect.c reads a snapshot. Thread-safe.
+ * list.c maintains the list, and detect.c derives problems from a snapshot. Thread-safe.
  */
 #include <jansson.h>
 #include <stddef.h>
@@ -16,7 +17,7 @@
 
 #include "shm/monitor/snapshot.h"
 
-/** How bad it is. The values are exit statuses of monitoring plugins. */
+/** The severity of a problem. The values are the exit statuses of monitoring plugins. */
 enum problem_level {
     PROBLEM_NOTE, /**< part of normal work: a full limit, an override */
     PROBLEM_WARNING,
@@ -94,7 +95,7 @@ void problem_write(const struct problem *problem, char out[PROBLEM_TEXT_MAX]);
 /** Return a level as "note", "warning" or "critical". */
 const char *problem_level_name(enum problem_level level);
 
-/** @return the worst level; PROBLEM_NOTE: no trouble */
+/** @return the worst level; PROBLEM_NOTE: all is well */
 enum problem_level problem_worst_level(const struct problem_list *problems);
 
 /** Convert to a JSON array, as snapshot_json_help() describes it.
@@ -107,17 +108,15 @@ static inline json_t *problems_json(const struct problem_list *problems) {
 
 /* ---- detect.c ---- */
 
-/**
- * Make the list: that of the bridge, or else what the segment shows.
- * @param wait_ms  warn if a process waits for longer, for example PROBLEM_WAIT_MS
- */
+/** Get the list of problems from the bridge's status file, or else derive it from the snapshot.
+ * @param wait_ms warn if a process waits for longer, for example PROBLEM_WAIT_MS */
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out);
 
-/** Add what a bridge reports of its segment: limits, receivers, connections and tables. */
+/** Add the problems that a segment shows: of limits, receivers, connections and tables. */
 void problem_add_segment(const struct snapshot *snapshot, int64_t wait_ms,
                          struct problem_list *out);
 
-/** Add that a counter has another limit than in the file. */
+/** Add the note that a counter's limit differs from the configured one. */
 void problem_add_override(struct problem_list *out, const char *counter, const char *cost);
 
 /** A table with a fixed bound. */
@@ -129,11 +128,11 @@ struct problem_table {
 void problem_add_table(struct problem_list *out, const struct problem_table *table, uint32_t used,
                        uint32_t max);
 
-/** Add that this node has no session. */
+/** Add the problem that this node has no session. */
 void problem_add_no_session(struct problem_list *out, int64_t since);
 
-/** Add that certificates have expired, or will within PROBLEM_RENEW_S. end: in seconds since 1970;
- * 0: none */
+/** Add a problem if the certificates have expired, or will within TROUBLE_RENEW_S. end: in seconds
+ * since 1970; 0: there are none */
 void problem_add_certificates(struct problem_list *out, int64_t end);
 
 /** Write how much of a limit is kept for nodes that are down, as "; 1 is kept for mta5, which is
@@ -143,7 +142,7 @@ void problem_add_certificates(struct problem_list *out, int64_t end);
 void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
                                      unsigned seconds, char *out, size_t size);
 
-/** Write when a rate limit admits the next start. unused: as above */
+/** Write when a rate limit admits the next event. unused: as above */
 void problem_write_next_admission(FILE *out, int64_t retry_ms, int unused);
 
 /** Compare struct counter_row for qsort(), by what an operator looks for: first those for which
