@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The configurations of this node. A file is proposed, promised by all members, and committed. */
+/* This node's side of a configuration change, which is a two-phase commit: a file is proposed,
+ * promised by all members, and then committed. */
 #include "bridge/core/internal.h"
 
 /* ---- the two configurations of this node ---- */

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* What the other members say about their configurations and links, and what they agree on. */
+/* Track the configurations and the connectivity that the other members report in their heartbeats,
+ * and decide when they all agree. */
 #include "bridge/core/internal.h"
 
 enum { DIFFER_MS = 10000 /* files can differ for this long while operators load them */ };

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The accounts of the coordinator: one account for each contended counter, with what each member
- * can hold, and `unaccounted`, what unknown members can hold. They end with its leadership. */
+/* The coordinator's accounts, one for each contended counter. An account has an upper bound on what
+ * each known member holds (`outstanding`), and one on what all unknown members hold together
+ * (`unaccounted`). The coordinator grants only what the limit leaves after both. Accounts live in
+ * memory, and end with the leadership. */
 #include "bridge/core/internal.h"
 
 /* ---- what is known of the members ---- */

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Divide the slots of one contended counter among the members. */
+/* Divide the slots of one contended counter among the members, by max-min fairness in levels of
+ * priority. A share grows only from slots that are known to be free, so moving a slot takes two
+ * steps: shrink one share, and raise another after the member has confirmed it. */
 #include "bridge/core/internal.h"
 
 /* A member among which slots are divided. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The counters of this node: what it can take, what it holds, and shares that the segment must
- * apply. */
+/* The local member's side of each counter: what its workers may acquire, what it holds, and the
+ * shares that the driver must apply in the segment. */
 #include "bridge/core/internal.h"
 
 struct counter *local_counter_find(const struct core *core, uint32_t key) {

@@ -22,9 +22,9 @@ sigset_t notify_signals(int more);
 uint64_t notify_watchdog_ms(void);
 
 /**
- * Start a thread for a start that waits. It sends "WATCHDOG=1" to the service manager, and ends the
- * process with status 0 on SIGTERM or SIGINT, which must be blocked. The waiting thread cannot do
- * this, because looking up a name may block it for half a minute.
+ * Start a helper thread for a start-up that has to wait. It sends "WATCHDOG=1" to the service
+ * manager, and exits the process with status 0 on SIGTERM or SIGINT, which must be blocked. The
+ * waiting thread cannot do this itself, because a DNS lookup may block it for half a minute.
  * @return 0; an errno.
  */
 int notify_wait_start(pthread_t *thread);
@@ -76,7 +76,7 @@ struct watchdog {
  */
 int watchdog_start(struct watchdog *dog, uint32_t ticks_max, uint32_t tick_ms, int fd);
 
-/** Report a turn of the loop. `log` says whether to log to syslog. No system call. */
+/** Report one iteration of the main loop. `log` says whether to log to syslog. No system call. */
 void watchdog_turn(struct watchdog *dog, const struct log *log);
 
 /** Report the step that begins; step: a constant string, one word. No system call. */

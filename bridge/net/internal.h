@@ -101,7 +101,7 @@ static inline bool net_has_tls(const struct net *net) {
  */
 int publisher_open(struct net *net, const char *url, char *error, size_t error_size);
 void publisher_close(struct net *net);
-/** Listen on another address if the URL of this node, or what its name means, has changed. */
+/** Rebind the listener if this node's URL has changed, or its name resolves to another address. */
 void publisher_rebind_if_moved(struct net *net, uint64_t now_ms);
 /** Accept connections, continue their greetings, and send what waits. */
 void publisher_serve(struct net *net, uint64_t now_ms);
@@ -110,7 +110,8 @@ void publisher_serve(struct net *net, uint64_t now_ms);
 void publisher_allow_member(struct net *net, const char *name);
 /** End the connections whose certificates are revoked now. */
 void publisher_refuse_revoked(struct net *net);
-/** A node is not a member any more. Its present connections do not ask to join again. */
+/** Note that a node is no longer a member, so that its open connections do not count as requests to
+ * join. */
 void publisher_dismiss(struct net *net, const char *name);
 
 /** Free the last message that net_receive() returned. */

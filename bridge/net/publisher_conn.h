@@ -22,7 +22,7 @@ enum {
     CONNECTION_NO_MEMBER = -1,
 };
 
-/** Bytes to send. All connections share one copy. */
+/** A reference-counted message, which all connections share. */
 struct message {
     size_t users;
     size_t size;
@@ -32,7 +32,7 @@ struct message {
 /** Join a head of CONNECTION_HEADER bytes and a body to a message with one user. @return NULL: out
  * of memory */
 struct message *message_new(const uint8_t *head, const void *body, size_t size);
-/** Remove one user; the last one frees the message. NULL is ignored. */
+/** Drop a reference, and free the message with the last one. NULL is ignored. */
 void message_drop(struct message *message);
 
 /** What a subscriber of nng's sends first, and what a publisher answers. */

@@ -1,14 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * What each limit did in every hour of a week: this host's connections that got a slot, and refused
- * ones; the longest wait, and how long the limit was full or held mail back, on any node that the
- * list of problems names. Also the last minutes of each counter,
- * for small charts. The bridge's sampler adds a sample every few seconds.
- * Memory is bounded: of more than HISTORY_COUNTERS limits, those are kept that held back the most
- * mail in the week, and then those with the most connections. Counters without a limit get the
- * places that are left. The hours are stored every five minutes, and when the bridge ends. Nothing
- * depends on them. Thread-safe.
+ * The history of each limit, hour by hour for a week: this host's admitted and refused connections,
+ * the longest wait, and how long the limit was full or delayed mail on any node that the list of
+ * problems names. It also keeps the last minutes of each counter, for small charts. No limit
+ * depends on it.
+ *
+ * The bridge's sampler adds a sample every few seconds. Memory is bounded: beyond HISTORY_COUNTERS
+ * limits, it keeps those that delayed the most mail in the week, and then those with the most
+ * connections. Unlimited counters get the remaining places. The history is stored every five
+ * minutes, and when the bridge exits. Thread-safe.
  */
 #include <jansson.h>
 #include <stdint.h>
@@ -20,7 +21,7 @@ enum { HISTORY_HOURS = 168, HISTORY_COUNTERS = 1000, WEEK_SAMPLE_MS = 5000 };
 
 struct history;
 
-/** How the hours outlast the bridge. */
+/** How the history is stored across restarts of the bridge. */
 struct history_storage {
     const char
         *text; /**< what was stored last, not trusted; NULL: nothing. Only week_open() reads it */
@@ -68,9 +69,9 @@ struct history *history_create(void);
 
 /** Write the hours of all limits. @return free() it; NULL: out of memory */
 char *history_text(struct history *history);
-/** Read such a text into a new week. */
+/** Load a text from history_text() into a new history. */
 void history_restore(struct history *history, const char *text);
 
-/** Add what was read. Call it for each counter, after history_begin(). */
+/** Begin a sample. Then call history_add() for each counter. */
 void history_begin(struct history *history, uint64_t now_s);
 void history_add(struct history *history, const struct slotshare_counter_stat *stat);

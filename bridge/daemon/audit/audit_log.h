@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The changes that were made in a cluster, for monitoring. No limit depends on them.
+ * The audit log: who changed what in the cluster. It is only for operators, and no limit depends on
+ * it.
  *
- * An entry is a JSON object with at least "id", "at_ms" and "kind". The node where a change is made
- * writes its entry, which never changes afterwards. So members agree by exchanging entries in any
- * order. Fields that this version does not know are kept and passed on. Not thread-safe.
+ * An entry is a JSON object with at least "id", "at_ms" and "kind". The node on which a change is
+ * made writes its entry, which is immutable. So members converge by gossiping entries in any order,
+ * until their checksums match. Fields that this version does not know are kept and passed on. Not
+ * thread-safe.
  */
 #include <stdbool.h>
 #include <stddef.h>
@@ -41,7 +43,8 @@ bool audit_log_add(struct audit_log *audit_log, json_t *entry);
 /** Write all entries, as audit_log_receive() reads them. @return free() it; NULL: out of memory */
 char *audit_log_text(const struct audit_log *audit_log);
 
-/** Write a message for the members. While one has another sum, each message has the next entries.
+/** Write the next gossip message. While some member's checksum differs, each message carries the
+ * next batch of entries.
  * @return as audit_log_text() */
 char *audit_log_message(struct audit_log *audit_log);
 

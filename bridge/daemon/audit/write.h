@@ -24,7 +24,7 @@ struct auditor {
     uint64_t rules, looked;   /**< number of its rule set at the last tick, and at the last look */
 };
 
-/** An operator that has just made a change. */
+/** The operator to whom a change that was just made is attributed. */
 struct attribution {
     const char *kind; /**< of the entry */
     const char *of;   /**< as in the entry; "": all */
@@ -61,13 +61,14 @@ void daemon_audit_pushed(struct daemon *daemon);
 /** Return the user that has sent a signal, as far as that is known. */
 struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal);
 
-/** Record what an operator has just changed in the segment. */
+/** Record what an operator's command has just changed directly in the segment. */
 void daemon_audit_attribute(struct daemon *daemon, const struct attribution *attribution);
 
 /** Add the entries that a member has sent. */
 void daemon_audit_receive(struct daemon *daemon, const char *text);
 
-/** Load, store and send the audit log, and look at the segment of a single host, as far as due. */
+/** Do the periodic work: load, store and gossip the audit log, and poll the segment of a single
+ * host for changes. */
 void daemon_audit_tick(struct daemon *daemon);
 
 /* ---- audit_query.c ---- */

@@ -36,8 +36,8 @@ uint64_t config_version_hash_file(const char *path);
 int config_version_restore(struct config_version *out, struct state_saved *saved, const char *path,
                            const struct conf *file, char *error, size_t error_size);
 
-/** Copy the file of `from`, with these changes instead of its own. @return 0; -1: out of memory, or
- * too large. */
+/** Copy the file part of `from`, and append these runtime changes in place of its own.
+ * @return 0; -1: out of memory, or too large. */
 int config_version_with_changes(struct config_version *out, const struct config_version *from,
                                 const struct conf_changes *changes);
 
@@ -63,4 +63,5 @@ bool config_version_same_file(const struct config_version *one, const struct con
 
 /** Add one line, as "PATH: text". path: NULL: only the text. errors: NULL: not wanted */
 __attribute__((format(printf, 3, 4))) void
+/** Add an error message, as "PATH: text". path NULL: only the text; errors NULL: discard it */
 config_error_add(struct conf_errors *errors, const char *path, const char *format, ...);

@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Keys of counters in the protocol core: small numbers, where the network has names and the segment
- * has indices. This module assigns keys, defines them in the core, and frees unused ones. Not
- * thread-safe.
+ * Intern the names of counters. The network identifies a counter by its name and the segment by its
+ * index, but the core needs a small number, its *key*. This module assigns keys, defines them in
+ * the core, and frees unused ones. Not thread-safe.
  */
 #include <stdbool.h>
 #include <stdint.h>
@@ -36,7 +36,7 @@ const char *counter_ids_name(const struct counter_ids *keys, uint32_t key);
  * the key. @return false: this host never counts it, or the table is full. */
 bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t *index);
 
-/** Show observers whether the coordinator moves the shares of this counter. */
+/** Store in the segment whether the coordinator is reallocating this counter, for monitoring. */
 void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool contended);
 
 /** Define every key in the core again, because rule sets of the segment have changed. */

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* This node's own file. Keep the text that was loaded last, to start with it if the file has errors
- * later, and to notice a file that is cut off. */
+/* The last known good configuration. Keep the text of this node's file as it was last loaded, to
+ * start with it if the file has errors later, and to notice when the file is truncated. */
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>

@@ -1,13 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * What the members have in use, per counter, for display: figures received from members, and those
- * that this node sends. The protocol does not depend on them. Memory is bounded: names beyond
- * USAGE_COUNTERS_MAX are not kept, and all figures of 64 members take 100 MB. Not thread-safe.
+ * The usage table: what each member has in use of each counter. It serves monitoring only, and the
+ * protocol does not depend on it. Memory is bounded: names beyond USAGE_COUNTERS_MAX are dropped,
+ * and a full table for 64 members takes 100 MB. Not thread-safe.
  *
- * A member sends all its figures in a sweep of several messages, and after it those that have
- * changed. Messages are numbered, so a receiver notices a lost one and requests the next sweep.
- * Members of an earlier version send everything once per second.
+ * A member periodically sends its whole usage in a *sweep* of several messages, and in between only
+ * what has changed. Messages are numbered, so a receiver notices a gap and requests the next sweep
+ * early. Older releases send everything once per second.
  */
 #include <stdbool.h>
 #include <stddef.h>
@@ -25,8 +25,8 @@ enum {
 
 struct usage_table;
 
-/** Some of the names: from place `from` to below `to`. Where there are many, a caller that must not
- * be busy for long goes over them in parts. */
+/** A range of the table, from index `from` to below `to`. A caller that must not block for long
+ * processes a large table range by range. */
 struct usage_table_range {
     uint32_t from, to; /**< up to USAGE_COUNTERS_MAX */
 };
@@ -72,7 +72,7 @@ void usage_request_sweep(struct usage_table *totals);
 void usage_send_begin(struct usage_table *totals, uint32_t self, uint32_t connections, uint64_t now,
                       usage_sender send, void *arg);
 void usage_send(struct usage_table *totals, const struct wire_total *total);
-/** Send zeros for counters that are no longer in use. The last part ends the turn. */
+/** Send zeros for the counters that are no longer in use. The last range ends the round. */
 void usage_send_end(struct usage_table *totals, struct usage_table_range part);
 
 /* ---- reading ---- */

@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Send this node's file to all members, and use the one that a member has sent. It replaces this
- * node's file, except its [node], until that changes or an operator reloads it. */
+/* `reload --all`: push this node's file to all members, and accept a file that another member has
+ * pushed. A pushed file replaces the local one, apart from its [node] section, until the local file
+ * changes or an operator reloads it. */
 #include "bridge/daemon/config/push.h"
 
 #include <stdlib.h>

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Changes that operators make without the file: overrides, and nodes. Members exchange
- * their lists and merge them entry by entry, so all get the same list. Each member adds the list to
- * its file before proposing it. So changes are proposed, promised and committed like a file. */
+/* Gossip the runtime changes. Members exchange their lists and merge them entry by entry, last
+ * writer wins, so all converge on the same list. Each member appends the list to its file before
+ * proposing it, so a runtime change is proposed, promised and committed like an edit of the
+ * file. */
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>

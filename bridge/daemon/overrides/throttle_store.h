@@ -4,8 +4,9 @@
  * all nodes. */
 #include "bridge/daemon/internal.h"
 
-/** Write them if one has changed, at most once a second. */
+/** Write the throttles to disk if one has changed, at most once a second. */
 void daemon_throttles_store(struct daemon *daemon);
 
-/** Put those that have not ended into a new segment. Call it before the node has a session. */
+/** Load the throttles that have not ended into a new segment. Call it before the node has a
+ * session. */
 void daemon_throttles_restore(struct daemon *daemon);

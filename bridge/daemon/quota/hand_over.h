@@ -39,7 +39,8 @@ struct wire_hand_over;
 
 /** Tell a new core what was inherited, and which quotas are above their base shares. */
 void hand_over_start(struct daemon *daemon);
-/** Hand over, forget, or report quotas, as far as due. Call it before the check of the fit. */
+/** Do the periodic work of a hand-over: send, forget or report usage. Call it before checking
+ * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
 void hand_over_receive(struct daemon *daemon, const struct member *from,
                        const struct wire_hand_over *message);
