@@ -36,5 +36,6 @@ enum bridge_result {
 enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms, json_t **answer,
                               char *error, size_t error_size);
 
-/** The same, for a caller that can do without a bridge. @return the answer; NULL: there is none */
+/** As bridge_ask(), for a caller that can do without a bridge and wants no error message.
+ * @return the answer; NULL: there is none */
 json_t *bridge_try(const char *path, json_t *question);

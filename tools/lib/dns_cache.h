@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Find the names for an address in DNS answers, because limits are for domains and MX hosts, and a
- * connection has only an address. Thread-safe.
+ * A passive DNS cache that maps addresses back to names. Limits are set for domains and MX hosts,
+ * but connect() sees only an address, so the names are learned from the DNS answers that the
+ * program receives. Thread-safe.
  */
 #include <slotshare/slotshare.h>
 #include <stdbool.h>
@@ -23,7 +24,7 @@ struct names {
     uint16_t preference; /**< in the MX record; 0: there is none */
 };
 
-/** What is known. Initially zero. The newest facts replace the oldest ones. */
+/** The cache. It is initially zero, and the newest entries replace the oldest. */
 struct dns_cache {
     uint64_t count;             /**< ever added */
     uint32_t hash[NAMES_FACTS]; /**< of each key; 0: the row is not in use */
@@ -43,8 +44,9 @@ const unsigned char *dns_find_answer(const unsigned char *data, size_t *size);
 /** Store the names in a DNS answer, which can have any content. */
 void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length);
 
-/** The same for a caller that sees all answers of a host, and chooses among several names. It also
- * stores the targets of CNAME records, but no addresses in 127/8, which block lists answer with. */
+/** As dns_cache_learn(), for a caller that sees all answers of a host and chooses among several
+ * names. It also stores the targets of CNAME records, but no addresses in 127/8, which block lists
+ * answer with. */
 void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length);
 
 /** Store the address of a host. */

@@ -1,9 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/**
- * Settings and requests of the form "NAME=VALUE NAME=VALUE WORD". A table says which words exist,
- * and where their values are stored.
- */
+/** A table-driven parser for settings and requests of the form "KEY=VALUE KEY=VALUE FLAG". */
 #include <stdbool.h>
 #include <stddef.h>
 
@@ -20,11 +17,9 @@ struct key_value_row {
     double low, high, unit;
 };
 
-/**
- * Read the words of a text, which keeps their values. An invalid word changes nothing.
+/** Parse a text in place, so the stored values point into it. An invalid word changes nothing.
  * @param separators  characters between words
- * @return the first invalid word; NULL: there is none
- */
+ * @return the first invalid word; NULL: there is none */
 const char *key_value_parse(const struct key_value_row *rows, void *out, char *text,
                             const char *separators);
 

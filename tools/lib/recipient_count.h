@@ -20,11 +20,11 @@ struct recipient_counts {
     } row[RECIPIENT_COUNTS_MAX];
 };
 
-/** Count one. Another process begins another delivery, so it counts from 0 again.
- * @param message, domain  NULL: "" */
+/** Count one recipient. Another process means another delivery, which counts from 0 again.
+ * @param message, domain NULL: "" */
 void recipient_count_add(struct recipient_counts *tally, const char *message, const char *domain,
                          pid_t process);
 
-/** @return 0: not known */
+/** Return the recipients of a message in a domain; 0: unknown. @return 0: not known */
 unsigned recipient_count_get(struct recipient_counts *tally, const char *message,
                              const char *domain);

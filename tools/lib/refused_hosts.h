@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Refused requests for slots. Mail that got no slot for a host waits for that host, and does not go
- * to a backup or fallback host instead. Processes can share them.
+ * Remember which hosts a message was refused a slot for. Such mail must wait for that host, and not
+ * go to a backup MX or a fallback host instead. The table can be in memory that processes share.
  */
 #include <slotshare/slotshare.h>
 #include <stdatomic.h>

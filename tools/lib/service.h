@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What the services slotshare-socket and slotshare-gate do alike. Thread-safe. */
+/** Helpers that the services slotshare-socket and slotshare-gate share. Thread-safe. */
 #include <stdint.h>
 
 /** The program defines its name. */

@@ -84,7 +84,7 @@ void gate_path(const char *ending, char out[PATH_MAX]);
 /** Open a file next to the segment, or create it. @return -1, after a message */
 int gate_open_file(const char *ending, mode_t mode);
 
-/** A way to limit connections. The functions are called in this order. */
+/** The operations of one mode, direct or relay. They are called in this order. */
 struct mode {
     /** Prepare, before the firewall leads connections here. @return false, after a message */
     bool (*start)(void);
@@ -103,10 +103,10 @@ extern const struct mode direct_mode, relay_mode;
 
 /* ---- what `slotshare status` shows (status_file.c) ---- */
 
-/** Note that the gate runs. @return false, after a message */
+/** Publish in the status file that the gate runs. @return false, after a message */
 bool status_publish(enum gate_mode mode);
 
-/** Note that it does not run after all. */
+/** Withdraw that status, because the gate has failed to start. */
 void status_withdraw(void);
 
 /** Note that the messages of a connection under these limits cannot be counted.
@@ -196,7 +196,7 @@ static inline bool limit_names_destination(const struct slotshare_limit *limit) 
 
 /* ---- names (reverse_names.c) ---- */
 
-/** Begin to collect names. @return false, after a message */
+/** Begin to collect the names of addresses from DNS answers. @return false, after a message */
 bool reverse_names_start(void);
 
 /** Look up the names in the limits of this segment, if these have changed. Call this often. */
@@ -208,7 +208,8 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
 
 /* ---- programs that have acquired a slot themselves (slot_owner.c) ---- */
 
-/** Start a process that may look into others, and give up that right. @return false, and errno */
+/** Start a privileged helper that may inspect other processes, and drop that privilege here.
+ * @return false, and errno */
 bool slot_owner_start(void);
 
 /** Find the process with slots that has a connection: itself, in a child, or in a client.
@@ -231,7 +232,7 @@ struct segment_facts {
 };
 extern struct segment_facts segment_facts;
 
-/** Note the result of a call, which can mean that the segment is lost. */
+/** Note the result of a library call, which can show that the segment is lost. */
 void gate_segment_note_result(int result);
 
 /**

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* The relay, for --relay. A relayed connection is the connection of a program to the gate, and the
- * gate's connection to the receiver.
+/* The relay mode (--relay), a transparent TCP proxy. A relayed connection has two sides: the client
+ * is the program that connected to the gate, and the server is the receiver.
  *
- * A relayed connection has no buffer. It looks at the data in one socket, sends it to the other,
- * and removes only what that has taken. Events are edge-triggered, so each side remembers that it
- * has data. */
+ * The relay has no buffers. It peeks at the data in one socket, sends it to the other, and consumes
+ * only what that has accepted, so TCP's own flow control reaches from end to end. Events are
+ * edge-triggered, so each side remembers whether it has data. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <netinet/tcp.h>

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Follow an SMTP conversation from outside, to find refusals, new messages, and moments at which it
- * can be interrupted. Both sides can send any bytes.
+ * A passive SMTP state tracker. It follows a session from outside, to find refusals, new messages,
+ * and the moments at which the session can safely be interrupted. Both sides can send any bytes.
  */
 #include <stdbool.h>
 #include <stddef.h>
@@ -33,7 +33,7 @@ struct smtp_tracker {
     struct line command, reply;
 };
 
-/** What the conversation is doing. */
+/** What the SMTP session is doing. */
 enum smtp_phase {
     SMTP_BUSY,    /**< the receiver owes a reply, or a message is being sent */
     SMTP_IN_MAIL, /**< the program has begun a message, and must continue */
@@ -44,7 +44,7 @@ enum smtp_phase {
 /** Begin a connection, which waits for its greeting. This keeps `hello`. */
 void smtp_tracker_begin(struct smtp_tracker *smtp);
 
-/** The places at which a message can be counted. */
+/** The points of a session at which a message can be counted. */
 enum smtp_step {
     STEP_NONE,
     STEP_MAIL, /**< a message begins */
@@ -65,5 +65,5 @@ void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t s
 
 enum smtp_phase smtp_phase(const struct smtp_tracker *smtp);
 
-/** Can the conversation continue in another connection, which begins with `hello`? */
+/** Can the session continue on a new connection, after replaying `hello`? */
 bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp);

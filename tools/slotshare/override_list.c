@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The changes that operators and receivers' replies have made without the file. */
+/* List and print the runtime changes: overrides, throttles and drained nodes. */
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>

@@ -23,9 +23,10 @@ struct dialogue {
     size_t reply_length;
 };
 
+/** Follow data that the client has written. */
 void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size);
 
-/** report: called for each complete 4xx or 5xx reply */
+/** Follow data that the client has read. report: called for each complete 4xx or 5xx reply */
 void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
                       void (*report)(const char *reply));
 

@@ -1,4 +1,6 @@
 /* SPDX-License-Identifier: MIT */
+/* Refuse a connection with synthetic SMTP replies instead of a failed connect(), so that the
+ * program defers the message and does not consider the destination down. */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>

@@ -32,7 +32,7 @@ struct outgoing {
     bool unsure;      /**< it has sent at the time of that reply, so it may wait for another one */
 };
 
-/** All of them at one time. Initialise with zeros. */
+/** All outgoing connections at one time. Initialise with zeros. */
 struct outgoing_table {
     struct outgoing *row; /**< sorted by cookie */
     size_t count, room;
@@ -40,7 +40,7 @@ struct outgoing_table {
     bool known;       /**< false: the kernel could not be asked */
 };
 
-/** Connections, one of which can be that of a lease. */
+/** The connections among which that of a lease must be. */
 struct candidates {
     struct candidate {
         uint64_t cookie, sent, heard;
@@ -64,7 +64,7 @@ void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t
 /** Note that KumoMTA has extended another lease of the same queue. */
 void candidates_note_extension(struct candidates *candidates, int64_t now);
 
-/** Can the connection of the lease still count? */
+/** Return whether the connection of the lease may still be open at the receiver. */
 bool candidates_left(struct candidates *candidates, struct outgoing_table *all, int64_t now);
 
 /** Return the bit of a user in a set of users. Several users have the same bit. */

@@ -60,14 +60,14 @@ void found_reason(const struct found *found, char *out, size_t size);
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
 char *explain_answer(const struct found *found);
 
-/** The same, with a newline between clauses and a tab before a command. */
+/** As explain_answer(), with a newline between clauses and a tab before a command. */
 char *explain_clauses(const struct found *found);
 
 /** Print the answer and the limits in a few lines of so many columns. */
 void explain_show_brief(const struct found *found, int columns);
 
-/** Print it as text. */
+/** Print the full explanation as text. */
 void explain_show(const struct found *found);
 
-/** Convert it to JSON. @return a new object; NULL: out of memory */
+/** Convert the explanation to JSON. @return a new object; NULL: out of memory */
 json_t *explain_json(const struct found *found);

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What people name when mail waits: a domain, an MX host, a counter, a limit or a binding. */
+/**
+ * Resolve the operand of `slotshare explain`, which can be a domain, an MX host, a counter, a limit
+ * or a binding, to the connection or counter that matters most.
+ */
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/mx_lookup.h"
