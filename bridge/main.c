@@ -41,7 +41,7 @@ static const struct option_row option_rows[] = {
      "found a new cluster with this file: do not wait until all members\n"
      "have started with the same file. Only on one node: two that are\n"
      "founded with different files can exceed limits. On a single host: it\n"
-     "has begun nothing yet, so rates need not wait"},
+     "has sent nothing yet, so rate limits need not wait"},
     {'l', OPTION_TEXT, "log-level", "L", AT(level), 0, 0,
      "error, warning, notice, info or debug; overrides log_level in FILE\n"
      "(default: info)"},
@@ -62,7 +62,7 @@ static const struct command command = {
         "\n"
         "A single host needs no bridge. With one, it has the status page and metrics, and knows "
         "after\n"
-        "a boot what it has begun under rates with a window of more than a minute.\n"
+        "a boot what it has sent under rate limits with a window of more than a minute.\n"
         "\n"
         "SIGTERM, SIGINT: hand back unused shares and exit.\n"
         "SIGHUP: read FILE and the certificates again, and propose the file to the other members.\n"
@@ -70,7 +70,7 @@ static const struct command command = {
         "SIGUSR1, SIGUSR2: ignored.\n"
         "\n"
         "If FILE has errors, a member of a cluster starts with the text that it has loaded last,\n"
-        "and all displays warn about that.\n"
+        "and reports that as a problem.\n"
         "\n"
         "If this node's address, its name or port, or the time of its certificate is not "
         "available\n"

@@ -471,7 +471,8 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     bool known = peer->lead.boot != 0, same_boot = peer->lead.boot == heartbeat->boot;
     if ((known && same_boot && heartbeat->sequence <= peer->lead.sequence) ||
         !echo_is_fresh(core, now, heartbeat)) {
-        refuse_join(core, heartbeat, 14, "its heartbeat is old, or it does not receive deals");
+        refuse_join(core, heartbeat, 14,
+                    "its heartbeat is old, or it does not receive the coordinator's messages");
         return;
     }
     note_config(core, now, heartbeat, peer);

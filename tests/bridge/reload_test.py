@@ -686,7 +686,7 @@ class State(Case):
             self.assertNotIn("state_error", node.status())
             shutil.rmtree(node.state)
             self.assertIn("CRITICAL", node.ask("status")[1])
-            self.assertRegex(node.ask("status")[1], "state = .*: this folder was removed")
+            self.assertRegex(node.ask("status")[1], "state = .*: this directory was removed")
 
 
 class Admin(Case):

@@ -307,7 +307,7 @@ class PreloadTest(Case):
             with open(self.path("complaints"), encoding="utf-8") as file:
                 complaints = file.read()
             os.unlink(self.path("complaints"))
-            self.assertRegex(complaints, rf"\Aslotshare: [^\n]*{reason}[^\n]*; until that is mended, mail is held back\n\Z")
+            self.assertRegex(complaints, rf"\Aslotshare: [^\n]*{reason}[^\n]*; until this is fixed, mail is held back\n\Z")
 
     def test_troubles_are_told_once(self):
         segment = self.make_segment(LIMITS)

@@ -163,7 +163,7 @@ int gate_open_file(const char *ending, mode_t mode) {
         fd = open(path, FLAGS | O_CREAT | O_EXCL, mode);
     }
     if (fd < 0 || fchmod(fd, mode) != 0) {
-        service_log("%s: %s; the gate needs to write to the folder of the segment", path,
+        service_log("%s: %s; the gate needs to write to the directory of the segment", path,
                     strerror(errno));
         (void)close(fd);
         return -1;

@@ -54,7 +54,7 @@ static void log_result(struct supervisor *self) {
     if (self->result == SLOTSHARE_OK) {
         service_log("the segment is available again");
     } else {
-        service_log("%s; until that is mended, mail %s", self->reason,
+        service_log("%s; until this is fixed, mail %s", self->reason,
                     slotshare_must_hold(self->result) ? "waits" : "has no limits");
     }
 }

@@ -424,7 +424,7 @@ void daemon_changes_tick(struct daemon *daemon) {
     }
     conf_changes_expire_tombstones(&changes->now, daemon->now);
     const char *why = end_overrides(daemon)     ? "an override has ended"
-                      : end_quarantines(daemon) ? "the starts of former members count no more"
+                      : end_quarantines(daemon) ? "the mail of former members has left the window"
                                                 : NULL;
     if (why != NULL) {
         daemon->due.list = true;

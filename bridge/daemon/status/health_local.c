@@ -111,11 +111,12 @@ static void add_overrides(const struct status *status, struct problem_list *out)
 void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
     (void)snprintf(out, size, "%s", daemon->not_stored);
     if (state_is_removed(daemon->state)) {
-        (void)snprintf(out, size,
-                       "state = %s: this folder was removed, so nothing can be committed. Restore "
-                       "it and restart the bridge; or end the workers and the bridge, and remove "
-                       "the segment: the node then joins as a new one",
-                       daemon->conf->state);
+        (void)snprintf(
+            out, size,
+            "state = %s: this directory was removed, so nothing can be committed. Restore "
+            "it and restart the bridge; or end the workers and the bridge, and remove "
+            "the segment: the node then joins as a new one",
+            daemon->conf->state);
     }
 }
 

@@ -35,7 +35,7 @@ static const struct view_column counter_columns[] = {
      "slots acquired per second"},
     {NULL, "SCOPE", VIEW_STRING, VIEW_PLAIN, VIEW_LIVE, IN_COUNTER(scope), "scope of the limit"},
     {"seconds", NULL, VIEW_UINT32, VIEW_PLAIN, VIEW_JSON, IN_COUNTER(stat.seconds),
-     "window of a rate; 0: the limit is for open connections"},
+     "window of a rate limit; 0: the limit is for open connections"},
     {NULL, "WINDOW", VIEW_INT64, VIEW_AGE, VIEW_LIVE | VIEW_TEXT, IN_COUNTER(window_ms),
      "window of a rate"},
     {NULL, "ENFORCED", VIEW_STRING, VIEW_PLAIN, VIEW_LIVE | VIEW_TEXT, IN_COUNTER(enforced),

@@ -47,7 +47,7 @@ static bool record_logged_problem(const char *path, const char *line) {
 static void log_problem(const struct settings *settings, int result, const char *reason) {
     static int logged; /* the last one of this process */
     char line[3 * TEXT_BYTES];
-    (void)snprintf(line, sizeof line, "%.1000s; until that is mended, mail is %s", reason,
+    (void)snprintf(line, sizeof line, "%.1000s; until this is fixed, mail is %s", reason,
                    effect_on_mail(result, settings->hold != 0));
     if (result != logged &&
         (settings->mark == NULL || record_logged_problem(settings->mark, line))) {

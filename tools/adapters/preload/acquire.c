@@ -71,7 +71,7 @@ static void describe_failure(const char *reason, int result, char out[REASON_BYT
     (void)snprintf(out, REASON_BYTES, "%s%s", relative ? "/" : "", reason);
     (void)snprintf(name, sizeof name, "trouble/%u/%s", geteuid(), settings.binding);
     if (claim_name(name_address(name)) >= 0) {
-        (void)snprintf(line, sizeof line, "%s; until that is mended, mail is %s", out,
+        (void)snprintf(line, sizeof line, "%s; until this is fixed, mail is %s", out,
                        effect_on_mail(result, settings.hold != 0));
         log_line(line);
     }

@@ -49,8 +49,8 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_DOMAIN(AT(to.domain)),
     OPTION_ROW_HOST(AT(to.host)),
     {'w', OPTION_FOREVER, "wait", "SECONDS", AT(wait_ms), -1, 2147483000,
-     "longest wait for a slot, or 'forever' (default: 0); if a rate has no\n"
-     "room within this time, do not wait, and print when it has"},
+     "longest wait for a slot, or 'forever' (default: 0); if a rate limit\n"
+     "admits nothing within this time, do not wait, and print when it will"},
     {0, OPTION_NUMBER, "recipients", "N", AT(recipients), 1, RECIPIENTS_MAX,
      "recipients of the message, for limits that count them (default: 1)"},
     OPTION_ROW_HELP,
