@@ -14,7 +14,7 @@ bool former_binds(struct sim *sim, int node) {
 void former_store(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
-    if (n->loaded != n->config && (sim->settling || sim_draw(&n->random, 8) != 0)) {
+    if (n->loaded != n->config && (sim->settling || sim_draw(&n->random, 8) != 0 || sim->exact)) {
         n->proposed |= 1u << n->loaded; /* otherwise, nobody can send it */
     }
 }
