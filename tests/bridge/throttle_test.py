@@ -47,7 +47,13 @@ class Throttle(unittest.TestCase):
                     len(n.committed()) > count for n, count in zip(cluster.nodes, before)))
 
     def test_boot_of_all_nodes(self):
-        with Cluster(LIMITS, count=1) as cluster:
+        self.check_boot(LIMITS)
+
+    def test_a_limit_of_one_node_lasts_over_a_boot(self):
+        self.check_boot(LIMITS.replace("cluster_max", "max"))
+
+    def check_boot(self, limits):
+        with Cluster(limits, count=1) as cluster:
             node, = cluster.nodes
 
             def boot():

@@ -29,8 +29,7 @@ void daemon_throttles_store(struct daemon *daemon) {
     }
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         found.override.ms = daemon_left_ms(daemon, found.override.ms);
-        whole = whole && (conf_is_local(found.override.option) ||
-                          conf_override_put(&list, &found.override) != NULL);
+        whole = whole && conf_override_put(&list, &found.override) != NULL;
     }
     char *text = whole ? conf_changes_text(&list, true) : NULL;
     state->unstored = text == NULL || state_store(daemon->state, STATE_THROTTLES,
@@ -71,7 +70,7 @@ void daemon_throttles_restore(struct daemon *daemon) {
         struct conf_override *throttle = &list.override[i];
         if (throttle->limit >= 0 && apply_elapsed_steps(throttle, passed_ms)) {
             throttle->ms += daemon->now;
-            control_add_throttle(daemon->control, throttle);
+            control_restore_throttle(daemon->control, throttle);
         }
     }
     conf_changes_free(&list);
