@@ -376,14 +376,17 @@ static void gather_demands(const struct core *core, const struct account *accoun
     table->cap = lowered < table->cap ? lowered : table->cap;
 }
 
-/* Divide only what a reply has left of the limit. Members without a session count against the whole
- * limit, not against this. Otherwise the reserve of a dead host could stop all mail. Rule 20. */
-static void apply_throttle(const struct account *account, struct table *table) {
+/* Divide only what a reply has left of the limit. No share grows into what a member holds that
+ * has just lost its session, as at a restart. Once it is gone, it counts only against the whole
+ * limit, because otherwise the reserve of a dead host could stop all mail. Rule 20. */
+static void apply_throttle(const struct core *core, const struct account *account,
+                           struct table *table) {
     int64_t most = account->counter->lowered != 0 ? account->counter->lowered - 1 : INT32_MAX;
 
     table->cap = most < table->cap ? most : table->cap;
-    for (int i = 0; i < table->count; i++) {
-        most -= table->demand[i].entry->held;
+    for (int i = 0; account->counter->lowered != 0 && i < core->peers; i++) {
+        const enum peer_state state = core->peer[i].lead.state;
+        most -= state == PEER_LIVE || state == PEER_LOST ? account->entry[i].held : 0;
     }
     table->lowered = most < table->lowered ? most : table->lowered;
 }
@@ -592,7 +595,7 @@ void account_allocate(struct core *core, uint64_t now, struct account *account) 
     count_over_allocated(core, account, left);
     gather_demands(core, account, left, &table);
     account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
-    apply_throttle(account, &table);
+    apply_throttle(core, account, &table);
     set_targets(core, now, account, &table);
     if (return_to_base_shares(core, now, account, &table)) {
         return;

@@ -305,3 +305,16 @@ void throttled_join_begin(struct sim *sim, uint64_t seed) {
     at(sim, 14, 1);
     at(sim, 28, 2);
 }
+
+/* A and C have one slot each under such a throttle. A does not get both while C's bridge restarts.
+ */
+void throttled_restart_begin(struct sim *sim, uint64_t seed) {
+    start(sim, seed, grant_limit_story);
+    step(sim, 4, WANT, 1 << A | 1 << C, 60);
+    plan_step(sim, 6, STEP_LOWER)->a = 2 + 1;
+    struct sim_step *leave = plan_step(sim, moment(sim, 13, 13.5), STEP_LEAVE);
+    leave->node = C;
+    leave->s = 2;
+    step(sim, 14.5, HAS, 1 << A | 1 << C, 2);
+    step(sim, 18, HAS, 1 << A | 1 << C, 2);
+}

@@ -383,6 +383,7 @@ const struct sim_scenario sim_directed[] = {
     {"link-unable", 28, false, link_unable_begin},
     {"lower-reply", 22, false, lower_reply_begin},
     {"throttled-join", 30, false, throttled_join_begin},
+    {"throttled-restart", 20, false, throttled_restart_begin},
     {"lower-paused", 27, false, lower_paused_begin},
     {"lower-drains", 18, false, lower_drains_begin},
     {"lower-returns", 40, false, lower_returns_begin},
