@@ -321,7 +321,7 @@ class Nodes(unittest.TestCase):
             wait_for("a segment", lambda: cluster.get("/metrics")[0] == 200)
             before = figures()
             self.assertIn("wrong-ca", before)
-            self.assertEqual(len(before), 13)
+            self.assertEqual(len(before), 14)
             for _ in range(3):
                 with socket.create_connection(("127.0.0.1", int(node.url.rsplit(":", 1)[1])),
                                               timeout=PATIENCE) as stream:
