@@ -206,13 +206,19 @@ bool account_predates_segment(uint64_t now, const struct counter *counter,
            (!counter->usage_stored || peer->lead.lost_state);
 }
 
+/* Return true if events from before this leadership can still count. */
+static bool window_precedes_election(const struct core *core, uint64_t now,
+                                     const struct counter *counter) {
+    uint64_t silent = core->minority ? core_regain_ms(&core->timers) : core_drain_timeout_ms(core);
+    return now <= core->since + silent + core_add_clock_drift(local_window_ms(counter));
+}
+
 /* Rule 42. */
 bool account_may_miss_usage(const struct core *core, uint64_t now, const struct counter *counter) {
     if (counter->usage_stored && core->starts_known) {
         return false;
     }
-    uint64_t silent = core->minority ? core_regain_ms(&core->timers) : core_drain_timeout_ms(core);
-    return now <= core->since + silent + core_add_clock_drift(local_window_ms(counter));
+    return window_precedes_election(core, now, counter);
 }
 
 /* Return true if events of this rate limit can count that no member has reported in this
@@ -225,12 +231,15 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
     if (quarantine_covers(core, now, counter)) {
         return true;
     }
-    if (!account_may_miss_usage(core, now, counter)) {
+    /* An offline note can lack what was sent before the limit was lowered. Rule 45. */
+    const bool trusts_note = !account_raises_early(core, counter);
+    if (trusts_note ? !account_may_miss_usage(core, now, counter)
+                    : !window_precedes_election(core, now, counter)) {
         return false;
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        bool noted = counter->usage_stored && offline_covers(core, peer);
+        bool noted = trusts_note && counter->usage_stored && offline_covers(core, peer);
         if (peer->lead.state != PEER_NONE && !noted &&
             (peer->lead.joined == CORE_JOIN_NO || account_predates_segment(now, counter, peer))) {
             return true;

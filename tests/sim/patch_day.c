@@ -147,6 +147,11 @@ static void warm_up(struct sim *sim, struct day *day, int sixths) {
     if (sim->configs == SIM_CONFIGS || (sim->committed != last && day->warmed_up != last)) {
         return;
     }
+    for (int i = 0; i < NODES; i++) { /* look() has yet to take a removed node away */
+        if (sim->node[i].exists && (sim->config[sim->committed].mask & bit(i)) == 0) {
+            return;
+        }
+    }
     for (int key = 0; key < sim->keys; key++) {
         limits[key] = sim->config[0].limit[key] * sixths / 6;
     }

@@ -193,6 +193,22 @@ void quota_raise_begin(struct sim *sim, uint64_t seed) {
     step(sim, 28, SENT, A, 55);
 }
 
+/* The coordinator A has sent 20, and the quota is closed. A is off, and B restarts. When the quota
+ * opens again, the note of A says 0, which was its part of the closed one. */
+void quota_reopens_begin(struct sim *sim, uint64_t seed) {
+    const int32_t closed = 0, open = 30;
+
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 7, &closed);
+    sim_add_config(sim, 7, &open);
+    step(sim, 6, SEND, A, 20);
+    step(sim, 9, LOAD, A, 1);
+    step(sim, 12, OFF, A, 0);
+    step(sim, 30, RESTART, B, 0);
+    step(sim, 46, LOAD, A, 2);
+    step(sim, 48, SEND, C, 60);
+}
+
 /* The heartbeats of A are lost from its resume until it has lost its disk. */
 static double at_once_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)to;

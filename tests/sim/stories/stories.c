@@ -362,6 +362,7 @@ const struct sim_scenario sim_directed[] = {
     {"vacant-age", 53, false, quarantined_age_begin},
     {"reserve-rises", 66, false, reserve_rises_begin},
     {"quota-raise", 30, false, quota_raise_begin},
+    {"quota-reopens", 56, false, quota_reopens_begin},
     {"raise-dropped", 25, false, raise_dropped_begin},
     {"raise-elsewhere", 25, false, raise_elsewhere_begin},
     {"raise-down", 37, false, raise_down_begin},
