@@ -390,8 +390,8 @@ static void print_meanwhile(const struct ask *ask, const struct conf_override *o
         printf("the limit is %s already on the nodes that run; the commit waits for the others\n",
                text_limit(override->limit).text);
     } else if (rises) {
-        printf("the limit rises from %s to %s when the members have agreed; a rate, or a small "
-               "limit, also waits for a node that is down\n",
+        printf("the limit rises from %s to %s when the members have agreed; a small limit "
+               "also waits for a node that is down\n",
                text_limit(before).text, text_limit(override->limit).text);
     } else if (override->limit >= 0) {
         printf("%s until %s on each node that is in contact with this one\n",
@@ -413,7 +413,8 @@ static void warn_of_rates(const struct ask *ask, const char *node) {
     if (shared && conf_longest_window(conf) > CONF_SECONDS_STORED &&
         (member == NULL || !member->witness)) {
         print_line(stdout,
-                   "cost: the cluster cannot use %s's part of each rate limit for up to %s, "
+                   "cost: none if all members run, with version 0.3.0 or later; otherwise the "
+                   "cluster cannot use %s's part of each rate limit for up to %s, "
                    "because mail that was sent with it may still count",
                    node, text_span(conf_longest_window(conf)).text);
     }
