@@ -280,7 +280,7 @@ static uint64_t promised_elsewhere(const struct core *core, uint64_t now) {
     return other != NULL ? other->last.ready_digest : 0;
 }
 
-bool core_pending_promised_elsewhere(const struct core *core, uint64_t now) {
+bool core_peer_promised_our_proposal(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised &&
            promised_elsewhere(core, now) == core->pending.digest;
 }

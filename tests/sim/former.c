@@ -8,7 +8,7 @@ enum { AGAIN_MS = 5000 };
 
 bool former_binds(struct sim *sim, int node) {
     return !sim->no_former &&
-           core_pending_promised_elsewhere(sim->node[node].core, sim_local(sim, node));
+           core_peer_promised_our_proposal(sim->node[node].core, sim_local(sim, node));
 }
 
 void former_store(struct sim *sim, int node) {

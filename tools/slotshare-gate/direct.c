@@ -91,7 +91,7 @@ static void inspect_packet(struct queued *queued) {
         packet_accept(&queued->ticket, NULL);
         return;
     }
-    if (flow->state.stage >= FLOW_LEAVING && ending_inspect(flow, queued, is_reply)) {
+    if (flow->state.stage >= FLOW_LEAVING && ending_judge_packet(flow, queued, is_reply)) {
         return;
     }
     if (flow->inspection == NULL) {

@@ -230,7 +230,7 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply);
 
 /** Give the verdict for a packet of a flow that is leaving or cut.
  * @return false: the flow is open again, and the packet still waits */
-bool ending_inspect(struct flow *flow, struct queued *queued, bool is_reply);
+bool ending_judge_packet(struct flow *flow, struct queued *queued, bool is_reply);
 
 /** Call this at each check of a leaving flow. */
 void ending_continue(struct flow *flow, int64_t now);

@@ -217,7 +217,7 @@ static void inspect_reset_flow(const struct flow *flow, struct queued *queued, b
     }
 }
 
-bool ending_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
+bool ending_judge_packet(struct flow *flow, struct queued *queued, bool is_reply) {
     if (flow->state.stage == FLOW_CUT) {
         inspect_reset_flow(flow, queued, is_reply);
         return true;

@@ -752,7 +752,7 @@ static void add_domain(struct service *service, struct client *client, char **wo
 
 /* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
  * limit is only observed. */
-static bool is_throttled(struct service *service, const struct slotshare_connection *to) {
+static bool is_throttled_by_reply(struct service *service, const struct slotshare_connection *to) {
     struct slotshare_explanation why;
     const bool known = slotshare_explain(service->segment.handle, to, &why) == SLOTSHARE_OK;
     for (uint32_t i = 0; known && i < why.count; i++) {
@@ -786,7 +786,7 @@ static void answer_report(struct service *service, struct client *client, char *
             refused = refused || meaning == SLOTSHARE_REPLY_TOO_MANY ||
                       (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
         }
-        if (refused && is_throttled(service, &to)) {
+        if (refused && is_throttled_by_reply(service, &to)) {
             limit_queue_leases(find_queue(service, queue.binding, queue.host, true));
         }
     }

@@ -23,7 +23,7 @@ uint64_t daemon_coordinator(const struct daemon *daemon) {
                                                    : core_coordinator(daemon->core, daemon->now);
 }
 
-const char *daemon_member_version(const struct daemon *daemon, const struct member *member) {
+const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member) {
     if (member->release == 0 || member->release == daemon->release) {
         return "";
     }

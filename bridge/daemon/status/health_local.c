@@ -35,7 +35,7 @@ static bool member_is_the_outlier(const struct daemon *daemon, const struct memb
 static void add_other_file(const struct daemon *daemon, struct member *member, uint64_t theirs,
                            struct problem_list *out) {
     const char *difference = daemon_files_compare(daemon, member, theirs);
-    const char *version = daemon_member_version(daemon, member);
+    const char *version = daemon_version_mismatch_hint(daemon, member);
     const bool compared = *difference != '\0';
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {.kind = "files-differ",
