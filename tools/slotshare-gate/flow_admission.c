@@ -251,7 +251,7 @@ static void acquire_for_flow(struct flow *flow) {
         return;
     }
     flow->counts_first = is_new && !flow->has_recipient_limit;
-    /* The gate cannot hold the data in a SYN of TCP Fast Open. */
+    /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
     if (flow->counts_first && flow->has_message_limit && limits != NULL &&
         flow->held.packet.data_size == 0 && book(flow, limits)) {
         return;
