@@ -50,7 +50,7 @@ class PatchDay(unittest.TestCase):
                 self.assertTrue(node.says("event=quota_handed_over"))
                 self.operate(node, "resume")
             self.sends_the_rest(nodes[2], 450)
-            wait_for("base shares", lambda: any(node.says("the starts of former members") for node in nodes))
+            wait_for("base shares", lambda: any(node.says("the mail of former members") for node in nodes))
 
     def test_a_busy_node_is_drained_and_reinstalled(self):
         with Cluster(QUOTA) as cluster:
