@@ -142,7 +142,7 @@ static void reinstall(struct sim *sim, struct day *day, int node) {
  * replace such a file that a host which is down has held up. */
 static void warm_up(struct sim *sim, struct day *day, int sixths) {
     const int last = sim->configs - 1;
-    int32_t limits[SIM_KEYS];
+    int32_t limits[SIM_KEYS] = {0};
 
     if (sim->configs == SIM_CONFIGS || (sim->committed != last && day->warmed_up != last)) {
         return;
