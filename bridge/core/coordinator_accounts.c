@@ -231,12 +231,14 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
     if (quarantine_covers(core, now, counter)) {
         return true;
     }
-    /* An offline note can lack what was sent before the limit was lowered. Rule 45. */
-    const bool trusts_note = !account_raises_early(core, counter);
-    if (trusts_note ? !account_may_miss_usage(core, now, counter)
-                    : !window_precedes_election(core, now, counter)) {
+    const bool raises = account_raises_early(core, counter);
+    if (raises ? !window_precedes_election(core, now, counter)
+               : !account_may_miss_usage(core, now, counter)) {
         return false;
     }
+    /* An offline note can lack what was sent before the limit was lowered, as long as that counts.
+     * Rule 45. */
+    const bool trusts_note = !raises || offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         bool noted = trusts_note && counter->usage_stored && offline_covers(core, peer);

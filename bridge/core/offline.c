@@ -141,15 +141,21 @@ bool offline_covers(const struct core *core, const struct peer *peer) {
            peer->lead.joined == CORE_JOIN_NO;
 }
 
+bool offline_usage_has_expired(const struct core *core, uint64_t now,
+                               const struct counter *counter) {
+    const uint64_t counts =
+        core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
+
+    return (int64_t)now > core->inherited.since + (int64_t)counts;
+}
+
 /* Rule 56. */
 int32_t offline_bound(const struct core *core, uint64_t now, const struct account *account) {
     const struct counter *counter = account->counter;
-    const uint64_t counts =
-        core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
     int32_t bound = 0;
     bool some = false;
 
-    if (!counter->usage_stored || (int64_t)now > core->inherited.since + (int64_t)counts) {
+    if (!counter->usage_stored || offline_usage_has_expired(core, now, counter)) {
         return 0;
     }
     for (int i = 0; i < core->peers; i++) {

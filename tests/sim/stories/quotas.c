@@ -209,6 +209,39 @@ void quota_reopens_begin(struct sim *sim, uint64_t seed) {
     step(sim, 48, SEND, C, 60);
 }
 
+/* C has been off for longer than the window when the coordinator restarts and the quota rises. The
+ * next coordinator does not wait for another window. */
+void raise_after_restart_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 60;
+
+    start_quota(sim, seed, 20);
+    sim_add_config(sim, 7, &limit);
+    step(sim, 6, OFF, C, 0);
+    step(sim, 46, RESTART, A, 0);
+    step(sim, 52, LOAD, A, 1);
+    step(sim, 54, SEND, A, 60);
+    step(sim, 60, SENT, A, 45);
+}
+
+/* C sends less than its reserve, which needs no report. The quota is closed, C is removed
+ * without a hand-over, and the quota opens again while A waits for it. */
+void quarantine_grows_begin(struct sim *sim, uint64_t seed) {
+    const int32_t closed = 0, open = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim->node[C].earlier = true; /* so it cannot hand over */
+    sim_add_config(sim, 7, &closed);
+    sim_add_config(sim, 3, &closed);
+    sim_add_config(sim, 3, &open);
+    step(sim, 8, SEND, C, 4);
+    step(sim, 10, LOAD, A, 1);
+    step(sim, 12, LOAD, A, 2);
+    step(sim, 14, SEND, A, 60);
+    step(sim, 16, LOAD, A, 3);
+    step(sim, 22, SENT, A, 20);
+}
+
 /* The heartbeats of A are lost from its resume until it has lost its disk. */
 static double at_once_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)to;

@@ -9,7 +9,6 @@ enum {
     TAKE_C,
     FEW_A,
     FEW_C,
-    MANY_A,
     ONE_B,
     LONE_A,
     LONE_B,
@@ -45,9 +44,6 @@ static void rate_story(struct sim *sim, uint64_t what, uint64_t b) {
         break;
     case FEW_C:
         demand(sim, C, 10);
-        break;
-    case MANY_A:
-        demand(sim, A, 19);
         break;
     case ONE_B:
         demand(sim, B, 1);
@@ -300,16 +296,15 @@ void rate_back_begin(struct sim *sim, uint64_t seed) {
     at(sim, 51, FILE_2);
 }
 
-/* C makes 10 starts, and is removed. Then the limit falls below that. The next coordinator cannot
- * know of these starts, and the limit rises again. */
+/* C uses more than its part, and is removed. Then the limit falls below that. The next coordinator
+ * cannot know of these starts, and the limit rises again. */
 void rate_raised_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30, low = 9;
 
     start_rate(sim, seed, 20);
     sim_add_config(sim, 3, &low);
     sim_add_config(sim, 3, &limit);
-    at(sim, 35, FEW_C);
-    at(sim, moment(sim, 35, 35.2), MANY_A);
+    at(sim, moment(sim, 35, 35.2), TAKE_C);
     at(sim, 37, FILE_1);
     at(sim, 40, NEW_LEADER);
     at(sim, 44, FILE_2);

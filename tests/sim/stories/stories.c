@@ -363,6 +363,8 @@ const struct sim_scenario sim_directed[] = {
     {"reserve-rises", 66, false, reserve_rises_begin},
     {"quota-raise", 30, false, quota_raise_begin},
     {"quota-reopens", 56, false, quota_reopens_begin},
+    {"raise-after-restart", 62, false, raise_after_restart_begin},
+    {"quarantine-grows", 24, false, quarantine_grows_begin},
     {"raise-dropped", 25, false, raise_dropped_begin},
     {"raise-elsewhere", 25, false, raise_elsewhere_begin},
     {"raise-down", 37, false, raise_down_begin},
