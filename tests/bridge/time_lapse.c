@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: MIT */
+/* Preload this to let a test skip time. The file $TIME_LAPSE holds a number of seconds, as an
+ * int64_t, that is added to the calendar and to the time since boot. To a process, a step of that
+ * number looks as if its host had been suspended. */
+#include <dlfcn.h>
+#include <fcntl.h>
+#include <stdatomic.h>
+#include <stdint.h>
+#include <stdlib.h>
+#include <sys/mman.h>
+#include <time.h>
+#include <unistd.h>
+
+static const _Atomic int64_t *skipped;
+static int (*next_clock_gettime)(clockid_t, struct timespec *);
+
+__attribute__((constructor)) static void map_file(void) {
+    const char *path = getenv("TIME_LAPSE");
+    const int fd = path != NULL ? open(path, O_RDONLY | O_CLOEXEC) : -1;
+
+    skipped = mmap(NULL, sizeof *skipped, PROT_READ, MAP_SHARED, fd, 0);
+    *(void **)&next_clock_gettime = dlsym(RTLD_NEXT, "clock_gettime");
+    if (skipped == MAP_FAILED || next_clock_gettime == NULL) {
+        abort();
+    }
+    close(fd);
+}
+
+__attribute__((visibility("default"))) int clock_gettime(clockid_t clock, struct timespec *now) {
+    if (next_clock_gettime == NULL) { /* called by the constructor of another library */
+        map_file();
+    }
+    const int result = next_clock_gettime(clock, now);
+
+    if (clock == CLOCK_BOOTTIME || clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE) {
+        /* relaxed: the number publishes nothing else */
+        now->tv_sec += atomic_load_explicit(skipped, memory_order_relaxed);
+    }
+    return result;
+}
+
+__attribute__((visibility("default"))) time_t time(time_t *out) {
+    struct timespec now = {0};
+
+    (void)clock_gettime(CLOCK_REALTIME, &now);
+    if (out != NULL) {
+        *out = now.tv_sec;
+    }
+    return now.tv_sec;
+}
