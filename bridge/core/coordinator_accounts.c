@@ -193,11 +193,6 @@ void account_recall_reserve(struct core *core, struct account *account, const st
 
 /* ---- rate limits: events count even if no member reports them ---- */
 
-/* How long after its last acknowledgement can a member have more than its reserve in use? */
-static uint64_t account_drain_timeout_ms(const struct core *core, const struct counter *counter) {
-    return core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
-}
-
 /* Rules 42, 57. */
 bool account_predates_segment(uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
@@ -320,7 +315,7 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
 void account_reduce_to_reserve(const struct core *core, uint64_t now, const struct account *account,
                                const struct peer *peer) {
     struct account_entry *entry = account_entry(core, account, peer);
-    uint64_t until = peer->lead.ended + account_drain_timeout_ms(core, account->counter);
+    uint64_t until = peer->lead.ended + local_drain_timeout_ms(core, account->counter);
 
     entry->lingers = local_window_ms(account->counter) != 0 && now <= until;
     if (!entry->lingers) {
@@ -354,7 +349,7 @@ static bool was_at_base_share(const struct core *core, uint64_t now, const struc
                               const struct peer *peer) {
     if (peer->lead.state == PEER_GONE) { /* its events may still count */
         return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
-               now <= peer->lead.ended + account_drain_timeout_ms(core, counter);
+               now <= peer->lead.ended + local_drain_timeout_ms(core, counter);
     }
     return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !peer->lead.left);
 }

@@ -94,6 +94,10 @@ uint32_t local_window_ms(const struct counter *counter) {
     return now > next ? now : next;
 }
 
+uint64_t local_drain_timeout_ms(const struct core *core, const struct counter *counter) {
+    return core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
+}
+
 /* Rule 46. */
 void local_compute_base_shares(struct core *core, struct counter *counter) {
     const struct division *parts = division_of(core, counter);

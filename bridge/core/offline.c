@@ -143,10 +143,7 @@ bool offline_covers(const struct core *core, const struct peer *peer) {
 
 bool offline_usage_has_expired(const struct core *core, uint64_t now,
                                const struct counter *counter) {
-    const uint64_t counts =
-        core_drain_timeout_ms(core) + core_add_clock_drift(local_window_ms(counter));
-
-    return (int64_t)now > core->inherited.since + (int64_t)counts;
+    return (int64_t)now > core->inherited.since + (int64_t)local_drain_timeout_ms(core, counter);
 }
 
 /* Rule 56. */
