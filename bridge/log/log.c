@@ -90,8 +90,8 @@ static bool is_kept_in_ring(const struct log *log, enum log_level level, const c
 }
 
 /* @return true: a line may be written */
-static bool rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
-                    uint32_t lines_max) {
+static bool rate_limit_allows_line(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms,
+                                   uint32_t lines_max) {
     if (now_ms >= rate->next) {
         *rate = (struct log_rate){.next = now_ms + interval_ms, .omitted = rate->omitted};
     }
@@ -103,11 +103,11 @@ static bool rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms
 }
 
 bool log_rate_ok(struct log_rate *rate, uint64_t now_ms, uint64_t interval_ms) {
-    return rate_ok(rate, now_ms, interval_ms, 1);
+    return rate_limit_allows_line(rate, now_ms, interval_ms, 1);
 }
 
 /* Find the rate of this kind of event. @return NULL: there are more than LOG_LIMIT_KINDS */
-static struct log_rate *find_rate(struct log_limits *limits, const char *event) {
+static struct log_rate *find_log_rate_limit(struct log_limits *limits, const char *event) {
     for (struct log_limit *limit = limits->kind; limit < limits->kind + LOG_LIMIT_KINDS; limit++) {
         limit->event = limit->event != NULL ? limit->event : event;
         if (strcmp(limit->event, event) == 0) {
@@ -129,9 +129,9 @@ static void begin_line(struct line *line) {
     const struct log *log = line->log;
     const bool limited =
         log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG;
-    struct log_rate *rate = limited ? find_rate(log->limits, line->event) : NULL;
-    line->quiet =
-        rate != NULL && !rate_ok(rate, (uint64_t)clock_ms(), LOG_LIMIT_MS, LOG_LIMIT_LINES);
+    struct log_rate *rate = limited ? find_log_rate_limit(log->limits, line->event) : NULL;
+    line->quiet = rate != NULL && !rate_limit_allows_line(rate, (uint64_t)clock_ms(), LOG_LIMIT_MS,
+                                                          LOG_LIMIT_LINES);
     struct tm utc;
     line->time_ms = clock_of(CLOCK_REALTIME);
     (void)gmtime_r(&(time_t){line->time_ms / 1000}, &utc);

@@ -80,7 +80,7 @@ static enum net_renewal reload_certificates(struct net *net, const char *const p
 }
 
 /* Copy the list of nodes that may join by themselves. */
-static void set_joins(struct net *net, const struct conf *conf) {
+static void copy_auto_join_patterns(struct net *net, const struct conf *conf) {
     memcpy(net->join, conf->join, sizeof net->join);
     net->joins = conf->joins;
 }
@@ -89,7 +89,7 @@ enum net_renewal net_renew(struct net *net, const struct conf *conf, char *error
                            size_t error_size) {
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
     error[0] = '\0';
-    set_joins(net, conf);
+    copy_auto_join_patterns(net, conf);
     const char *url = conf_own_url(conf);
     if (*url != '\0' && strcmp(url, net->own.url) != 0 &&
         value_url_tls(url) == value_url_tls(net->own.url)) {
@@ -120,7 +120,7 @@ void net_watch_certificates(struct net *net, uint64_t now_ms) {
 
 enum { FOUND_TEXT = CONF_URL_MAX + 100 };
 
-const char *net_any_host(void) {
+const char *net_wildcard_address(void) {
     const int six = socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
     if (six >= 0) {
         close(six);
@@ -133,7 +133,8 @@ const char *net_any_host(void) {
  * Without TLS that could let unauthenticated peers in, so the operator must decide.
  * @param found  why it is not the configured URL, FOUND_TEXT bytes; unchanged: it is
  * @return 0; NET_LATER, because the name can change */
-static int choose_listen(const struct net *net, char *url, char *found, char *error, size_t size) {
+static int choose_listen_address(const struct net *net, char *url, char *found, char *error,
+                                 size_t size) {
     const char *wanted = conf_own_url(net->conf);
     const char *port = strrchr(wanted, ':');
     char name[CONF_URL_MAX + 1];
@@ -150,7 +151,7 @@ static int choose_listen(const struct net *net, char *url, char *found, char *er
                        wanted, found, port);
         return NET_LATER;
     }
-    (void)snprintf(url, CONF_URL_MAX + 1, "tls+tcp://%s%s", net_any_host(), port);
+    (void)snprintf(url, CONF_URL_MAX + 1, "tls+tcp://%s%s", net_wildcard_address(), port);
     return 0;
 }
 
@@ -159,7 +160,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
     char url[CONF_URL_MAX + 1];
     char found[FOUND_TEXT] = "";
-    if (choose_listen(net, url, found, error, error_size) != 0) {
+    if (choose_listen_address(net, url, found, error, error_size) != 0) {
         return NET_LATER;
     }
     if (value_url_tls(url) &&
@@ -181,7 +182,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
             publisher_allow_member(net, conf->member[i].name);
         }
     }
-    set_joins(net, conf);
+    copy_auto_join_patterns(net, conf);
     return 0;
 }
 

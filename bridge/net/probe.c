@@ -46,7 +46,7 @@ static bool fail_probe(struct net_probe *probe, const char *reason) {
     return false;
 }
 
-static bool fail_socket(struct net_probe *probe, int error) {
+static bool fail_with_socket_error(struct net_probe *probe, int error) {
     switch (error) {
     case ECONNREFUSED:
         return fail_probe(probe, "connection refused: no bridge runs there");
@@ -71,16 +71,17 @@ static bool fail_socket(struct net_probe *probe, int error) {
 
 /* Note why bytes could not be transferred. code: 0 at the end of the connection, else the error of
  * mbedTLS */
-static bool fail_transfer(struct net_probe *probe, int code) {
+static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
     struct net_probe_result *result = &probe->result;
     if (code == MBEDTLS_ERR_NET_RECV_FAILED || code == MBEDTLS_ERR_NET_SEND_FAILED) {
-        return fail_socket(probe, errno);
+        return fail_with_socket_error(probe, errno);
     }
     if (code == MBEDTLS_ERR_SSL_WANT_READ || code == MBEDTLS_ERR_SSL_WANT_WRITE) {
-        return fail_socket(probe, EINTR); /* the socket blocks, so there is no other cause */
+        return fail_with_socket_error(probe,
+                                      EINTR); /* the socket blocks, so there is no other cause */
     }
     if (code == 0 || code == MBEDTLS_ERR_SSL_CONN_EOF || code == MBEDTLS_ERR_NET_CONN_RESET) {
-        return fail_socket(probe, ECONNRESET);
+        return fail_with_socket_error(probe, ECONNRESET);
     }
     result->why = tls_refusal(&probe->session, code);
     if (result->why == REFUSAL_LEFT) {
@@ -108,12 +109,12 @@ static bool dial(struct net_probe *probe, const struct addrinfo *to) {
     return (fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_SNDTIMEO, &patience, sizeof patience) == 0 &&
             setsockopt(fd, SOL_SOCKET, SO_RCVTIMEO, &patience, sizeof patience) == 0 &&
             connect(fd, to->ai_addr, to->ai_addrlen) == 0) ||
-           fail_socket(probe, errno);
+           fail_with_socket_error(probe, errno);
 }
 
 static bool tls_handshake(struct net_probe *probe) {
     const int code = probe->side != NULL ? mbedtls_ssl_handshake(&probe->session) : 0;
-    return code == 0 || fail_transfer(probe, code);
+    return code == 0 || fail_with_tls_io_error(probe, code);
 }
 
 /* Greet as a subscriber. The member is reached when its greeting arrives, because a publisher sends
@@ -128,7 +129,7 @@ static bool send_greeting(struct net_probe *probe) {
                    : mbedtls_net_recv(&probe->socket, header, sizeof header);
     }
     if (done <= 0) {
-        return fail_transfer(probe, done);
+        return fail_with_tls_io_error(probe, done);
     }
     return (done == sizeof header && memcmp(header, connection_publisher, sizeof header) == 0) ||
            fail_probe(probe, "another program, not a bridge, answers there");
@@ -145,7 +146,7 @@ static struct addrinfo *resolve(const struct net_probe *probe, int family, int f
     return getaddrinfo(host, port, &hints, &list) == 0 ? list : NULL;
 }
 
-static void fail_name(struct net_probe *probe) {
+static void fail_with_dns_error(struct net_probe *probe) {
     struct addrinfo *hidden = resolve(probe, AF_UNSPEC, 0);
     if (hidden == NULL) {
         (void)fail_probe(probe, "the host in its URL is not known: check the name and the DNS");
@@ -171,7 +172,7 @@ static void try_addresses(struct net_probe *probe) {
         struct addrinfo *to =
             i == 0 || family[i] != tried ? resolve(probe, family[i], AI_ADDRCONFIG) : NULL;
         if (to == NULL && i == 0) {
-            fail_name(probe);
+            fail_with_dns_error(probe);
             return;
         }
         if (to != NULL) {

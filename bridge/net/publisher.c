@@ -65,7 +65,7 @@ int net_publish(struct net *net, const uint8_t *bytes, size_t size) {
 /* ---- closing connections ---- */
 
 /* Close ended connections, and note their refusals. */
-static void close_ended(struct net *net, uint64_t now) {
+static void close_ended_connections(struct net *net, uint64_t now) {
     for (size_t i = net->connections; i-- > 0;) {
         struct connection *c = net->connection[i];
         if (!c->ended) {
@@ -103,7 +103,7 @@ static bool evict_oldest_handshake(struct net *net, uint64_t now) {
     }
     if (worst != NULL) {
         connection_refuse(worst, REFUSAL_SILENT);
-        close_ended(net, now);
+        close_ended_connections(net, now);
     }
     return worst != NULL;
 }
@@ -111,7 +111,7 @@ static bool evict_oldest_handshake(struct net *net, uint64_t now) {
 /* ---- admitting connections ---- */
 
 /* Notice what the other side has sent after its greeting, or its end, and send what waits. */
-static void serve_admitted(struct connection *c) {
+static void serve_admitted_connection(struct connection *c) {
     connection_check(c);
     if (!c->ended) {
         connection_send(c);
@@ -140,7 +140,7 @@ static void admit_subscriber(struct net *net, struct connection *c, uint64_t now
     c->admitted = true;
     c->since_ms = now;
     connection_queue(c, net->greeting);
-    serve_admitted(c); /* there may be no other event */
+    serve_admitted_connection(c); /* there may be no other event */
 }
 
 /* Find the member that the connection's certificate names, and whether one of its names may join.
@@ -243,7 +243,7 @@ static bool accept_one(struct net *net, uint64_t now) {
 
 static void serve_connection(struct net *net, struct connection *c, uint32_t events, uint64_t now) {
     if (c->admitted) {
-        serve_admitted(c);
+        serve_admitted_connection(c);
     } else if (!awaits_membership(c)) {
         continue_handshake(net, c, now);
     }
@@ -253,7 +253,7 @@ static void serve_connection(struct net *net, struct connection *c, uint32_t eve
 }
 
 /* Admit nodes that have waited until they are members. End greetings that take too long. */
-static void check_greetings(struct net *net, uint64_t now) {
+static void check_pending_handshakes(struct net *net, uint64_t now) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
         if (!c->admitted && awaits_membership(c)) {
@@ -271,8 +271,8 @@ void publisher_serve(struct net *net, uint64_t now) {
     if (epoll_wait(net->epoll, &event, 1, 0) == 1 && event.data.ptr != NULL) {
         serve_connection(net, event.data.ptr, event.events, now);
     }
-    check_greetings(net, now);
-    close_ended(net, now);
+    check_pending_handshakes(net, now);
+    close_ended_connections(net, now);
     for (unsigned n = 0; n < BACKLOG && accept_one(net, now); n++) {
         ;
     }
@@ -290,7 +290,7 @@ static bool set_option(int fd, int level, int name, int value) {
 }
 
 /* Replace the listener. @return 0; -1: errno says why, and the old one stays */
-static int listen_at(struct net *net, const struct addrinfo *to) {
+static int listen_on_address(struct net *net, const struct addrinfo *to) {
     struct sockaddr_in6 bound = {0};
     socklen_t size = sizeof bound;
     int fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_TCP);
@@ -318,7 +318,7 @@ static int listen_at(struct net *net, const struct addrinfo *to) {
     return 0;
 }
 
-static int listen_on(struct net *net, const char *url, char *error, size_t error_size) {
+static int listen_on_url(struct net *net, const char *url, char *error, size_t error_size) {
     char host[CONF_URL_MAX + 1];
     const char *port;
     const struct addrinfo hints = {.ai_family = AF_UNSPEC,
@@ -330,7 +330,7 @@ static int listen_on(struct net *net, const char *url, char *error, size_t error
     const char *why = "the host is unknown, or not an address of this machine; check the URL, or "
                       "set listen = URL in [node]";
     if (getaddrinfo(host, port, &hints, &to) == 0) {
-        int result = listen_at(net, to);
+        int result = listen_on_address(net, to);
         const int code = errno;
         freeaddrinfo(to);
         if (result == 0) {
@@ -354,7 +354,7 @@ static int listen_on(struct net *net, const char *url, char *error, size_t error
 int publisher_open(struct net *net, const char *url, char *error, size_t error_size) {
     net->greeting = message_new(connection_publisher, NULL, 0);
     net->epoll = epoll_create1(EPOLL_CLOEXEC);
-    const int result = listen_on(net, url, error, error_size);
+    const int result = listen_on_url(net, url, error, error_size);
     if (result != 0 || (net->greeting != NULL && watch_fd(net, net->event_fd, EPOLLIN, NULL))) {
         return result;
     }
@@ -394,7 +394,8 @@ static bool move_listener(struct net *net, const struct addrinfo *list) {
     }
     for (const struct addrinfo *to = list; to != NULL; to = to->ai_next) {
         write_address((const void *)to->ai_addr, address);
-        if ((!is_loopback(address) || is_loopback(net->address)) && listen_at(net, to) == 0) {
+        if ((!is_loopback(address) || is_loopback(net->address)) &&
+            listen_on_address(net, to) == 0) {
             log_event(net->log, LOG_LEVEL_NOTICE, "address_changed", "address", net->address,
                       "port", log_uint(net->port).text, NULL);
             return true;
@@ -429,7 +430,7 @@ void publisher_rebind_if_moved(struct net *net, uint64_t now) {
 
 /* Return whether the other side has acknowledged data after this time. The connection from a
  * member's former address stays open for a while, but acknowledges nothing. */
-static bool acknowledged_since(const struct connection *c, uint64_t time, uint64_t now) {
+static bool peer_acked_data_since(const struct connection *c, uint64_t time, uint64_t now) {
     struct tcp_info info;
     socklen_t size = sizeof info;
     return getsockopt(c->socket.fd, IPPROTO_TCP, TCP_INFO, &info, &size) == 0 &&
@@ -437,7 +438,7 @@ static bool acknowledged_since(const struct connection *c, uint64_t time, uint64
 }
 
 /* If the URL of this node has changed, one member can be connected to both of its addresses. */
-static bool have_same_end(const struct connection *a, const struct connection *b) {
+static bool have_same_local_address(const struct connection *a, const struct connection *b) {
     struct sockaddr_in6 end[2] = {0};
     return getsockname(a->socket.fd, (struct sockaddr *)&end[0], &(socklen_t){sizeof *end}) == 0 &&
            getsockname(b->socket.fd, (struct sockaddr *)&end[1], &(socklen_t){sizeof *end}) == 0 &&
@@ -445,7 +446,7 @@ static bool have_same_end(const struct connection *a, const struct connection *b
 }
 
 /* Several nodes can share a certificate with several names, or with a pattern. */
-static bool names_only_one(const struct net *net, const struct connection *c) {
+static bool certificate_names_one_node(const struct net *net, const struct connection *c) {
     const mbedtls_x509_crt *certificate = mbedtls_ssl_get_peer_cert(&c->session);
     size_t names = tls_names(certificate, net->conf->node);
     for (size_t i = 0; i < NET_NAMES_MAX && net->known[i].name[0] != '\0'; i++) {
@@ -462,8 +463,8 @@ bool net_find_duplicate_member(const struct net *net, uint64_t now,
             const struct connection *b = net->connection[j];
             const uint64_t both = (a->since_ms > b->since_ms ? a->since_ms : b->since_ms) + TWIN_MS;
             if (b->admitted && a->member == b->member && strcmp(a->address, b->address) != 0 &&
-                acknowledged_since(a, both, now) && acknowledged_since(b, both, now) &&
-                have_same_end(a, b) && names_only_one(net, a)) {
+                peer_acked_data_since(a, both, now) && peer_acked_data_since(b, both, now) &&
+                have_same_local_address(a, b) && certificate_names_one_node(net, a)) {
                 *out = (struct net_duplicate_member){net->known[a->member].name,
                                                      {b->address, a->address}};
                 return true;

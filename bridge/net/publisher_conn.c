@@ -95,7 +95,7 @@ static int receive(struct connection *c, unsigned char *bytes, size_t size) {
 }
 
 /* @return true: mbedTLS waits for the socket; false: `code` is an error */
-static bool is_blocked(int code) {
+static bool tls_would_block(int code) {
     return code == MBEDTLS_ERR_SSL_WANT_READ || code == MBEDTLS_ERR_SSL_WANT_WRITE;
 }
 
@@ -131,7 +131,7 @@ bool connection_handshake(struct connection *c) {
         return false;
     }
     int code = mbedtls_ssl_handshake(&c->session);
-    if (code != 0 && !is_blocked(code)) {
+    if (code != 0 && !tls_would_block(code)) {
         connection_refuse(c, tls_refusal(&c->session, code));
     }
     return code == 0;
@@ -141,7 +141,7 @@ bool connection_greet(struct connection *c) {
     while (c->greeting_size < sizeof c->greeting) {
         int got = receive(c, c->greeting + c->greeting_size, sizeof c->greeting - c->greeting_size);
         if (got <= 0) {
-            if (!is_blocked(got)) {
+            if (!tls_would_block(got)) {
                 connection_refuse(c, REFUSAL_LEFT);
             }
             return false;
@@ -171,7 +171,7 @@ void connection_queue(struct connection *c, struct message *message) {
 
 /* Send from the first message. mbedTLS requires the same bytes again if it could not send them.
  * @return the number of bytes; an error of mbedTLS */
-static int send_first(struct connection *c) {
+static int send_first_queued_message(struct connection *c) {
     struct message *message = c->queue[c->first];
     const uint8_t *bytes = message->bytes + c->first_sent;
     const size_t size = message->size - c->first_sent;
@@ -191,9 +191,9 @@ static int send_first(struct connection *c) {
 void connection_send(struct connection *c) {
     int done = 1;
     while (c->queued > 0 && done > 0) {
-        done = send_first(c);
+        done = send_first_queued_message(c);
     }
-    c->ended = done <= 0 && !is_blocked(done);
+    c->ended = done <= 0 && !tls_would_block(done);
 }
 
 void connection_check(struct connection *c) {
@@ -201,7 +201,7 @@ void connection_check(struct connection *c) {
     int got = receive(c, &byte, 1);
     if (got > 0) {
         connection_refuse(c, REFUSAL_NOT_A_BRIDGE);
-    } else if (!is_blocked(got)) {
+    } else if (!tls_would_block(got)) {
         c->ended = true;
     }
 }

@@ -150,7 +150,8 @@ void subscriber_close(struct subscriber *subscriber) {
 
 /* Reuse the place of a member that was removed and added again, if its connection is still open.
  * @return true: *index is that place; false: there is none. */
-static bool reuse_place(struct net *net, const struct conf_member *member, uint32_t *index) {
+static bool reuse_subscriber_entry(struct net *net, const struct conf_member *member,
+                                   uint32_t *index) {
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         struct subscriber *subscriber = &net->subscriber[i];
         if (subscriber->leaving && strcmp(subscriber->member.name, member->name) == 0 &&
@@ -169,7 +170,7 @@ int net_add(struct net *net, const struct conf_member *member, uint32_t *index, 
             size_t error_size) {
     const char *const path[TLS_FILES] = {net->conf->certificate, net->conf->key, net->conf->ca};
     uint32_t i = 0;
-    if (reuse_place(net, member, index)) {
+    if (reuse_subscriber_entry(net, member, index)) {
         return 0;
     }
     while (i < NET_MEMBERS_MAX && (net->subscriber[i].used || net->subscriber[i].leaving)) {
@@ -210,28 +211,28 @@ void net_remove(struct net *net, uint32_t index) {
 
 /* ---- maintaining connections ---- */
 
-static void log_member(const struct net *net, enum log_level level, const char *event,
-                       const struct subscriber *subscriber, const char *reason) {
+static void log_member_event(const struct net *net, enum log_level level, const char *event,
+                             const struct subscriber *subscriber, const char *reason) {
     log_event(net->log, level, event, "member", subscriber->member.name, "url",
               subscriber->member.url, "reason", reason, NULL);
 }
 
 /* Log that a connection was opened or closed. */
-static void log_change(struct net *net, struct subscriber *subscriber, uint32_t pipe,
-                       uint64_t now) {
+static void log_connection_change(struct net *net, struct subscriber *subscriber, uint32_t pipe,
+                                  uint64_t now) {
     const bool connected = pipe != 0;
     subscriber->known_pipe = pipe;
     subscriber->since_ms = now;
     subscriber->next_probe_ms = now + PROBE_FIRST_MS;
     subscriber->lost = 0;
     subscriber->reason[0] = '\0';
-    log_member(net, connected ? LOG_LEVEL_INFO : LOG_LEVEL_WARNING,
-               connected ? "member_connected" : "member_disconnected", subscriber, NULL);
+    log_member_event(net, connected ? LOG_LEVEL_INFO : LOG_LEVEL_WARNING,
+                     connected ? "member_connected" : "member_disconnected", subscriber, NULL);
 }
 
 /* Close a connection without messages, because a socket that only receives does not notice when the
  * other host is lost. @return true: closed now. */
-static bool close_silent(struct subscriber *subscriber, uint32_t pipe, uint64_t now) {
+static bool close_if_silent(struct subscriber *subscriber, uint32_t pipe, uint64_t now) {
     const uint64_t last = subscriber->received_ms > subscriber->since_ms ? subscriber->received_ms
                                                                          : subscriber->since_ms;
     struct pollfd unread = {.fd = subscriber->fd, .events = POLLIN};
@@ -249,14 +250,15 @@ static bool close_silent(struct subscriber *subscriber, uint32_t pipe, uint64_t 
 }
 
 /* Discard messages of a removed member, until its connection ends. */
-static void discard_removed(struct net *net, uint32_t i, uint32_t pipe, uint64_t now) {
+static void discard_removed_member_messages(struct net *net, uint32_t i, uint32_t pipe,
+                                            uint64_t now) {
     struct subscriber *subscriber = &net->subscriber[i];
     struct net_message ignored;
     for (unsigned n = 0; n < NET_RECEIVE_QUEUE && net_receive(net, i, now, &ignored); n++) {
         ;
     }
     if (pipe != 0) {
-        (void)close_silent(subscriber, pipe, now);
+        (void)close_if_silent(subscriber, pipe, now);
     } else {
         subscriber_close(subscriber);
     }
@@ -264,7 +266,7 @@ static void discard_removed(struct net *net, uint32_t i, uint32_t pipe, uint64_t
 
 /* After a pause of this process (stopped, suspended, a slow disk), restart the time-outs of all
  * members, because their messages were not received meanwhile. */
-static void note_pause(struct net *net, uint64_t now) {
+static void reset_timeouts_after_pause(struct net *net, uint64_t now) {
     const bool paused = net->maintained_ms != 0 && now > net->maintained_ms + PAUSE_MS;
     net->maintained_ms = now;
     for (uint32_t i = 0; paused && i < NET_MEMBERS_MAX; i++) {
@@ -280,20 +282,20 @@ static void note_pause(struct net *net, uint64_t now) {
 static void renew_dialer(struct net *net, struct subscriber *subscriber) {
     char error[512];
     if (dial(net, subscriber, error, sizeof error) != 0) {
-        log_member(net, LOG_LEVEL_ERROR, "member_not_connected", subscriber, error);
+        log_member_event(net, LOG_LEVEL_ERROR, "member_not_connected", subscriber, error);
     }
 }
 
 /* Log why a member cannot be reached. */
-static void log_reason(struct net *net, struct subscriber *subscriber,
-                       const struct net_probe_result *result, uint64_t now) {
+static void log_unreachable_reason(struct net *net, struct subscriber *subscriber,
+                                   const struct net_probe_result *result, uint64_t now) {
     if (result->why != REFUSALS) {
         net->book.count[result->why]++;
     }
     if (strcmp(result->reason, subscriber->reason) != 0 || now >= subscriber->next_log_ms) {
         memcpy(subscriber->reason, result->reason, sizeof subscriber->reason);
         subscriber->next_log_ms = now + SAME_REASON_MS;
-        log_member(net, LOG_LEVEL_WARNING, "member_unreachable", subscriber, result->reason);
+        log_member_event(net, LOG_LEVEL_WARNING, "member_unreachable", subscriber, result->reason);
     }
 }
 
@@ -307,7 +309,7 @@ static void end_probe(struct net *net, struct subscriber *subscriber,
         subscriber->family = result->family;
         renew_dialer(net, subscriber);
     } else {
-        log_reason(net, subscriber, result, now);
+        log_unreachable_reason(net, subscriber, result, now);
     }
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
@@ -332,12 +334,12 @@ void net_maintain(struct net *net, uint64_t now_ms) {
     eventfd_t ignored;
     (void)eventfd_read(net->event_fd, &ignored);
     publisher_serve(net, now_ms);
-    note_pause(net, now_ms);
+    reset_timeouts_after_pause(net, now_ms);
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         struct subscriber *subscriber = &net->subscriber[i];
         const uint32_t pipe = atomic_load_explicit(&subscriber->pipe, memory_order_relaxed);
         if (subscriber->leaving) {
-            discard_removed(net, i, pipe, now_ms);
+            discard_removed_member_messages(net, i, pipe, now_ms);
         }
         if (!subscriber->used) {
             continue;
@@ -346,12 +348,12 @@ void net_maintain(struct net *net, uint64_t now_ms) {
             renew_dialer(net, subscriber);
         }
         if (pipe != subscriber->known_pipe) {
-            log_change(net, subscriber, pipe, now_ms);
+            log_connection_change(net, subscriber, pipe, now_ms);
         }
         if (pipe != 0) {
-            if (close_silent(subscriber, pipe, now_ms)) { /* nng dials again */
-                log_member(net, LOG_LEVEL_WARNING, "member_silent", subscriber,
-                           "nothing received on an open connection: reconnecting");
+            if (close_if_silent(subscriber, pipe, now_ms)) { /* nng dials again */
+                log_member_event(net, LOG_LEVEL_WARNING, "member_silent", subscriber,
+                                 "nothing received on an open connection: reconnecting");
             }
         } else {
             probe_member(net, subscriber, now_ms);

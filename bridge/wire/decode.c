@@ -51,7 +51,7 @@ static void *allocate_memory(void *arena, size_t size) {
 }
 
 /* Do nothing: the arena is released at the next message. */
-static void ignore_free(void *arena, void *pointer) {
+static void arena_free_noop(void *arena, void *pointer) {
     (void)arena;
     (void)pointer;
 }
@@ -62,7 +62,7 @@ struct wire_decoder *wire_decoder_create(const char *cluster, const char *from, 
         return NULL;
     }
     decoder->arena.max = WIRE_MEMORY_MAX;
-    decoder->allocator = (ProtobufCAllocator){allocate_memory, ignore_free, &decoder->arena};
+    decoder->allocator = (ProtobufCAllocator){allocate_memory, arena_free_noop, &decoder->arena};
     strncpy(decoder->cluster, cluster, sizeof decoder->cluster - 1);
     strncpy(decoder->from, from, sizeof decoder->from - 1);
     decoder->from_hash = name_hash_text(from);
@@ -82,7 +82,8 @@ void wire_decoder_destroy(struct wire_decoder *decoder) {
 /* ---- envelopes, and messages in parts ---- */
 
 /* Store a part. @return WIRE_OK: the message is complete. */
-static enum wire_result store_part(struct wire_decoder *decoder, const Wire__Fragment *part) {
+static enum wire_result store_message_fragment(struct wire_decoder *decoder,
+                                               const Wire__Fragment *part) {
     uint32_t expected = decoder->whole_next;
     decoder->whole_next = 0;
     if (part->count < 2 || part->count > FRAGMENTS_MAX || part->index >= part->count ||
@@ -116,7 +117,7 @@ static enum wire_result store_part(struct wire_decoder *decoder, const Wire__Fra
 
 /* @return true: this version can read the message. A newer sender states which versions can; for an
  * older one this version knows. */
-static bool is_readable(const Wire__Envelope *envelope) {
+static bool version_is_supported(const Wire__Envelope *envelope) {
     uint32_t oldest = envelope->oldest != 0 ? envelope->oldest : envelope->version;
     return envelope->version >= WIRE_OLDEST && oldest <= WIRE_VERSION &&
            oldest <= envelope->version;
@@ -133,7 +134,7 @@ static enum wire_result open_envelope(struct wire_decoder *decoder, const uint8_
     if ((*out)->version == 0 || (*out)->cluster[0] == '\0') {
         return WIRE_EMALFORMED;
     }
-    if (!is_readable(*out)) {
+    if (!version_is_supported(*out)) {
         return WIRE_EVERSION;
     }
     if (strcmp((*out)->cluster, decoder->cluster) != 0) {
@@ -152,7 +153,7 @@ enum wire_result wire_decode(struct wire_decoder *decoder, const uint8_t *bytes,
     }
     enum wire_result result = open_envelope(decoder, bytes, size, &envelope);
     if (result == WIRE_OK && envelope->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
-        result = store_part(decoder, envelope->fragment);
+        result = store_message_fragment(decoder, envelope->fragment);
         if (result != WIRE_OK) {
             return result;
         }

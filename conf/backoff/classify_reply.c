@@ -100,7 +100,7 @@ struct reply {
 };
 
 /* Return the length of an enhanced status code, in which x can stand for a number; 0: none. */
-static size_t status_length(const char *text, size_t length) {
+static size_t enhanced_status_length(const char *text, size_t length) {
     size_t i = 0;
     int dots = 0;
     while (i < length && (isdigit((unsigned char)text[i]) || text[i] == 'x' || text[i] == '.')) {
@@ -113,12 +113,12 @@ static size_t status_length(const char *text, size_t length) {
 }
 
 /* Return the length of the codes with which a line of the reply begins; 0: no line begins here. */
-static size_t codes_length(const struct reply *reply, const char *at, bool new_line) {
+static size_t reply_codes_length(const struct reply *reply, const char *at, bool new_line) {
     const size_t left = reply->raw_length - (size_t)(at - reply->raw);
     if (left < 4 || memcmp(at, reply->raw, 3) != 0 || (at[3] != '-' && at[3] != ' ')) {
         return 0;
     }
-    const size_t status = status_length(at + 4, left - 4);
+    const size_t status = enhanced_status_length(at + 4, left - 4);
     /* Some programs join the lines of a reply. */
     return new_line || at[3] == '-' || status > 0 ? 4 + status : 0;
 }
@@ -132,7 +132,7 @@ static void read_words(struct reply *reply) {
     const char *end = at + reply->raw_length;
     bool new_line = true;
     while (at < end) {
-        const size_t codes = codes_length(reply, at, new_line);
+        const size_t codes = reply_codes_length(reply, at, new_line);
         if (codes > 4 && reply->status[0] == '\0') {
             memcpy(reply->status, at + 4, codes - 4);
         }
@@ -163,26 +163,26 @@ static const char *end_of_sentence(const char *at, const char *end) {
 }
 
 /* The text has a space before its first letter. */
-static bool begins_word(const char *at) {
+static bool is_at_word_start(const char *at) {
     return !isalpha((unsigned char)at[0]) || !isalpha((unsigned char)at[-1]);
 }
 
-static bool is_of_name(char c) {
+static bool is_host_name_char(char c) {
     return isalnum((unsigned char)c) || c == '.' || c == '-' || c == '_' || c == '+';
 }
 
 /* Is this place in a mail address, a host name or a URL? The text has a space before its first
  * letter, and ends with a NUL. */
-static bool is_in_name(const char *at) {
+static bool is_inside_address_or_url(const char *at) {
     const char *first = at, *word = at, *last;
     bool dotted = false;
-    while (is_of_name(first[-1])) {
+    while (is_host_name_char(first[-1])) {
         first--;
     }
     while (word[-1] != ' ') {
         word--;
     }
-    for (last = first; is_of_name(*last); last++) {
+    for (last = first; is_host_name_char(*last); last++) {
         dotted = dotted || (last > first && *last == '.' && isalpha((unsigned char)last[1]));
     }
     return dotted || *last == '@' || memmem(word, (size_t)(at - word), "://", 3) != NULL;
@@ -196,8 +196,8 @@ enum anchor {
 };
 
 /* Return whether the words are in the text. " * " stands for any others of the same sentence. */
-static bool has_words(const char *at, const char *end, const char *words, size_t length, int gaps,
-                      enum anchor anchor) {
+static bool text_contains_phrase(const char *at, const char *end, const char *words, size_t length,
+                                 int gaps, enum anchor anchor) {
     const char *gap = gaps < GAPS_MAX ? memmem(words, length, " * ", 3) : NULL;
     const size_t first = gap != NULL ? (size_t)(gap - words) : length;
     while (at <= end) {
@@ -206,10 +206,10 @@ static bool has_words(const char *at, const char *end, const char *words, size_t
             return false;
         }
         const char *after = found + first;
-        if ((anchor == ANYWHERE || begins_word(found)) &&
-            (anchor != IN_PROSE || !is_in_name(found)) &&
-            (gap == NULL || has_words(after, end_of_sentence(after, end), gap + 3,
-                                      length - first - 3, gaps + 1, AT_WORD))) {
+        if ((anchor == ANYWHERE || is_at_word_start(found)) &&
+            (anchor != IN_PROSE || !is_inside_address_or_url(found)) &&
+            (gap == NULL || text_contains_phrase(after, end_of_sentence(after, end), gap + 3,
+                                                 length - first - 3, gaps + 1, AT_WORD))) {
             return true;
         }
         at = found + 1;
@@ -243,7 +243,7 @@ static bool parse_code(const char **line, size_t *length, size_t size, const cha
 }
 
 /* Does a line begin with a plain word? The codes of receivers can be in a URL. */
-static bool is_prose(const char *line, size_t length) {
+static bool begins_with_plain_word(const char *line, size_t length) {
     size_t i = 0;
     while (i < length && (isalpha((unsigned char)line[i]) || line[i] == '-')) {
         i++;
@@ -255,11 +255,12 @@ static bool is_prose(const char *line, size_t length) {
 static bool pattern_matches(const struct reply *reply, const char *line, size_t length,
                             enum anchor anchor) {
     if (!parse_code(&line, &length, code_length(line, length), reply->code) ||
-        !parse_code(&line, &length, status_length(line, length), reply->status)) {
+        !parse_code(&line, &length, enhanced_status_length(line, length), reply->status)) {
         return false;
     }
-    return has_words(reply->words, reply->words + reply->length, line, length, 0,
-                     anchor == IN_PROSE && !is_prose(line, length) ? AT_WORD : anchor);
+    return text_contains_phrase(
+        reply->words, reply->words + reply->length, line, length, 0,
+        anchor == IN_PROSE && !begins_with_plain_word(line, length) ? AT_WORD : anchor);
 }
 
 /* Return whether a line of a rule set fits. */

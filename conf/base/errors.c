@@ -25,7 +25,7 @@ void errors_add(struct errors *errors, uint32_t line, const char *format, ...) {
     va_start(arguments, format);
     message = vasprintf(&message, format, arguments) >= 0 ? message : NULL;
     va_end(arguments);
-    conf_where(errors->file, errors->files, line, place, sizeof place);
+    conf_format_position(errors->file, errors->files, line, place, sizeof place);
     if (found->line == NULL || message == NULL ||
         asprintf(&text, "%s: %s", line == 0 || line == LAST ? errors->file : place, message) < 0) {
         errors->no_memory = true;
@@ -45,8 +45,8 @@ void errors_add(struct errors *errors, uint32_t line, const char *format, ...) {
 struct errors_place errors_place(const struct errors *errors, uint32_t other, uint32_t line) {
     struct errors_place here;
     struct errors_place place;
-    conf_where(errors->file, errors->files, line, here.text, sizeof here.text);
-    conf_where(errors->file, errors->files, other, place.text, sizeof place.text);
+    conf_format_position(errors->file, errors->files, line, here.text, sizeof here.text);
+    conf_format_position(errors->file, errors->files, other, place.text, sizeof place.text);
     const char *colon = strrchr(place.text, ':');
     if (colon != NULL && strncmp(here.text, place.text, (size_t)(colon + 1 - place.text)) == 0) {
         (void)snprintf(here.text, sizeof here.text, "line %s", colon + 1);

@@ -16,7 +16,7 @@ static uint32_t find_member(const struct share_holders *members, uint64_t member
     return i;
 }
 
-static bool has_part(const struct share_holders *members, uint64_t member) {
+static bool member_holds_share(const struct share_holders *members, uint64_t member) {
     const uint32_t i = find_member(members, member);
     return i < members->count && !members->quarantined[i];
 }
@@ -68,7 +68,7 @@ int32_t base_share_of(const struct share_holders *members, uint64_t member, uint
     if (limit < 0) {
         return limit;
     }
-    if (!has_part(members, member)) {
+    if (!member_holds_share(members, member)) {
         return 0;
     }
     const uint32_t whole = (uint32_t)limit;
@@ -89,7 +89,7 @@ int32_t base_reserve_of(const struct share_holders *members, uint64_t member, in
     if (limit < 0) {
         return limit;
     }
-    return has_part(members, member) ? reserve_per_member(members, limit) : 0;
+    return member_holds_share(members, member) ? reserve_per_member(members, limit) : 0;
 }
 
 bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to) {

@@ -17,7 +17,7 @@ enum {
     OPTION_MAX = 198, /* longest line that inih reads */
 };
 
-static bool is_plain(struct parse *parse, const char *text, size_t length) {
+static bool has_no_control_characters(struct parse *parse, const char *text, size_t length) {
     for (size_t i = 0; i < length; i++) {
         const unsigned char byte = (unsigned char)text[i];
         if ((byte < 0x20 && byte != '\t') || byte == 0x7f) {
@@ -31,7 +31,7 @@ static bool is_plain(struct parse *parse, const char *text, size_t length) {
 }
 
 /* Return whether people wrote this section. Otherwise it is the text of changes. */
-static bool is_hand_written(const struct parse *parse) {
+static bool is_config_file_section(const struct parse *parse) {
     return parse->section.kind < SECTION_CHANGES;
 }
 
@@ -48,7 +48,7 @@ static int on_ini_option(void *user, const char *section, const char *name, cons
 static void read_option(struct parse *parse, char *text) {
     char *separator = strpbrk(text, "=:");
     const bool fits = strlen(text) <= OPTION_MAX;
-    if (!fits && is_hand_written(parse)) {
+    if (!fits && is_config_file_section(parse)) {
         parse_error(parse,
                     "longer than %d characters: shorten it, or put a comment on a line of its own",
                     OPTION_MAX);
@@ -75,7 +75,7 @@ static void read_option(struct parse *parse, char *text) {
 
 /* @param whole  `text` is not only the beginning of the line */
 static void read_line(struct parse *parse, char *text, bool whole) {
-    if (is_hand_written(parse)) { /* up to a value or name, which can have any character */
+    if (is_config_file_section(parse)) { /* up to a value or name, which can have any character */
         const size_t length = strcspn(text, "=\"");
         unicode_normalize(text, length, text[length] == '\0');
     }
@@ -129,7 +129,7 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         }
         parse->errors.quiet =
             parse->source == SOURCE_LOCATION && !sets_segment_location(parse, copy);
-        if (is_plain(parse, copy, copied)) {
+        if (has_no_control_characters(parse, copy, copied)) {
             read_line(parse, copy, whole);
         }
         text = newline != NULL ? newline + 1 : end;

@@ -18,7 +18,7 @@ static int64_t start_of_month(int year, int month) {
 }
 
 /* Append a step. One before the first year replaces the first step. at, east: seconds */
-static void add_step(struct zone *zone, int64_t at, int64_t utc_offset_min) {
+static void add_transition(struct zone *zone, int64_t at, int64_t utc_offset_min) {
     if (at < start_of_month(YEAR_FIRST, 1)) {
         zone->step[0].utc_offset_min = (int32_t)(utc_offset_min / 60);
     } else if (at < start_of_month(YEAR_LAST + 1, 1) && zone->steps < ZONE_STEPS &&
@@ -89,7 +89,7 @@ static void add_rule(struct zone *zone, const char *text, int64_t last) {
         const int which = (i + (change[0].month > change[1].month ? 1 : 0)) % 2;
         const int64_t at = transition_time_in_year(&change[which], i / 2) - utc_offset_min[which];
         if (at > last) {
-            add_step(zone, at, utc_offset_min[1 - which]);
+            add_transition(zone, at, utc_offset_min[1 - which]);
         }
     }
 }
@@ -106,7 +106,8 @@ static uint64_t big_endian(const unsigned char *bytes, int length) {
 
 /* Return where the part ends that begins with the header at `at`; beyond `size`: it is damaged.
  * @param width  bytes of a time */
-static uint64_t end_of_part(const unsigned char *file, uint64_t size, uint64_t at, unsigned width) {
+static uint64_t end_of_data_block(const unsigned char *file, uint64_t size, uint64_t at,
+                                  unsigned width) {
     const unsigned bytes[] = {1, 1, width + 4, width + 1, 6, 1}; /* for each count of the header */
     uint64_t end = at + HEADER;
     if (end > size || memcmp(file + at, "TZif", 4) != 0) {
@@ -120,8 +121,8 @@ static uint64_t end_of_part(const unsigned char *file, uint64_t size, uint64_t a
 
 /* A file has its data twice. Read the second part. A NUL follows the file. */
 static bool parse_tzfile(const unsigned char *file, size_t size, struct zone *out) {
-    const uint64_t second = end_of_part(file, size, 0, 4);
-    const uint64_t end = end_of_part(file, size, second, 8);
+    const uint64_t second = end_of_data_block(file, size, 0, 4);
+    const uint64_t end = end_of_data_block(file, size, second, 8);
     if (end >= size) {
         return false;
     }
@@ -138,7 +139,7 @@ static bool parse_tzfile(const unsigned char *file, size_t size, struct zone *ou
             return false;
         }
         at = i > 0 ? (int64_t)big_endian(time + 8 * (i - 1), 8) : at;
-        add_step(out, at, utc_offset_min);
+        add_transition(out, at, utc_offset_min);
     }
     add_rule(out, (const char *)file + end + 1, at);
     return true;

@@ -15,14 +15,14 @@
 /* Takes are counted next to the counter's word. If other threads take from the same counter, even
  * that store would cost as much as the take itself. So the thread keeps its count until the clock's
  * next tick. */
-static void defer_take_count(slotshare *handle, struct thread *self, uint32_t index,
-                             uint64_t tick) {
+static void defer_acquire_statistic(slotshare *handle, struct thread *self, uint32_t index,
+                                    uint64_t tick) {
     if (self->taken_from == index + 1 && self->counted_tick == tick) {
         self->uncounted++;
         return;
     }
     handle_count_takes(handle, self);
-    count_one(&handle->segment.counters[index].takes);
+    increment_statistic(&handle->segment.counters[index].takes);
     self->taken_from = index + 1;
     self->counted_tick = tick;
 }
@@ -57,8 +57,8 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
 /* Would take_try() refuse again? It looks at the clock and for dead processes in each tick. An
  * override may have ended, or the limits may have changed. In this order: if another caller has
  * loaded limits at the end of an override, they are visible with the next end. */
-static inline bool refusal_stands(const slotshare *handle, const struct thread *self,
-                                  const slotshare_counters *counters) {
+static inline bool would_be_refused_again(const slotshare *handle, const struct thread *self,
+                                          const slotshare_counters *counters) {
     return clock_tick() == self->session_tick && !reload_is_due(&handle->segment) &&
            limits_are_current(handle, counters);
 }
@@ -97,16 +97,16 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
                                       memory_order_relaxed);
             }
             if (word_owner(taken.before) == self->owner) {
-                count_one(&entry->takes);
+                increment_statistic(&entry->takes);
             } else {
-                defer_take_count(handle, self, counters->counter[0].index, tick);
+                defer_acquire_statistic(handle, self, counters->counter[0].index, tick);
             }
             return LIKELY(limits_are_current(handle, counters)) ? SLOTSHARE_OK
                                                                 : take_undo(handle, *slot);
         }
         (void)take_undo(handle, *slot);
     } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
-               refusal_stands(handle, self, counters)) {
+               would_be_refused_again(handle, self, counters)) {
         static const struct waiter once;
         take_note_refusal(handle, self, counters, &once, 0);
         return SLOTSHARE_FULL;

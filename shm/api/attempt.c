@@ -43,15 +43,15 @@ static bool must_yield_to_priority(const slotshare *handle, const slotshare_coun
         return false;
     }
     if (waiter->woken && at == waiter->at && at < slots_of(counters) && wait_is_claimed(entry)) {
-        wait_leave(&handle->segment, entry, waiter->seen, take_may_admit(handle, entry));
+        wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
     }
     waiter->woken = false;
     return true;
 }
 
 /* Note that a caller has its slots. If that ends the turn of its kind, wake the next waiter. */
-static void note_served(const slotshare *handle, const slotshare_counters *counters,
-                        struct waiter *waiter) {
+static void record_caller_served(const slotshare *handle, const slotshare_counters *counters,
+                                 struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
         struct counter *entry = entry_of(handle, counters, i);
         if (waiter->claim->counter == entry &&
@@ -66,7 +66,7 @@ static void note_served(const slotshare *handle, const slotshare_counters *count
         priority_note_served(
             entry, listed,
             listed && fairness_count_priority(&handle->segment, counters->counter[i].index) > 0);
-        if (turn != priority_turn(entry) && take_may_admit(handle, entry)) {
+        if (turn != priority_turn(entry) && counter_may_admit(handle, entry)) {
             wait_wake_one(&handle->segment, entry);
         }
     }
@@ -79,7 +79,7 @@ static bool slot_is_claimed(const slotshare *handle, struct thread *self,
     /* relaxed: affects only the order of callers, not how many slots they take */
     return !waiter->woken && wait_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
-           (waiter->patient || !take_may_admit(handle, entry) || !wait_pass(entry, &self->pass));
+           (waiter->patient || !counter_may_admit(handle, entry) || !wait_pass(entry, &self->pass));
 }
 
 /* Try under the limits that are in the segment. */
@@ -95,17 +95,17 @@ static int try_under_current_limits(slotshare *handle, struct thread *self,
             (i < slots_of(counters)
                  ? i >= waiter->acquired.count &&
                        slot_is_claimed(handle, self, waiter, entry_of(handle, counters, i))
-                 : take_claim_pause(handle, self, counters, waiter, i) > 0)) {
+                 : ms_until_claim_admits(handle, self, counters, waiter, i) > 0)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
     }
-    if (!take_have_records(handle, self, slots_of(counters) - waiter->acquired.count)) {
+    if (!ensure_slot_records(handle, self, slots_of(counters) - waiter->acquired.count)) {
         return SLOTSHARE_ESLOTS;
     }
-    result = take_each(handle, self, counters, waiter, out);
-    return result == SLOTSHARE_FULL && take_reap(handle)
-               ? take_each(handle, self, counters, waiter, out)
+    result = acquire_all_counters(handle, self, counters, waiter, out);
+    return result == SLOTSHARE_FULL && reap_dead_if_due(handle)
+               ? acquire_all_counters(handle, self, counters, waiter, out)
                : result;
 }
 
@@ -115,16 +115,16 @@ static bool is_closed(const slotshare *handle, const slotshare_counters *counter
     /* relaxed: only avoids the search in the rule sets */
     const uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
     return counter_enforced_share(entry, cap) < take_weight(handle, counters, at, recipients) &&
-           take_shortage(handle, counters, at, recipients) == SHORT_CLOSED;
+           classify_shortage(handle, counters, at, recipients) == SHORT_CLOSED;
 }
 
 /* Return how long a rate limit holds the caller back. A share that is free comes at once. */
-static uint64_t expected_pause(const slotshare *handle, const struct thread *self,
-                               const slotshare_counters *counters, const struct waiter *waiter,
-                               uint32_t at) {
+static uint64_t expected_rate_delay(const slotshare *handle, const struct thread *self,
+                                    const slotshare_counters *counters, const struct waiter *waiter,
+                                    uint32_t at) {
     const uint64_t pause = take_own_pause(handle, self, counters, waiter, at);
     return pause > REAP_EVERY_MS && segment_is_clustered(&handle->segment) &&
-                   take_shortage(handle, counters, at, waiter->recipients) == SHORT_OF_SHARE
+                   classify_shortage(handle, counters, at, waiter->recipients) == SHORT_OF_SHARE
                ? 1
                : pause;
 }
@@ -151,7 +151,7 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
         return waiter->at;
     }
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
-        const uint64_t pause = expected_pause(handle, self, counters, waiter, i);
+        const uint64_t pause = expected_rate_delay(handle, self, counters, waiter, i);
         found = pause > longest ? i : found;
         longest = pause > longest ? pause : longest;
     }
@@ -163,9 +163,9 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
 }
 
 /* A message that is too large for now has no priority over those that fit. */
-static void note_priority(const slotshare *handle, const struct thread *self,
-                          const slotshare_counters *counters, uint32_t at, uint32_t recipients,
-                          bool listed) {
+static void register_priority_demand(const slotshare *handle, const struct thread *self,
+                                     const slotshare_counters *counters, uint32_t at,
+                                     uint32_t recipients, bool listed) {
     if (at < slots_of(counters) || recipients <= 1 ||
         take_counter_admits(handle, self, counters, at, recipients) ||
         !take_counter_admits(handle, self, counters, at, 1)) {
@@ -178,13 +178,13 @@ static void note_priority(const slotshare *handle, const struct thread *self,
 void waiter_note_priority(const slotshare *handle, const struct thread *self,
                           const slotshare_counters *counters, const struct waiter *waiter,
                           bool listed) {
-    note_priority(handle, self, counters, waiter->at, waiter->recipients, listed);
+    register_priority_demand(handle, self, counters, waiter->at, waiter->recipients, listed);
 }
 
 /* A caller that only tries does not come back to withdraw its priority. So it has none while
  * another limit is full at which it has no priority either. */
-static bool is_stuck_elsewhere(const slotshare *handle, const struct thread *self,
-                               const slotshare_counters *counters, struct waiter *waiter) {
+static bool is_blocked_by_other_limit(const slotshare *handle, const struct thread *self,
+                                      const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; !waiter->patient && i < counters->count; i++) {
         if (i != waiter->refused && !waiter_has_priority(handle, counters, waiter, i) &&
             !take_counter_admits(handle, self, counters, i, waiter->recipients)) {
@@ -196,8 +196,8 @@ static bool is_stuck_elsewhere(const slotshare *handle, const struct thread *sel
 
 /* Return a number that changes when a connection of this node is replaced in a limit that has no
  * slot for the caller. 0: there is no such limit. */
-static uint64_t count_turnover(const slotshare *handle, const struct thread *self,
-                               const slotshare_counters *counters) {
+static uint64_t slot_turnover_count(const slotshare *handle, const struct thread *self,
+                                    const slotshare_counters *counters) {
     uint64_t sum = 0;
     for (uint32_t i = 0; i < slots_of(counters); i++) {
         const struct counter *entry = entry_of(handle, counters, i);
@@ -229,14 +229,14 @@ static void note_large_message(const slotshare *handle, const struct thread *sel
     if (weight <= 1 || follows_other || is_closed(handle, counters, at, waiter->recipients)) {
         return;
     }
-    const uint64_t pause = take_rate_pause(handle, self, counters, at, waiter->recipients);
+    const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
     rate_claim_refused(claim, entry, weight, pause, window_ms(handle, counters, at),
-                       count_turnover(handle, self, counters));
+                       slot_turnover_count(handle, self, counters));
     /* Its other rate limits must have room at the same moment, which takes up to their window. */
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
         if (i != at && take_weight(handle, counters, i, weight) > 1 &&
             pause <= window_ms(handle, counters, i) + RATE_CLAIM_MS) {
-            rate_claim_also(claim, entry_of(handle, counters, i));
+            rate_claim_extra_counter(claim, entry_of(handle, counters, i));
         }
     }
 }
@@ -247,7 +247,7 @@ static void note_refusal(const slotshare *handle, struct thread *self,
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t weight = take_weight(handle, counters, i, waiter->recipients);
         if (weight > 1) {
-            throttle_fit_message(&handle->segment, counters->counter[i].index, weight);
+            throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, weight);
         }
         caps_apply_throttle(&handle->segment, counters->counter[i].index);
     }
@@ -257,9 +257,10 @@ static void note_refusal(const slotshare *handle, struct thread *self,
     note_large_message(handle, self, counters, waiter);
     take_note_demand(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
-    if (listed ? !is_stuck_elsewhere(handle, self, counters, waiter)
+    if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
                : priority_word(entry_of(handle, counters, waiter->refused)) != 0) {
-        note_priority(handle, self, counters, waiter->refused, waiter->recipients, listed);
+        register_priority_demand(handle, self, counters, waiter->refused, waiter->recipients,
+                                 listed);
     }
 }
 
@@ -278,7 +279,7 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
     if (result == SLOTSHARE_FULL) {
         note_refusal(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK) {
-        note_served(handle, counters, waiter);
+        record_caller_served(handle, counters, waiter);
     }
     /* If limits were replaced during the try, the refusal is not valid. */
     if (result == SLOTSHARE_FULL && !limits_are_current(handle, counters)) {

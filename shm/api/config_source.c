@@ -52,7 +52,8 @@ int config_source_load(const char *path, struct conf **conf, const struct error_
 #define INCOMPLETE "is empty, so it may just be being saved. If you want no limits, remove it"
 
 /* As config_source_load(), for a new segment. */
-static int load_whole_config(const char *path, struct conf **conf, const struct error_text *error) {
+static int load_config_unless_truncated(const char *path, struct conf **conf,
+                                        const struct error_text *error) {
     const int result = config_source_load(path, conf, error);
     if (result != SLOTSHARE_OK || !conf_is_empty(*conf, path)) {
         return result;
@@ -116,8 +117,8 @@ static bool has_limits(const char *path, char *out, size_t size) {
  * only if this host has no configuration with limits; otherwise mail must wait.
  * @param config  the file that the caller has named, or NULL
  * @param stale   there is one from before a reboot, so there were limits */
-static int fail_missing(const struct segment *segment, const char *config, bool stale,
-                        const struct error_text *error) {
+static int fail_no_segment(const struct segment *segment, const char *config, bool stale,
+                           const struct error_text *error) {
     char what[1024] = "In a cluster, start slotshare-bridge; on a single host, name the config "
                       "file to create it from";
     char waits[256];
@@ -173,16 +174,17 @@ static int map_existing(struct segment *segment, const struct config_source *sou
 /* Find the configuration of a new segment on a single host. A segment of another version keeps its
  * limits until somebody reloads, as every segment does. After a reboot, a config file comes first.
  */
-static int find_conf(const struct segment *segment, const struct segment *old, enum state state,
-                     const char *config, struct conf **out, const struct error_text *error) {
+static int find_config_for_new_segment(const struct segment *segment, const struct segment *old,
+                                       enum state state, const char *config, struct conf **out,
+                                       const struct error_text *error) {
     char waits[256];
     if (state == OTHER_LAYOUT && incompatible_restore_conf(old, true, out)) {
         return SLOTSHARE_OK;
     }
     if (config != NULL) {
-        const int result = load_whole_config(config, out, error);
+        const int result = load_config_unless_truncated(config, out, error);
         return result == SLOTSHARE_ECONFIG && segment_read_wait_reason(segment, waits, sizeof waits)
-                   ? fail_missing(segment, NULL, false, error) /* the bridge will create it */
+                   ? fail_no_segment(segment, NULL, false, error) /* the bridge will create it */
                    : result;
     }
     if (state == STALE && incompatible_restore_conf(old, false, out)) {
@@ -195,12 +197,12 @@ static int find_conf(const struct segment *segment, const struct segment *old, e
                   segment->path);
         return SLOTSHARE_EGONE;
     }
-    return fail_missing(segment, config, state == STALE, error);
+    return fail_no_segment(segment, config, state == STALE, error);
 }
 
 /* Processes use what must be replaced. */
-static int fail_busy(const struct segment *old, enum state state, const struct conf *conf,
-                     uint32_t users, const struct error_text *error) {
+static int fail_segment_in_use(const struct segment *old, enum state state, const struct conf *conf,
+                               uint32_t users, const struct error_text *error) {
     enum { UNWANTED_MS = 10000 };
     if (state == OTHER_CONF) {
         error_set(error,
@@ -235,9 +237,10 @@ static int create_if_missing(struct segment *segment, const struct config_source
     segment->header = NULL;
     segment->ask = (struct lock_descriptor){0};
     const uint32_t users = state == MISSING ? 0 : incompatible_close_if_unused(&old, lock);
-    result = users > 0 ? fail_busy(&old, state, source->conf, users, error) : SLOTSHARE_OK;
+    result =
+        users > 0 ? fail_segment_in_use(&old, state, source->conf, users, error) : SLOTSHARE_OK;
     if (result == SLOTSHARE_OK && source->conf == NULL && *conf == NULL) {
-        result = find_conf(segment, &old, state, source->config, conf, error);
+        result = find_config_for_new_segment(segment, &old, state, source->config, conf, error);
     }
     if (result == SLOTSHARE_OK) {
         result = segment_create(segment, *conf != NULL ? *conf : source->conf, source->pending,
@@ -274,11 +277,11 @@ int config_source_open_segment(struct segment *segment, const struct config_sour
     }
     segment_unmap(segment);
     if (read_only) {
-        return fail_missing(segment, source->config, state == STALE, error);
+        return fail_no_segment(segment, source->config, state == STALE, error);
     }
     result = SLOTSHARE_OK;
     if (state == MISSING && source->conf == NULL) { /* before anything is created */
-        result = find_conf(segment, NULL, MISSING, source->config, &conf, error);
+        result = find_config_for_new_segment(segment, NULL, MISSING, source->config, &conf, error);
     }
     if (result == SLOTSHARE_OK) {
         result = lock_and_create(segment, source, &conf, error);

@@ -15,8 +15,8 @@ COLD void take_request_share(const struct segment *segment, uint32_t index) {
     }
 }
 
-enum shortage take_shortage(const slotshare *handle, const slotshare_counters *counters,
-                            uint32_t at, uint32_t recipients) {
+enum shortage classify_shortage(const slotshare *handle, const slotshare_counters *counters,
+                                uint32_t at, uint32_t recipients) {
     const struct segment *segment = &handle->segment;
     const struct counter *entry = entry_of(handle, counters, at);
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -35,22 +35,22 @@ enum shortage take_shortage(const slotshare *handle, const slotshare_counters *c
 /* Does the caller want slots of the counters before the one that has refused it? They stay idle
  * while it waits. So at a full limit of connections it wants them only if it would starve
  * otherwise: it has lost its turn before, or it only tries, and so cannot know that. */
-static bool wants_earlier(const slotshare *handle, const slotshare_counters *counters,
-                          const struct waiter *waiter, uint32_t at) {
+static bool wants_preceding_counters(const slotshare *handle, const slotshare_counters *counters,
+                                     const struct waiter *waiter, uint32_t at) {
     if (at == 0) {
         return false;
     }
-    const enum shortage shortage = take_shortage(handle, counters, at, waiter->recipients);
+    const enum shortage shortage = classify_shortage(handle, counters, at, waiter->recipients);
     return shortage == SHORT_OF_SHARE || (shortage == SHORT_FULL && at < slots_of(counters) &&
                                           (!waiter->patient || waiter->has_lost));
 }
 
 /* Rule 37. */
-void take_request_needed(const slotshare *handle, const slotshare_counters *counters,
-                         const struct waiter *waiter, uint32_t refused) {
+void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
+                           const struct waiter *waiter, uint32_t refused) {
     uint32_t now = refused > 0 ? (uint32_t)clock_coarse() : 0;
-    for (uint32_t i = wants_earlier(handle, counters, waiter, refused) ? 0 : refused; i <= refused;
-         i++) {
+    for (uint32_t i = wants_preceding_counters(handle, counters, waiter, refused) ? 0 : refused;
+         i <= refused; i++) {
         struct counter *entry = entry_of(handle, counters, i);
         /* relaxed: constant while the rule set is the same */
         uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
@@ -82,9 +82,9 @@ void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_c
     self->full_recipients = waiter->recipients;
     self->full = counters->counter[at].index + 1;
     self->full_generation = counters->counter[at].generation;
-    count_one(&entry_of(handle, counters, at)->refusals);
+    increment_statistic(&entry_of(handle, counters, at)->refusals);
     if (segment_is_clustered(&handle->segment)) {
-        take_request_needed(handle, counters, waiter, at);
+        request_needed_shares(handle, counters, waiter, at);
     }
     const uint32_t index = counters->counter[at].index;
     if (at >= slots_of(counters) &&

@@ -11,8 +11,8 @@ enum shortage {
 };
 
 /** Return that for counter number `at`, which has no room. recipients: as in struct waiter */
-enum shortage take_shortage(const slotshare *handle, const slotshare_counters *counters,
-                            uint32_t at, uint32_t recipients);
+enum shortage classify_shortage(const slotshare *handle, const slotshare_counters *counters,
+                                uint32_t at, uint32_t recipients);
 
 /** Ask the bridge for a larger share of a counter. */
 void take_request_share(const struct segment *segment, uint32_t index);
@@ -26,8 +26,8 @@ void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_c
  * this counter has a free slot, the connection also needs one of each counter before it, so this
  * node must keep or get those. Ignore the counters after it until then, and also those before
  * it if no share would help. Rule 37 of protocol.md. */
-void take_request_needed(const slotshare *handle, const slotshare_counters *counters,
-                         const struct waiter *waiter, uint32_t refused);
+void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
+                           const struct waiter *waiter, uint32_t refused);
 
 /** Let the bridge know how many events a message needs at once, from each rate limit up to the one
  * that has refused it. */

@@ -24,8 +24,8 @@ static struct slot_age age_of(const struct segment *segment, uint32_t slot) {
 
 /* Collect the slots of a counter. Slots that are being released count until they are free, which
  * can hide for a moment that another one is in excess. @return their number, at most `size` */
-static uint32_t find_ages(const struct segment *segment, uint32_t counter, struct slot_age *age,
-                          uint32_t size) {
+static uint32_t collect_slot_ages(const struct segment *segment, uint32_t counter,
+                                  struct slot_age *age, uint32_t size) {
     const uint32_t count = slot_count(segment);
     uint32_t found = 0;
     for (uint32_t i = 0; i < count && found < size; i++) {
@@ -80,7 +80,7 @@ static int find_excess_slots(const struct segment *segment, uint32_t index, uint
     if (age == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
-    uint32_t found = find_ages(segment, index, age, size);
+    uint32_t found = collect_slot_ages(segment, index, age, size);
     /* Again: a slot that was released meanwhile is no longer in excess. */
     excess = excess_slots(segment, counter);
     excess = excess < found ? excess : found;
@@ -157,7 +157,7 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
         deadline = other < deadline ? other : deadline;
     }
     if (result == SLOTSHARE_EXCESS && deadline_ms != NULL) {
-        *deadline_ms = deadline == UINT64_MAX ? deadline : clock_for_callers(deadline);
+        *deadline_ms = deadline == UINT64_MAX ? deadline : clock_to_boottime_deadline(deadline);
     }
     return result;
 }

@@ -51,7 +51,7 @@ enum {
 /* Make room in a full table of `count` counters. Grow it unless a sweep frees a good part of what
  * it visits, because otherwise nearly every insertion would pay for a sweep. That is so if most
  * counters are of rate limits, which stay in use for their whole window. */
-static bool make_room(slotshare *handle, const struct thread *self, uint32_t count) {
+static bool evict_or_grow_counters(slotshare *handle, const struct thread *self, uint32_t count) {
     const uint32_t freed = capacity_retire(handle, self->owner, SWEEP_FULL);
     const uint32_t visited = count < SWEEP_FULL ? count : SWEEP_FULL;
     const bool grown =
@@ -74,7 +74,7 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
         result = counter_insert(segment, self->owner, match->counter, match->length,
                                 match->seconds != 0, index, generation);
         /* Other processes can use the new room at once, so try more than once. */
-        if (result != SLOTSHARE_ECOUNTERS || !make_room(handle, self, count)) {
+        if (result != SLOTSHARE_ECOUNTERS || !evict_or_grow_counters(handle, self, count)) {
             break;
         }
     }
@@ -161,15 +161,15 @@ static int check_recipients(slotshare *handle, const struct slotshare_connection
                                       &self->full_generation)) == SLOTSHARE_OK) {
             self->full = index + 1;
             self->full_recipients = recipients;
-            count_one(&handle->segment.counters[index].refusals);
+            increment_statistic(&handle->segment.counters[index].refusals);
             result = SLOTSHARE_ERECIPIENTS;
         }
     }
     return result;
 }
 
-int find_message(slotshare *handle, const struct slotshare_connection *connection,
-                 uint32_t recipients, slotshare_counters *counters) {
+int find_message_counters(slotshare *handle, const struct slotshare_connection *connection,
+                          uint32_t recipients, slotshare_counters *counters) {
     const int result = find_counters(handle, connection, true, counters);
     return result == SLOTSHARE_OK && recipients > 1 && counters->count > 0
                ? check_recipients(handle, connection, recipients)
@@ -187,7 +187,7 @@ __attribute__((hot)) int find_connection(slotshare *handle,
     if (result != SLOTSHARE_OK || (recipients == 0 && !handle->message)) {
         return result;
     }
-    result = find_message(handle, connection, recipients, &message);
+    result = find_message_counters(handle, connection, recipients, &message);
     if (result == SLOTSHARE_OK) {
         memcpy(&counters->counter[counters->count], message.counter,
                message.count * sizeof message.counter[0]);

@@ -13,12 +13,12 @@ int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset
 /** Find the counters that apply to a message in this connection. All of them are rate limits.
  * @return as slotshare_counters_find(); SLOTSHARE_ERECIPIENTS, which slotshare_refused()
  * explains */
-int find_message(slotshare *handle, const struct slotshare_connection *connection,
-                 uint32_t recipients, slotshare_counters *counters);
+int find_message_counters(slotshare *handle, const struct slotshare_connection *connection,
+                          uint32_t recipients, slotshare_counters *counters);
 
 /** Find the counters of a connection, and those of its first message.
  * @param recipients  of that; 0: do as slotshare_counters_find()
- * @return as find_message() */
+ * @return as find_message_counters() */
 int find_connection(slotshare *handle, const struct slotshare_connection *connection,
                     uint32_t recipients, slotshare_counters *counters);
 

@@ -78,8 +78,9 @@ bool should_reserve_slots(const struct segment *segment, const slotshare_counter
 }
 
 /* Does the rate limit with this name count the connection, or its messages? */
-static bool is_counted(const struct segment *segment, const struct slotshare_connection *connection,
-                       const char *name) {
+static bool rate_limit_counts_connection(const struct segment *segment,
+                                         const struct slotshare_connection *connection,
+                                         const char *name) {
     struct ruleset_matches matches;
     for (int message = 0; message < 2; message++) {
         if (caps_resolve(segment, connection, message != 0, &matches, NULL) != SLOTSHARE_OK) {
@@ -103,7 +104,7 @@ bool should_reserve_rate(const struct segment *segment, uint32_t awaited, uint32
     for (uint32_t next = 0; left > 0 && next_holder(segment, &next, &holder);) {
         if (holds_counter(&holder, awaited) &&
             recount_read_names(segment, holder.slot, text, &connection)) {
-            if (!is_counted(segment, &connection, name)) {
+            if (!rate_limit_counts_connection(segment, &connection, name)) {
                 return true;
             }
             left--;

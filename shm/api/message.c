@@ -28,7 +28,7 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     struct thread *self;
     int result = handle_thread(handle, &self);
     if (result == SLOTSHARE_OK) {
-        result = find_message(handle, connection, recipients, &counters);
+        result = find_message_counters(handle, connection, recipients, &counters);
     }
     if (result == SLOTSHARE_OK && !is_new) {
         keep_only_recipient_limits(handle, &counters);

@@ -55,7 +55,7 @@ int readonly_cluster_in_use(const struct counter *counter, int here) {
 }
 
 /* Add which members have not confirmed the pending rule set, as far as the segment knows. */
-static void find_unconfirmed(const struct segment *segment, struct slotshare_detail *out) {
+static void find_unconfirmed_members(const struct segment *segment, struct slotshare_detail *out) {
     const struct ruleset pending = caps_pending_rules(segment);
     struct ruleset_member member;
     out->flags |= SLOTSHARE_DETAIL_UNCONFIRMED;
@@ -84,7 +84,7 @@ void readonly_detail(const struct segment *segment, const struct ruleset_match *
         memcpy(out->reply, setup->reply, sizeof setup->reply);
     }
     if (setup->waits) {
-        find_unconfirmed(segment, out);
+        find_unconfirmed_members(segment, out);
     }
 }
 

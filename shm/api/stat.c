@@ -22,7 +22,7 @@
 /* ---- who waits ------------------------------------------------------------------------------- */
 
 /* Return how long this owner has waited. */
-static int64_t waits_ms(const struct owner *owner) {
+static int64_t owner_wait_time_ms(const struct owner *owner) {
     uint64_t since = atomic_load_explicit(&owner->waits_since, memory_order_relaxed);
     uint64_t now = clock_boot();
     return since != 0 && now > since ? (int64_t)(now - since) : 0;
@@ -35,13 +35,14 @@ struct sleepers {
 };
 
 /* @return an array for all counters; free it with free(). NULL: out of memory */
-static struct sleepers *find_sleepers(const struct segment *segment, uint32_t counters) {
+static struct sleepers *count_waiters_per_counter(const struct segment *segment,
+                                                  uint32_t counters) {
     struct sleepers *all = calloc(counters, sizeof *all);
     for (uint32_t i = 1; all != NULL && i < owner_count(segment); i++) {
         const uint32_t waiting = READ(segment->owners[i].waiting);
         if (waiting != NONE && waiting <= counters) {
             struct sleepers *of = &all[waiting - 1];
-            const int64_t waits = waits_ms(&segment->owners[i]);
+            const int64_t waits = owner_wait_time_ms(&segment->owners[i]);
             of->longest_ms = waits > of->longest_ms ? waits : of->longest_ms;
             of->count++;
         }
@@ -62,7 +63,7 @@ static uint64_t elapsed_ms(uint64_t now, uint64_t then) {
 
 /* Count the connections with slots, of all processes or of one leader. A connection with several
  * counters has a slot of each. */
-static uint32_t count_held(const struct segment *segment, uint64_t leader_state) {
+static uint32_t count_held_connections(const struct segment *segment, uint64_t leader_state) {
     int64_t held = 0; /* below 0 in a damaged segment */
     for (uint32_t chunk = 0; chunk < chunk_count(segment); chunk++) {
         uint64_t state = READ(segment->chunks[chunk]);
@@ -87,7 +88,7 @@ static uint32_t count_owners(const struct segment *segment) {
     return used;
 }
 
-static int probe_fd(const struct segment *segment) {
+static int open_lock_file_readonly(const struct segment *segment) {
     /* Read-only is enough to find out which locks are held. */
     return open(segment->lock_path, O_RDONLY | O_CLOEXEC);
 }
@@ -95,7 +96,7 @@ static int probe_fd(const struct segment *segment) {
 static void cluster_stat(const struct segment *segment, const struct ruleset *rules,
                          struct slotshare_segment_stat *out) {
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
-    int fd = probe_fd(segment);
+    int fd = open_lock_file_readonly(segment);
     out->bridge_alive = fd >= 0 && lock_probe(fd, LOCK_BRIDGE, 1) == 1;
     host_close(fd);
     uint64_t end = READ(segment->header->session_end);
@@ -124,7 +125,7 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
                                            .counters_max = segment->counter_max,
                                            .owners_used = count_owners(segment),
                                            .owners_max = segment->owner_max - 1,
-                                           .slots_used = count_held(segment, 0),
+                                           .slots_used = count_held_connections(segment, 0),
                                            .slots_max = segment->chunk_max * SLOTS_PER_CHUNK,
                                            .reaps = READ(header->reaps),
                                            .slots_reaped = READ(header->slots_reaped),
@@ -176,8 +177,8 @@ static bool fill_counter(const struct readonly_view *view, uint32_t index,
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_span(segment, index);
     out->excess =
-        (int)excess_under(cap, readonly_ceiling(&setup), readonly_share_before_ceiling(view, cap),
-                          (uint32_t)out->in_use);
+        (int)excess_for_cap(cap, readonly_ceiling(&setup), readonly_share_before_ceiling(view, cap),
+                            (uint32_t)out->in_use);
     uint64_t deadline = out->excess ? excess_deadline(segment, counter) : UINT64_MAX;
     out->excess_left_ms = deadline == UINT64_MAX ? 0 : (int64_t)(deadline - clock_boot());
     return true;
@@ -190,7 +191,7 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
     const struct segment *segment = &handle->segment;
     const uint32_t count = counter_count(segment);
     struct readonly_view view;
-    struct sleepers *sleepers = find_sleepers(segment, count);
+    struct sleepers *sleepers = count_waiters_per_counter(segment, count);
     if (sleepers == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
@@ -242,11 +243,11 @@ static void fill_owner(const struct segment *segment, uint32_t index, uint64_t s
                                          .alive = liveness_is_alive(segment, fd, leader),
                                          .bridge = owner_kind(state) == OWNER_BRIDGE,
                                          .age_ms = elapsed_ms(clock_boot(), READ(owner->attached))};
-    out->held = leader == index ? count_held(segment, state) : 0;
+    out->held = leader == index ? count_held_connections(segment, state) : 0;
     uint32_t waiting = READ(owner->waiting);
     out->waiting = waiting != NONE;
     out->waiting_on = waiting != NONE ? waiting - 1 : 0;
-    out->waiting_ms = waiting != NONE ? waits_ms(owner) : -1;
+    out->waiting_ms = waiting != NONE ? owner_wait_time_ms(owner) : -1;
     atomic_copy_load(out->command, owner->command, sizeof out->command);
     out->command[sizeof out->command - 1] = '\0';
 }
@@ -256,7 +257,7 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
         return SLOTSHARE_EINVAL;
     }
     const struct segment *segment = &handle->segment;
-    int fd = probe_fd(segment);
+    int fd = open_lock_file_readonly(segment);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         uint64_t state = READ(segment->owners[i].state);
         if (owner_kind(state) == OWNER_FREE) {

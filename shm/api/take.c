@@ -27,7 +27,7 @@ uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters
     return known && !conf_is_recipients(parts.option) ? 1 : recipients;
 }
 
-bool take_reap(slotshare *handle) {
+bool reap_dead_if_due(slotshare *handle) {
     /* relaxed: only avoids a call */
     uint64_t last = atomic_load_explicit(&handle->segment.header->reaped, memory_order_relaxed);
     return clock_coarse() - last >= REAP_EVERY_MS && handle_reap(handle, REAP_EVERY_MS) > 0;
@@ -39,10 +39,10 @@ bool take_reap(slotshare *handle) {
 COLD static void count_would_refuse(slotshare *handle, uint32_t index) {
     const struct segment *segment = &handle->segment;
     struct counter *counter = &segment->counters[index];
-    if (take_reap(handle)) {
+    if (reap_dead_if_due(handle)) {
         return;
     }
-    count_one(&counter->would_refuse);
+    increment_statistic(&counter->would_refuse);
     /* Request slots as if it had been refused. */
     if (segment_is_clustered(segment) &&
         !(atomic_load_explicit(&counter->cap, memory_order_relaxed) & CAP_NODE)) {
@@ -105,8 +105,8 @@ static void link_slots(const struct segment *segment, const struct acquired_slot
 }
 
 /* Count the takes for monitoring. */
-static void count_takes(slotshare *handle, const slotshare_counters *counters,
-                        const struct acquired_slots *acquired) {
+static void count_acquires(slotshare *handle, const slotshare_counters *counters,
+                           const struct acquired_slots *acquired) {
     for (uint32_t i = 0; i < counters->count; i++) {
         struct counter *entry = entry_of(handle, counters, i);
         uint32_t count = word_count(atomic_load_explicit(&entry->word, memory_order_relaxed));
@@ -114,15 +114,16 @@ static void count_takes(slotshare *handle, const slotshare_counters *counters,
             count > atomic_load_explicit(&entry->peak, memory_order_relaxed)) {
             atomic_store_explicit(&entry->peak, count, memory_order_relaxed);
         }
-        count_one(&entry->takes);
+        increment_statistic(&entry->takes);
         if (UNLIKELY(acquired->cover[i] == COVER_NOTHING)) {
             count_would_refuse(handle, counters->counter[i].index);
         }
     }
 }
 
-uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
-                         const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
+uint64_t ms_until_rate_admits(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, uint32_t at,
+                              uint32_t recipients) {
     return rate_wait_ms(&handle->segment, self->owner, counters->counter[at].index,
                         take_weight(handle, counters, at, recipients), self->known);
 }
@@ -132,12 +133,12 @@ bool take_counter_admits(const slotshare *handle, const struct thread *self,
     return at < slots_of(counters)
                ? slot_is_available(&handle->segment, counters->counter[at].index,
                                    counters->counter[at].generation, self->known)
-               : take_rate_pause(handle, self, counters, at, recipients) == 0;
+               : ms_until_rate_admits(handle, self, counters, at, recipients) == 0;
 }
 
-uint64_t take_claim_pause(const slotshare *handle, const struct thread *self,
-                          const slotshare_counters *counters, const struct waiter *waiter,
-                          uint32_t at) {
+uint64_t ms_until_claim_admits(const slotshare *handle, const struct thread *self,
+                               const slotshare_counters *counters, const struct waiter *waiter,
+                               uint32_t at) {
     const struct segment *segment = &handle->segment;
     const uint32_t index = counters->counter[at].index;
     const uint32_t claimed = rate_claim_of_others(&segment->counters[index], waiter->claim);
@@ -154,8 +155,8 @@ uint64_t take_claim_pause(const slotshare *handle, const struct thread *self,
 uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
                         const slotshare_counters *counters, const struct waiter *waiter,
                         uint32_t at) {
-    const uint64_t room = take_rate_pause(handle, self, counters, at, waiter->recipients);
-    const uint64_t claim = take_claim_pause(handle, self, counters, waiter, at);
+    const uint64_t room = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
+    const uint64_t claim = ms_until_claim_admits(handle, self, counters, waiter, at);
     return room > claim ? room : claim;
 }
 
@@ -191,8 +192,8 @@ static int acquire_one(const struct segment *segment, struct thread *self,
     return result;
 }
 
-int take_each(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-              struct waiter *waiter, slotshare_slot *out) {
+int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                         struct waiter *waiter, slotshare_slot *out) {
     const struct segment *segment = &handle->segment;
     struct acquired_slots *acquired = &waiter->acquired;
     struct rate_event start[SLOTSHARE_LIMITS_MAX];
@@ -242,7 +243,7 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
         if (slots > 0) {
             link_slots(segment, acquired, out);
         }
-        count_takes(handle, counters, acquired);
+        count_acquires(handle, counters, acquired);
         acquired->count = 0;
         return SLOTSHARE_OK;
     }
@@ -253,7 +254,8 @@ int take_each(slotshare *handle, struct thread *self, const slotshare_counters *
     if (result == SLOTSHARE_OK || result == SLOTSHARE_FULL) { /* take_try() undoes the rest */
         take_release(handle, self, acquired, good < waiter->keeps ? good : waiter->keeps);
     }
-    return result == SLOTSHARE_OK ? take_each(handle, self, counters, waiter, out) : result;
+    return result == SLOTSHARE_OK ? acquire_all_counters(handle, self, counters, waiter, out)
+                                  : result;
 }
 
 int take_stale_limits_result(const slotshare *handle, const slotshare_counters *counters) {
@@ -273,7 +275,7 @@ COLD int take_undo(slotshare *handle, slotshare_slot slot) {
     return result == SLOTSHARE_OK ? SLOTSHARE_ESTALE : result;
 }
 
-bool take_have_records(slotshare *handle, struct thread *self, uint32_t count) {
+bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count) {
     for (bool reaped = false; self->stashed < count;) {
         const uint32_t chunks = chunk_count(&handle->segment);
         const uint32_t slot = handle_slot_slow(handle, self);
@@ -290,7 +292,7 @@ bool take_have_records(slotshare *handle, struct thread *self, uint32_t count) {
     return true;
 }
 
-bool take_may_admit(const slotshare *handle, const struct counter *counter) {
+bool counter_may_admit(const slotshare *handle, const struct counter *counter) {
     if (counter_is_rate(&handle->segment, counter)) {
         return false;
     }

@@ -53,7 +53,7 @@ static inline uint32_t slots_of(const slotshare_counters *counters) {
 
 /** Increment a statistic. relaxed load and store, not an atomic add: this thread already owns the
  * cache line, and a statistic that may miss a few is not worth a locked instruction. */
-static inline void count_one(_Atomic uint64_t *statistic) {
+static inline void increment_statistic(_Atomic uint64_t *statistic) {
     atomic_store_explicit(statistic, atomic_load_explicit(statistic, memory_order_relaxed) + 1,
                           memory_order_relaxed);
 }
@@ -93,7 +93,7 @@ uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters
 
 /** Reclaim slots of dead processes, at most once per REAP_EVERY_MS on this host.
  * @return true: try again. */
-bool take_reap(slotshare *handle);
+bool reap_dead_if_due(slotshare *handle);
 
 /** Release all but the first `keep` slots, the last one first. */
 void take_release(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
@@ -101,8 +101,8 @@ void take_release(slotshare *handle, struct thread *self, struct acquired_slots 
 
 /** Return the milliseconds until a rate limit has room, as seen from the last try:
  * rate_wait_ms(). */
-uint64_t take_rate_pause(const slotshare *handle, const struct thread *self,
-                         const slotshare_counters *counters, uint32_t at, uint32_t recipients);
+uint64_t ms_until_rate_admits(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
 /** Return whether the counter has room for one more connection or message. */
 bool take_counter_admits(const slotshare *handle, const struct thread *self,
@@ -110,9 +110,9 @@ bool take_counter_admits(const slotshare *handle, const struct thread *self,
 
 /** Return the milliseconds for which the caller must leave the room of a rate limit to a message
  * that has claimed it. A claim above this node's share blocks nobody. */
-uint64_t take_claim_pause(const slotshare *handle, const struct thread *self,
-                          const slotshare_counters *counters, const struct waiter *waiter,
-                          uint32_t at);
+uint64_t ms_until_claim_admits(const slotshare *handle, const struct thread *self,
+                               const slotshare_counters *counters, const struct waiter *waiter,
+                               uint32_t at);
 
 /** Return the milliseconds until rate limit number `at` admits the caller. */
 uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
@@ -121,18 +121,18 @@ uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
 
 /** Return a reason to try again, not to take, so its reads are relaxed. No process releases the
  * slots of a rate limit. */
-bool take_may_admit(const slotshare *handle, const struct counter *counter);
+bool counter_may_admit(const slotshare *handle, const struct counter *counter);
 
 /** Are there this many free slot records on the stash? Otherwise get more. If processes have all,
  * reclaim those of dead ones. If that is not enough, let the table grow. */
-bool take_have_records(slotshare *handle, struct thread *self, uint32_t count);
+bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count);
 
 /** Take one slot of each counter, in an order that is the same for all processes. After a refusal,
  * hold nothing but what a waiter keeps. So callers do not wait for each other: if several are
  * refused at once, the one that came farthest was refused because of a slot that is really in use,
  * or by a caller that succeeds. */
-int take_each(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-              struct waiter *waiter, slotshare_slot *out);
+int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                         struct waiter *waiter, slotshare_slot *out);
 
 /** Return why the limits are not current. */
 int take_stale_limits_result(const slotshare *handle, const slotshare_counters *counters);

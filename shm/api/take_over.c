@@ -14,9 +14,9 @@
 #include "shm/api/owner.h"
 #include "shm/table/slot.h"
 
-/* Return a copy of the lock file's descriptor that is in flight in `kept` (lock_keep()); -1: there
- * is none. */
-static int peek_lock(int kept, uint32_t *leader) {
+/* Return a copy of the lock file's descriptor that is in flight in `kept` (lock_keep_in_socket());
+ * -1: there is none. */
+static int peek_lock_descriptor(int kept, uint32_t *leader) {
     _Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))];
     uint32_t note = 0;
     struct iovec part = {&note, sizeof note};
@@ -60,8 +60,8 @@ static bool has_slots(const slotshare *handle) {
 
 /* Mark the records of a connection, which has one for each counter.
  * @return false: this handle does not hold it */
-static bool mark_wanted(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
-                        uint32_t records) {
+static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
+                               uint32_t records) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     if (slot.record >= records || !owns_slot_record(handle, (uint32_t)slot.record) ||
         slot_find_all(&handle->segment, slot, record) != SLOTSHARE_OK || is_wanted[record[0]]) {
@@ -76,7 +76,7 @@ static bool mark_wanted(const slotshare *handle, slotshare_slot slot, bool *is_w
 }
 
 /* Release the other slots, and rebuild the free list, which died with the predecessor. */
-static void release_rest(slotshare *handle, const bool *is_wanted, uint32_t records) {
+static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uint32_t records) {
     const struct segment *segment = &handle->segment;
     for (uint32_t i = 0; i < records; i++) {
         struct counter *counter;
@@ -92,7 +92,7 @@ static void release_rest(slotshare *handle, const bool *is_wanted, uint32_t reco
     }
 }
 
-/* lock: from peek_lock() */
+/* lock: from peek_lock_descriptor() */
 static int take_over_leader(slotshare *handle, uint32_t leader, int lock) {
     if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
         has_slots(handle)) {
@@ -125,19 +125,19 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     if (is_wanted == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
-    const int lock = peek_lock(fd, &leader);
+    const int lock = peek_lock_descriptor(fd, &leader);
     pthread_mutex_lock(&handle->mutex);
     result = lock >= 0 ? take_over_leader(handle, leader, lock) : SLOTSHARE_EINVAL;
     const int why = errno;
     if (result == SLOTSHARE_OK) {
         for (size_t i = 0; i < count; i++) {
-            if (mark_wanted(handle, slots[i], is_wanted, records)) {
+            if (mark_slots_to_keep(handle, slots[i], is_wanted, records)) {
                 result++;
             } else {
                 slots[i] = (slotshare_slot){0, 0};
             }
         }
-        release_rest(handle, is_wanted, records);
+        release_unmarked_slots(handle, is_wanted, records);
     }
     pthread_mutex_unlock(&handle->mutex);
     if (lock >= 0) {

@@ -21,7 +21,7 @@ static void leave_counter(slotshare *handle, const slotshare_counters *counters,
                           struct waiter *waiter) {
     struct counter *entry = entry_of(handle, counters, waiter->at);
     if (waiter->at < slots_of(counters)) { /* no release wakes the waiters of a rate limit */
-        wait_leave(&handle->segment, entry, waiter->seen, take_may_admit(handle, entry));
+        wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
     }
     waiter->turn = (struct wait_turn){0};
     waiter->slept = false;
@@ -55,7 +55,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
     const bool keeps_rate =
         waiter->keeps_until != 0 && waiter->at >= slots_of(counters) &&
         waiter->refused < slots_of(counters) &&
-        take_shortage(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
+        classify_shortage(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
         (claims || should_reserve_rate(segment, counters->counter[waiter->refused].index, from));
     if (claims && !keeps_rate) {
         rate_claim_withdraw(waiter->claim);
@@ -66,7 +66,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
                           fairness_count_priority(segment, from) > 0);
     }
     leave_counter(handle, counters, waiter);
-    if (turn != priority_turn(entry) && take_may_admit(handle, entry)) {
+    if (turn != priority_turn(entry) && counter_may_admit(handle, entry)) {
         wait_wake_all(segment, entry); /* the others were passed over for this caller */
     }
     waiter->at = waiter->refused;
@@ -87,8 +87,8 @@ static void update_reservation(slotshare *handle, struct thread *self,
     }
     if (waiter->keeps_rate != 0) {
         const uint32_t rate = waiter->keeps_rate - 1;
-        rate_claim_now(waiter->claim, entry_of(handle, counters, rate),
-                       take_weight(handle, counters, rate, waiter->recipients));
+        rate_claim_immediately(waiter->claim, entry_of(handle, counters, rate),
+                               take_weight(handle, counters, rate, waiter->recipients));
     }
     const bool keeps =
         waiter->keeps_until != 0 && waiter->at > 0 && waiter->at < slots_of(counters) &&
@@ -157,7 +157,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
             continue; /* check the other counter again before sleeping there */
         }
         if (counters->count > 1 && clustered) {
-            take_request_needed(handle, counters, waiter, waiter->at);
+            request_needed_shares(handle, counters, waiter, waiter->at);
         }
         const uint64_t pause = waiter_pause(handle, self, counters, waiter);
         self->pass.binding =

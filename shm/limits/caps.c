@@ -110,7 +110,7 @@ struct computed {
 /* Return the reserve of a limit that is not shared. An override that raises a limit is a loan, and
  * ends with the session of that host (reload.h). So the reserve is the limit in the file. It is 0
  * if the file does not have this section, because connections count elsewhere then. */
-static int32_t unshared_reserve(const struct ruleset_match *match) {
+static int32_t reserve_of_local_limit(const struct ruleset_match *match) {
     if (!match->overridden) {
         return match->limit;
     }
@@ -134,8 +134,9 @@ static void compute_base_share_and_reserve(const struct ruleset *rules,
         part->reserve = base_reserve_of(&computed->members, computed->self, match->limit);
     } else {
         part->base_share = match->limit;
-        part->reserve =
-            match->has_hours && !ruleset_summary(rules).clustered ? 0 : unshared_reserve(match);
+        part->reserve = match->has_hours && !ruleset_summary(rules).clustered
+                            ? 0
+                            : reserve_of_local_limit(match);
     }
 }
 
@@ -167,7 +168,7 @@ static bool compute_node_limit_by_name(const struct segment *segment, const stru
 
 /* Return true if shares stay as they are when `next` follows `now`: if nothing changes, or only the
  * limit, to a higher one. */
-static bool keeps_shares(const struct computed *now, const struct computed *next) {
+static bool change_keeps_shares(const struct computed *now, const struct computed *next) {
     const struct node_limit *a = &now->part;
     const struct node_limit *b = &next->part;
     const bool same =
@@ -184,7 +185,7 @@ static bool keeps_rate(const struct computed *now, const struct computed *next) 
 }
 
 /* Compare limits. As unsigned, "unlimited" is the highest one. */
-static bool is_lower(int32_t limit, int32_t than) {
+static bool limit_is_lower(int32_t limit, int32_t than) {
     return (uint32_t)limit < (uint32_t)than;
 }
 
@@ -201,8 +202,8 @@ static void find_ceiling(const struct segment *segment, const char *name,
     }
     const struct ruleset_summary about = ruleset_summary(&rules);
     const int32_t most = about.foreign ? computed.part.reserve : computed.part.base_share;
-    const bool lowers = about.foreign ? is_lower(computed.part.reserve, setup->now.reserve)
-                                      : is_lower(computed.part.limit, setup->now.limit);
+    const bool lowers = about.foreign ? limit_is_lower(computed.part.reserve, setup->now.reserve)
+                                      : limit_is_lower(computed.part.limit, setup->now.limit);
     const bool drains = about.drained && !ruleset_summary(in_force).drained;
     setup->ceiling = lowers || drains ? (uint32_t)most + 1 : 0;
     setup->ceiling_limit = !about.foreign && lowers ? (uint32_t)computed.part.limit + 1 : 0;
@@ -235,7 +236,8 @@ static void find_throttle_ceiling(const struct segment *segment, const struct ru
 
 /* Return true if the cluster uses the higher limits of the pending rule set already. Relaxed: only
  * displayed. */
-static bool is_raised(const struct segment *segment, const struct ruleset *pending) {
+static bool pending_limits_are_in_use(const struct segment *segment,
+                                      const struct ruleset *pending) {
     const struct header *header = segment->header;
     uint64_t version = atomic_load_explicit(&header->persistent_version, memory_order_relaxed);
     return atomic_load_explicit(&header->persistent[version & 1].word[PERSISTENT_RAISED],
@@ -269,7 +271,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         !compute_node_limit_by_name(segment, &pending, match->counter, &later, &next)) {
         return SLOTSHARE_OK;
     }
-    setup->changes = !keeps_shares(&now, &next);
+    setup->changes = !change_keeps_shares(&now, &next);
     setup->keeps = setup->changes && keeps_rate(&now, &next);
     if (setup->changes) { /* divide it among the members that are not absent */
         const uint32_t members = next.members.count;
@@ -282,14 +284,14 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         setup->opens_at = later.opens_at;
         setup->utc_offset_min = later.utc_offset_min;
     }
-    if (!next.part.observed && is_lower(next.part.limit, caps_effective_limit(setup))) {
+    if (!next.part.observed && limit_is_lower(next.part.limit, caps_effective_limit(setup))) {
         setup->reply[0] = '\0';
         setup->until = later.overridden ? later.until : 0; /* the lower limit is in force already */
         setup->waits = true;
         setup->ceiling_limit = 0;
     }
     if (!setup->node && !setup->changes && next.part.limit > now.part.limit &&
-        is_raised(segment, &pending)) {
+        pending_limits_are_in_use(segment, &pending)) {
         setup->now.limit = next.part.limit;
     }
     return SLOTSHARE_OK;
@@ -338,8 +340,9 @@ bool caps_setup_by_name(const struct segment *segment, const char *name,
 
 /* Return how much of the share of a counter outlives the change to the set in force. CAP_UNLIMITED:
  * the counter starts again from its base share. */
-static uint32_t share_kept(const struct segment *segment, const struct counter_setup *setup,
-                           const char *name, uint32_t share) {
+static uint32_t share_kept_after_change(const struct segment *segment,
+                                        const struct counter_setup *setup, const char *name,
+                                        uint32_t share) {
     struct ruleset old = segment_rules_at(segment, setup->rules - 1);
     struct ruleset new = segment_rules_at(segment, setup->rules);
     struct ruleset_match match;
@@ -349,9 +352,9 @@ static uint32_t share_kept(const struct segment *segment, const struct counter_s
         !compute_node_limit_by_name(segment, &new, name, &match, &now)) {
         return CAP_UNLIMITED;
     }
-    return keeps_shares(&before, &now) ? share
-           : keeps_rate(&before, &now) ? cap_lower(share, cap_number(now.part.base_share))
-                                       : (uint32_t)CAP_UNLIMITED;
+    return change_keeps_shares(&before, &now) ? share
+           : keeps_rate(&before, &now)        ? cap_lower(share, cap_number(now.part.base_share))
+                                              : (uint32_t)CAP_UNLIMITED;
 }
 
 /* Return the cap under the current rule sets. It depends only on them, on the old cap and on its
@@ -362,8 +365,9 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
     if (cap & CAP_GRANTED) {
         /* the set before is still there during a commit */
         const bool commits = setup->pending == setup->rules;
-        const uint32_t share =
-            commits ? share_kept(segment, setup, name, cap_share(cap)) : cap_share(cap);
+        const uint32_t share = commits
+                                   ? share_kept_after_change(segment, setup, name, cap_share(cap))
+                                   : cap_share(cap);
         if (share == CAP_UNLIMITED) {
             return opening;
         }

@@ -12,7 +12,7 @@ static uint32_t excess_timestamp(void) {
     return now ? now : 1;
 }
 
-void excess_grown(struct counter *counter, uint32_t before, uint32_t after) {
+void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t after) {
     uint32_t most =
         counter_enforced_share(counter, atomic_load_explicit(&counter->cap, memory_order_acquire));
     if (before <= most && after > most) {
@@ -34,36 +34,36 @@ void excess_lowered(const struct segment *segment, struct counter *counter, uint
     }
 }
 
-uint32_t excess_under(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
+uint32_t excess_for_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
     const uint32_t most = cap_lower(ceiling, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
     return !(cap & CAP_UNSET) && count > most ? count - most : 0;
 }
 
 /* Return how many of `count` are above what this host can hold now. */
-static uint32_t excess_in(const struct segment *segment, const struct counter *counter,
-                          uint32_t count) {
+static uint32_t count_above_current_cap(const struct segment *segment,
+                                        const struct counter *counter, uint32_t count) {
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     const uint32_t ceiling = counter_apply_ceiling(counter, cap, CAP_UNLIMITED);
     if (count <= cap_lower(ceiling, cap_unlent_reserve(cap))) {
         return 0; /* at any time */
     }
-    return excess_under(cap, ceiling,
-                        segment_in_session(segment)
-                            ? cap_share(cap)
-                            : segment_sessionless_share(segment, cap, clock_boot()),
-                        count);
+    return excess_for_cap(cap, ceiling,
+                          segment_in_session(segment)
+                              ? cap_share(cap)
+                              : segment_sessionless_share(segment, cap, clock_boot()),
+                          count);
 }
 
 uint32_t excess_count(const struct segment *segment, const struct counter *counter) {
     if (counter_is_rate(segment, counter)) {
         return 0;
     }
-    return excess_in(segment, counter, (uint32_t)counter_in_use(segment, counter));
+    return count_above_current_cap(segment, counter, (uint32_t)counter_in_use(segment, counter));
 }
 
 uint32_t excess_slots(const struct segment *segment, const struct counter *counter) {
     uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
-    return count == COUNT_RETIRED ? 0 : excess_in(segment, counter, count);
+    return count == COUNT_RETIRED ? 0 : count_above_current_cap(segment, counter, count);
 }
 
 uint64_t excess_deadline(const struct segment *segment, const struct counter *counter) {

@@ -29,11 +29,11 @@ void excess_lowered(const struct segment *segment, struct counter *counter, uint
 
 /** As excess_lowered(), after carried-over connections have raised the usage (recount.h). Any
  * process can call it. */
-void excess_grown(struct counter *counter, uint32_t before, uint32_t after);
+void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t after);
 
 /** Return how many of `count` are above what the host can hold under this cap. ceiling: from
  * counter_apply_ceiling(); part: from segment_sessionless_share() */
-uint32_t excess_under(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
+uint32_t excess_for_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
 
 /** Return how many slots of this counter are in use above what the host can hold now. */
 uint32_t excess_count(const struct segment *segment, const struct counter *counter);

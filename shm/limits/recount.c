@@ -228,7 +228,7 @@ static bool find_missing_slots(struct pass *pass) {
 /* ---- results --------------------------------------------------------------------------------- */
 
 /* A counter stores the last bits of a pass's number. */
-static bool is_later(uint32_t bits, uint32_t number) {
+static bool is_later_pass(uint32_t bits, uint32_t number) {
     return (int32_t)((bits - number) << 20) > 0;
 }
 
@@ -248,7 +248,7 @@ static bool store_count(const struct pass *pass, uint32_t index, uint32_t count)
     count = count < COUNT_MAX ? count : COUNT_MAX;
     /* release, and then the touch: as with a lower cap (slot.h, rule 7) */
     do {
-        if (is_later(before >> 20, pass->number)) {
+        if (is_later_pass(before >> 20, pass->number)) {
             return false;
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &before,
@@ -256,7 +256,7 @@ static bool store_count(const struct pass *pass, uint32_t index, uint32_t count)
                                                     memory_order_release, memory_order_relaxed));
     if (count > carried_over_count(before)) {
         uint32_t held = slot_invalidate_acquires(pass->segment, pass->me, counter);
-        excess_grown(counter, held + carried_over_count(before), held + count);
+        excess_on_count_raised(counter, held + carried_over_count(before), held + count);
     }
     return count < carried_over_count(before);
 }
@@ -275,7 +275,8 @@ static void mark_oldest_as_excess(const struct pass *pass, const struct miss *mi
 }
 
 /* @return true: a counter counts fewer than before */
-static bool update_one(const struct pass *pass, uint32_t index, size_t first, size_t count) {
+static bool update_carried_over_count(const struct pass *pass, uint32_t index, size_t first,
+                                      size_t count) {
     if (is_outdated(pass)) {
         return false;
     }
@@ -291,7 +292,7 @@ static bool update_one(const struct pass *pass, uint32_t index, size_t first, si
 
 /* Update each counter that lacks connections now, or did before. The set has the same order as the
  * misses. */
-static bool update_all(const struct pass *pass) {
+static bool update_carried_over_counts(const struct pass *pass) {
     const struct segment *segment = pass->segment;
     bool fewer = false;
     size_t at = 0;
@@ -301,7 +302,7 @@ static bool update_all(const struct pass *pass) {
         while (at < pass->misses && pass->miss[at].counter == i) {
             at++;
         }
-        fewer |= update_one(pass, i, first, at - first);
+        fewer |= update_carried_over_count(pass, i, first, at - first);
     }
     return fewer;
 }
@@ -319,7 +320,7 @@ static bool run_recount_pass(const struct segment *segment, uint32_t me, uint32_
                         .limits_gen = atomic_load_explicit(&header->needs, memory_order_seq_cst)};
     bool fewer = false;
     if (find_missing_slots(&pass)) {
-        fewer = update_all(&pass);
+        fewer = update_carried_over_counts(&pass);
         uint32_t next = pass.misses > 0 ? RECOUNT_PASSES : left - 1;
         /* If this fails, limits have changed or another pass has ended. */
         atomic_compare_exchange_strong_explicit(&header->carried_over, &left, next,

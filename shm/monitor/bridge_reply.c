@@ -78,7 +78,7 @@ static int by_counter_name(const void *a, const void *b) {
                   ((const struct counter_row *)b)->stat.name);
 }
 
-static int count_of(const json_t *object, const char *key) {
+static int read_count_field(const json_t *object, const char *key) {
     const int64_t number = field_number(object, key);
     return number < 0 || number >= INT32_MAX ? -1 : (int)number;
 }
@@ -86,9 +86,9 @@ static int count_of(const json_t *object, const char *key) {
 /* Set what a report says of a counter. here: the counter on this host, whose limit is the same */
 static void fill_remote_counter(struct counter_row *row, const json_t *item,
                                 const struct counter_row *here) {
-    const int in_use = count_of(item, "in_use");
-    const int wants = count_of(item, "wants");
-    const int share = count_of(item, "share");
+    const int in_use = read_count_field(item, "in_use");
+    const int wants = read_count_field(item, "wants");
+    const int share = read_count_field(item, "share");
     const bool is_above = !here->stat.observed && share >= 0 && in_use > share;
 
     *row = *here;

@@ -42,7 +42,7 @@ uint64_t clock_boot(void) {
     return clock_read(CLOCK_MONOTONIC_RAW) / 1000000 + suspended / 1000000;
 }
 
-uint64_t clock_for_callers(uint64_t until) {
+uint64_t clock_to_boottime_deadline(uint64_t until) {
     uint64_t theirs =
         clock_read(CLOCK_BOOTTIME) / 1000000; /* first, so that the result is not late */
     uint64_t now = clock_boot();
@@ -78,7 +78,7 @@ ssize_t host_read_file(const char *path, char *out, size_t size) {
     return length;
 }
 
-bool host_split(char *line, char **word, int count) {
+bool split_into_words(char *line, char **word, int count) {
     char *save = NULL;
     for (int i = 0; i < count; i++) {
         word[i] = strtok_r(i == 0 ? line : NULL, " \n", &save);

@@ -15,7 +15,7 @@
  */
 uint64_t clock_boot(void);
 /** Convert a time of clock_boot() to a CLOCK_BOOTTIME that is not later, whatever NTP does. */
-uint64_t clock_for_callers(uint64_t until);
+uint64_t clock_to_boottime_deadline(uint64_t until);
 uint64_t clock_coarse(void);
 /** Return clock_coarse() as the kernel has it, without a division: to compare, or for
  * clock_tick_ms(). */
@@ -31,7 +31,7 @@ void host_close(int fd);
 ssize_t host_read_file(const char *path, char *out, size_t size);
 
 /** Split a line at spaces. @return false: it has fewer words */
-bool host_split(char *line, char **word, int count);
+bool split_into_words(char *line, char **word, int count);
 
 /** Replace control characters and non-ASCII bytes by '?', so that the text is safe for a
  * terminal. */

@@ -63,7 +63,7 @@ void layout_plan(struct segment_parts *parts, uint32_t owners, uint32_t slots, u
     compute_offsets(parts);
 }
 
-static int numbers_sane(const struct segment_parts *parts) {
+static int table_sizes_are_valid(const struct segment_parts *parts) {
     return parts->owners > 1 + OWNERS_BRIDGE && parts->owners <= OWNERS_MAX && parts->slots > 0 &&
            parts->slots <= UINT32_C(1) << 27 && parts->slots % SLOTS_PER_CHUNK == 0 &&
            parts->chunks == parts->slots / SLOTS_PER_CHUNK && parts->counters > 0 &&
@@ -86,7 +86,7 @@ int layout_check(const struct header *header, size_t size, struct segment_parts 
     /* Copy before checking, because a hostile process can change them meanwhile. */
     const struct segment_parts stored = header->parts;
     *out = stored;
-    if (!numbers_sane(out)) {
+    if (!table_sizes_are_valid(out)) {
         *wrong = "damaged: the sizes in its header make no sense";
         return SLOTSHARE_EDAMAGED;
     }

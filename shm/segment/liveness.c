@@ -30,7 +30,7 @@ static bool read_stat(pid_t pid, char *state, long *threads, unsigned long long 
         return false;
     }
     char *after = strrchr(text, ')'); /* a program's name can have any character */
-    if (after == NULL || !host_split(after + 1, word, WORDS)) {
+    if (after == NULL || !split_into_words(after + 1, word, WORDS)) {
         return false;
     }
     *state = word[STATE][0];
@@ -40,7 +40,7 @@ static bool read_stat(pid_t pid, char *state, long *threads, unsigned long long 
 }
 
 /* Does /proc show the pid namespace of this process? It can be mounted from another one. */
-static bool sees_pids(void) {
+static bool proc_shows_own_pid_namespace(void) {
     char text[32] = "";
     const ssize_t length = readlink("/proc/self", text, sizeof text - 1);
     return length > 0 && strtol(text, NULL, 10) == (long)getpid();
@@ -71,7 +71,7 @@ static uint64_t identity_checksum(const struct description *description) {
 }
 
 /* @return false: written by a program that does not know these fields, or just being written */
-static bool read_description(const struct owner *owner, struct description *out) {
+static bool read_process_identity(const struct owner *owner, struct description *out) {
     /* acquire: `attached` was stored before it. The others are valid if the seal is. */
     out->process = atomic_load_explicit(&owner->process, memory_order_acquire);
     out->attached = atomic_load_explicit(&owner->attached, memory_order_relaxed);
@@ -84,18 +84,18 @@ void liveness_record_identity(const struct segment *segment, struct owner *owner
     struct description mine;
     atomic_store_explicit(&owner->started, ticks_now(), memory_order_relaxed);
     atomic_store_explicit(&owner->family, family ? segment->family : 0, memory_order_relaxed);
-    (void)read_description(owner, &mine);
+    (void)read_process_identity(owner, &mine);
     atomic_store_explicit(&owner->seal, identity_checksum(&mine), memory_order_relaxed);
 }
 
 /* ---- families ---- */
 
-static uint64_t family_byte(uint64_t family) {
+static uint64_t family_lock_offset(uint64_t family) {
     return LOCK_FAMILIES + (family >> 3);
 }
 
 int liveness_join_family(const struct segment *segment, int fd, struct lock_held *held) {
-    return lock_share(fd, family_byte(segment->family)) == 0 ? lock_hold(fd, held) : -1;
+    return lock_share(fd, family_lock_offset(segment->family)) == 0 ? lock_hold(fd, held) : -1;
 }
 
 /* Is a process alive that may not be visible from here? It has no lock of its own any more. */
@@ -108,12 +108,12 @@ static bool is_alive_in_other_namespace(const struct segment *segment, int fd,
     }
     /* Our own family has the same descriptor, which does not show its own locks. */
     return description->family == segment->family || fd < 0 ||
-           lock_probe(fd, family_byte(description->family), 1) != 0;
+           lock_probe(fd, family_lock_offset(description->family), 1) != 0;
 }
 
 bool liveness_check_pid(const struct segment *segment, int fd, const struct owner *owner) {
     struct description description;
-    const bool sealed = read_description(owner, &description);
+    const bool sealed = read_process_identity(owner, &description);
     const pid_t pid = (pid_t)(uint32_t)description.process;
     char state = '?';
     long threads = 0;
@@ -127,7 +127,7 @@ bool liveness_check_pid(const struct segment *segment, int fd, const struct owne
     if (kill(pid, 0) != 0 && errno == ESRCH) {
         return false;
     }
-    if (!sees_pids() || !read_stat(pid, &state, &threads, &start)) {
+    if (!proc_shows_own_pid_namespace() || !read_stat(pid, &state, &threads, &start)) {
         return true;
     }
     /* A zombie closes its files when its last thread ends. */
@@ -159,7 +159,7 @@ bool liveness_seems_dead(const struct segment *segment, uint32_t leader) {
 
 #define GUEST (UINT64_MAX << 32)
 
-static uint64_t claim_of(const struct segment *segment, uint32_t me) {
+static uint64_t lock_word_for_owner(const struct segment *segment, uint32_t me) {
     return me == OWNER_NOBODY ? GUEST
                               : (uint64_t)owner_generation(atomic_load_explicit(
                                     &segment->owners[me].state, memory_order_relaxed))
@@ -187,7 +187,7 @@ bool liveness_try_lock(const struct segment *segment, int fd, _Atomic uint64_t *
     if (now != 0 && lock_holder_is_alive(segment, fd, now)) {
         return false;
     }
-    return atomic_compare_exchange_strong_explicit(claim, &now, claim_of(segment, me),
+    return atomic_compare_exchange_strong_explicit(claim, &now, lock_word_for_owner(segment, me),
                                                    memory_order_acq_rel, memory_order_relaxed);
 }
 

@@ -75,7 +75,7 @@ static void entry_publish(struct counter *counter, uint32_t *generation) {
 
 /* End the claims of `owner`: the entries stay in the table, or become free again. The parts come
  * before the counter itself, because recovery returns if that is no longer CLAIMED. */
-static void end_claims(const struct segment *segment, uint32_t owner, bool stay) {
+static void release_claimed_entries(const struct segment *segment, uint32_t owner, bool stay) {
     struct owner *record = &segment->owners[owner];
     for (uint32_t i = NAME_PARTS_MAX + 1; i-- > 0;) {
         uint32_t claim = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
@@ -116,8 +116,8 @@ static _Atomic uint64_t *bucket_of(const struct segment *segment, uint64_t hash)
 }
 
 /* Return where a word of a counter's name is; NULL: damaged. */
-static _Atomic uint32_t *word_at(const struct segment *segment, struct counter *counter,
-                                 uint32_t number) {
+static _Atomic uint32_t *name_word_at(const struct segment *segment, struct counter *counter,
+                                      uint32_t number) {
     if (number < NAME_INLINE) {
         return &counter->name[number];
     }
@@ -136,7 +136,7 @@ static _Atomic uint32_t *word_at(const struct segment *segment, struct counter *
 static bool name_equal(const struct segment *segment, struct counter *counter,
                        const struct words *name) {
     for (uint32_t i = 0; i < name->count; i++) {
-        const _Atomic uint32_t *word = word_at(segment, counter, i);
+        const _Atomic uint32_t *word = name_word_at(segment, counter, i);
         if (word == NULL || atomic_load_explicit(word, memory_order_relaxed) != name->word[i]) {
             return false;
         }
@@ -212,8 +212,8 @@ static int search_chain(const struct segment *segment, const struct words *name,
                                                                        : SLOTSHARE_ESTALE;
 }
 
-static int find_words(const struct segment *segment, const struct words *name, uint64_t *head,
-                      uint32_t *index, uint32_t *generation) {
+static int find_by_packed_name(const struct segment *segment, const struct words *name,
+                               uint64_t *head, uint32_t *index, uint32_t *generation) {
     int result;
     do {
         result = search_chain(segment, name, head, index, generation);
@@ -226,7 +226,7 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
     struct words words;
     uint64_t head;
     pack_name(segment, name, length, &words);
-    return find_words(segment, &words, &head, index, generation);
+    return find_by_packed_name(segment, &words, &head, index, generation);
 }
 
 /* ---- inserting ------------------------------------------------------------------------------- */
@@ -279,7 +279,7 @@ static int build_entry(const struct segment *segment, uint32_t me, const struct 
     struct counter *counter = &segment->counters[index];
     const uint32_t start = rate ? rate_open(segment, index) : 0;
     if (start == COUNT_RETIRED) {
-        end_claims(segment, me, false);
+        release_claimed_entries(segment, me, false);
         return SLOTSHARE_ECOUNTERS;
     }
     set_rate_flag(segment, index, rate);
@@ -291,7 +291,7 @@ static int build_entry(const struct segment *segment, uint32_t me, const struct 
     for (uint32_t done = NAME_INLINE; done < name->count; done += NAME_PART) {
         uint32_t part = entry_claim(segment, me, number++);
         if (part == UINT32_MAX) {
-            end_claims(segment, me, false);
+            release_claimed_entries(segment, me, false);
             return SLOTSHARE_ECOUNTERS;
         }
         atomic_store_explicit(&segment->counters[part].cap,
@@ -301,7 +301,8 @@ static int build_entry(const struct segment *segment, uint32_t me, const struct 
     }
     atomic_store_explicit(link, NONE, memory_order_relaxed);
     for (uint32_t i = 0; i < name->count; i++) {
-        atomic_store_explicit(word_at(segment, counter, i), name->word[i], memory_order_relaxed);
+        atomic_store_explicit(name_word_at(segment, counter, i), name->word[i],
+                              memory_order_relaxed);
     }
     *out = index;
     return SLOTSHARE_OK;
@@ -315,10 +316,10 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
     uint32_t mine = UINT32_MAX; /* not built yet */
     uint32_t odd = 0;
     do {
-        int result = find_words(segment, &words, &head, index, generation);
+        int result = find_by_packed_name(segment, &words, &head, index, generation);
         if (result !=
             SLOTSHARE_FULL) { /* perhaps another process has inserted the name meanwhile */
-            end_claims(segment, me, false);
+            release_claimed_entries(segment, me, false);
             return result;
         }
         if (mine == UINT32_MAX) {
@@ -339,7 +340,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
     *index = mine;
     *generation = odd;
     entry_publish(&segment->counters[mine], generation);
-    end_claims(segment, me, true);
+    release_claimed_entries(segment, me, true);
     return SLOTSHARE_OK;
 }
 
@@ -376,7 +377,7 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     }
     uint32_t words[NAME_INLINE + NAME_PART * NAME_PARTS_MAX];
     for (uint32_t i = 0; i < (length + 3) / 4; i++) {
-        const _Atomic uint32_t *word = word_at(segment, counter, i);
+        const _Atomic uint32_t *word = name_word_at(segment, counter, i);
         if (word == NULL) {
             return -1;
         }
@@ -520,5 +521,5 @@ void counter_recover(const struct segment *segment, uint32_t victim) {
     if (linked && generation % 2 != 0) {
         entry_publish(counter, &generation);
     }
-    end_claims(segment, victim, linked);
+    release_claimed_entries(segment, victim, linked);
 }

@@ -53,7 +53,8 @@ bool throttle_store(const struct segment *segment, uint32_t index,
 
 /** Raise the back-off throttle of a rate limit to the size of a message that could otherwise never
  * be sent. Then call caps_apply_throttle(). */
-void throttle_fit_message(const struct segment *segment, uint32_t index, uint32_t recipients);
+void throttle_raise_to_fit_message(const struct segment *segment, uint32_t index,
+                                   uint32_t recipients);
 
 /** Return how much of a throttled counter this node may use, whatever its share is: see
  * shm/control/ceiling.h. UINT32_MAX: all of it. */

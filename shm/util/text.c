@@ -224,13 +224,13 @@ struct short_text text_span(int64_t seconds) {
 }
 
 /* Return the number of a day in the local time zone. */
-static int64_t day_of(time_t seconds) {
+static int64_t local_day_number(time_t seconds) {
     struct tm local;
     return localtime_r(&seconds, &local) != NULL ? (seconds + local.tm_gmtoff) / 86400 : 0;
 }
 
 struct short_text text_when(int64_t seconds) {
-    const int64_t days = day_of(seconds) - day_of(time(NULL));
+    const int64_t days = local_day_number(seconds) - local_day_number(time(NULL));
     return text_local(seconds, days == 0    ? "%H:%M"
                                : days == 1  ? "tomorrow %H:%M"
                                : days == -1 ? "yesterday %H:%M"
@@ -240,7 +240,7 @@ struct short_text text_when(int64_t seconds) {
 struct short_text text_ahead(int64_t ms) {
     const int64_t seconds = (ms + 999) / 1000;
     const int64_t then = time(NULL) + seconds + 59; /* the minute is not too early */
-    const int64_t days = day_of(then) - day_of(time(NULL));
+    const int64_t days = local_day_number(then) - local_day_number(time(NULL));
     struct short_text out;
     if (seconds >= 600) {
         return text_local(then, days == 0   ? "at about %H:%M"

@@ -55,8 +55,8 @@ struct seated {
 };
 
 /* Find the next waiter. @return whether there are waiters of other bindings, too */
-static bool find_next(const struct segment *segment, uint32_t index, enum priority_turn turn,
-                      uint32_t last, struct seated *next) {
+static bool find_next_waiter(const struct segment *segment, uint32_t index, enum priority_turn turn,
+                             uint32_t last, struct seated *next) {
     bool mixed = turn != PRIORITY_ANYBODY;
     next->owner = NULL;
     for (uint32_t i = 1; i < owner_count(segment); i++) {
@@ -86,8 +86,8 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
         return 0;
     }
     const bool listed = turn == PRIORITY_LISTED;
-    const bool mixed = find_next(segment, (uint32_t)(counter - segment->counters), turn,
-                                 listed ? priority_last_binding(counter) : last, &next);
+    const bool mixed = find_next_waiter(segment, (uint32_t)(counter - segment->counters), turn,
+                                        listed ? priority_last_binding(counter) : last, &next);
     /* Without its wait entry, a waiter that is stopped or dead is not chosen again. */
     if (next.owner == NULL ||
         !atomic_compare_exchange_strong_explicit(&next.owner->wait_entry, &next.wait_entry, 0,

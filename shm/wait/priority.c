@@ -18,15 +18,15 @@ enum {
 };
 _Static_assert(4 * IN_A_ROW == 1 << TIME_SHIFT, "the fields have no gaps");
 
-static uint32_t with_current_time(uint32_t word) {
+static uint32_t stamp_with_current_time(uint32_t word) {
     return (uint32_t)(clock_coarse() / TIME_MS) << TIME_SHIFT | word % (1u << TIME_SHIFT);
 }
 
 static uint32_t age_ms(uint32_t word) {
-    return ((with_current_time(word) - word) >> TIME_SHIFT) * TIME_MS;
+    return ((stamp_with_current_time(word) - word) >> TIME_SHIFT) * TIME_MS;
 }
 
-static bool is_for_others(uint32_t word) {
+static bool is_turn_of_ordinary_callers(uint32_t word) {
     return (word & ROW_FULL) == ROW_FULL;
 }
 
@@ -41,7 +41,7 @@ bool priority_lists_binding(const struct segment *segment, uint32_t index, const
 enum priority_turn priority_turn(const struct counter *counter) {
     const uint32_t word = priority_word(counter);
     return !(word & WAITS) || age_ms(word) >= PRIORITY_MS ? PRIORITY_ANYBODY
-           : is_for_others(word)                          ? PRIORITY_OTHERS
+           : is_turn_of_ordinary_callers(word)            ? PRIORITY_OTHERS
                                                           : PRIORITY_LISTED;
 }
 
@@ -51,25 +51,29 @@ bool priority_is_wanted(const struct counter *counter) {
 }
 
 /* The callers that have the turn renew it. If they do not, they are gone. */
-static uint32_t after_refusal(uint32_t word, bool listed) {
+static uint32_t word_after_refusal(uint32_t word, bool listed) {
     const bool over = age_ms(word) >= PRIORITY_MS;
     if (listed) {
-        word &= is_for_others(word) && over ? ~(uint32_t)(ROW_FULL | OTHERS) : UINT32_MAX;
-        return is_for_others(word) ? word | WAITS : with_current_time(word | WAITS);
+        word &=
+            is_turn_of_ordinary_callers(word) && over ? ~(uint32_t)(ROW_FULL | OTHERS) : UINT32_MAX;
+        return is_turn_of_ordinary_callers(word) ? word | WAITS
+                                                 : stamp_with_current_time(word | WAITS);
     }
     word &= age_ms(word) >= WANTED_MS ? ~(uint32_t)WAITS : UINT32_MAX;
-    return word == 0 ? 0 : is_for_others(word) ? with_current_time(word) : word | OTHERS;
+    return word == 0                           ? 0
+           : is_turn_of_ordinary_callers(word) ? stamp_with_current_time(word)
+                                               : word | OTHERS;
 }
 
-static uint32_t after_service(uint32_t word, bool listed, bool more) {
+static uint32_t word_after_acquire(uint32_t word, bool listed, bool more) {
     if (listed) {
         word = (word & ~(uint32_t)WAITS) | (more ? WAITS : 0);
-        word += word & OTHERS && !is_for_others(word) ? IN_A_ROW : 0;
-        return word & (WAITS | OTHERS) ? with_current_time(word) : 0;
+        word += word & OTHERS && !is_turn_of_ordinary_callers(word) ? IN_A_ROW : 0;
+        return word & (WAITS | OTHERS) ? stamp_with_current_time(word) : 0;
     }
     const uint32_t rest = word & ~(uint32_t)(ROW_FULL | OTHERS);
     return !(word & WAITS) || age_ms(word) >= WANTED_MS ? 0
-           : is_for_others(word)                        ? with_current_time(rest)
+           : is_turn_of_ordinary_callers(word)          ? stamp_with_current_time(rest)
                                                         : rest;
 }
 
@@ -83,7 +87,7 @@ static bool swap_priority_word(struct counter *counter, uint32_t *word, uint32_t
 void priority_note_refused(struct counter *counter, bool listed) {
     for (uint32_t word = priority_word(counter);
          (listed || word != 0) &&
-         !swap_priority_word(counter, &word, after_refusal(word, listed));) {
+         !swap_priority_word(counter, &word, word_after_refusal(word, listed));) {
     }
 }
 
@@ -91,13 +95,14 @@ void priority_note_refused(struct counter *counter, bool listed) {
 void priority_withdraw(struct counter *counter, bool listed, bool more) {
     const uint32_t gone = !listed ? ROW_FULL | OTHERS : more ? 0 : WAITS;
     for (uint32_t word = priority_word(counter);
-         (listed || is_for_others(word)) && !swap_priority_word(counter, &word, word & ~gone);) {
+         (listed || is_turn_of_ordinary_callers(word)) &&
+         !swap_priority_word(counter, &word, word & ~gone);) {
     }
 }
 
 void priority_note_served(struct counter *counter, bool listed, bool more) {
     for (uint32_t word = priority_word(counter);
-         !swap_priority_word(counter, &word, after_service(word, listed, more));) {
+         !swap_priority_word(counter, &word, word_after_acquire(word, listed, more));) {
     }
 }
 

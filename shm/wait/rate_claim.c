@@ -9,7 +9,7 @@ enum {
 };
 _Static_assert(CONF_RATE_MAX < 1 << TIME_SHIFT, "a count fits");
 
-static uint32_t make_word(uint32_t count) {
+static uint32_t make_claim_word(uint32_t count) {
     return (uint32_t)(clock_coarse() / TIME_MS) << TIME_SHIFT | count;
 }
 
@@ -21,7 +21,7 @@ static bool swap_claim_word(struct counter *counter, uint32_t word, uint32_t nex
 static uint32_t claimed_count(uint32_t word) {
     const uint32_t count = word % (1u << TIME_SHIFT);
     return word != 0 && count <= CONF_RATE_MAX &&
-                   ((make_word(count) - word) >> TIME_SHIFT) * TIME_MS < RATE_CLAIM_MS
+                   ((make_claim_word(count) - word) >> TIME_SHIFT) * TIME_MS < RATE_CLAIM_MS
                ? count
                : 0;
 }
@@ -98,7 +98,7 @@ static bool track_message(struct rate_claim *own, struct counter *counter, uint3
 
 /* Make or renew a claim. @return its word; 0: another caller has one */
 static uint32_t renew(struct counter *counter, uint32_t before, uint32_t count) {
-    const uint32_t word = make_word(count);
+    const uint32_t word = make_claim_word(count);
     return swap_claim_word(counter, before, word) || swap_claim_word(counter, 0, word) ? word : 0;
 }
 
@@ -106,7 +106,7 @@ static void store_claim(struct rate_claim *own) {
     own->word = renew(own->counter, own->word, own->count);
 }
 
-void rate_claim_also(struct rate_claim *own, struct counter *counter) {
+void rate_claim_extra_counter(struct rate_claim *own, struct counter *counter) {
     uint32_t at = find_also(own, counter);
     for (uint32_t i = 0; at == RATE_CLAIMS_ALSO && i < RATE_CLAIMS_ALSO; i++) {
         at = own->also[i].word == 0 ? i : at;
@@ -117,7 +117,7 @@ void rate_claim_also(struct rate_claim *own, struct counter *counter) {
     }
 }
 
-void rate_claim_now(struct rate_claim *own, struct counter *counter, uint32_t count) {
+void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uint32_t count) {
     const uint64_t now = clock_boot();
     (void)track_message(own, counter, count, now);
     own->expires = now + RATE_CLAIM_MS;

@@ -55,13 +55,13 @@ void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_
 
 /** If the message has a claim, make or renew one on another of its rate limits. Otherwise small
  * messages would fill each of them while it waits for the other. */
-void rate_claim_also(struct rate_claim *own, struct counter *counter);
+void rate_claim_extra_counter(struct rate_claim *own, struct counter *counter);
 
 /** Return whether the message waits for this rate limit, or has a further claim on it. */
 bool rate_claim_includes(const struct rate_claim *own, const struct counter *counter);
 
 /** Claim room at once or renew the claim, unless another caller has one. */
-void rate_claim_now(struct rate_claim *own, struct counter *counter, uint32_t count);
+void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uint32_t count);
 
 /** Give up the claim, but remember since when the message waits. */
 void rate_claim_withdraw(struct rate_claim *own);

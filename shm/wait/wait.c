@@ -48,8 +48,8 @@ static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
 }
 
 /* Was the thread served here, but not in this round? */
-static bool served_before(const struct counter *counter, uint32_t value,
-                          const struct wait_pass *last) {
+static bool was_served_in_earlier_round(const struct counter *counter, uint32_t value,
+                                        const struct wait_pass *last) {
     return last->counter == counter && last->round != round_of(value);
 }
 
@@ -109,7 +109,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     const struct timespec end = to_timespec(now + timeout_ms * QUARTERS);
     if (turn->bit == 0) {
         *turn = (struct wait_turn){
-            .bit = futex_bit_for_round(*value, !served_before(counter, *value, last)),
+            .bit = futex_bit_for_round(*value, !was_served_in_earlier_round(counter, *value, last)),
             .first = *value,
             .since = now};
     }
@@ -129,7 +129,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
 }
 
 /* Is the next released slot for a queue? */
-static bool queue_is_next(uint32_t value) {
+static bool next_slot_is_for_queue(uint32_t value) {
     return (value & QUEUE_BITS) == QUEUE_BITS;
 }
 
@@ -145,7 +145,7 @@ static uint32_t clear_bits(struct counter *counter, uint32_t which, uint32_t sta
             break;
         }
         /* Rounds count turns of sleepers. If only queues wait, each release starts a round. */
-        next = (value & ~(queue_is_next(value) ? which & ~stay : which)) + STEP +
+        next = (value & ~(next_slot_is_for_queue(value) ? which & ~stay : which)) + STEP +
                (value & WAIT_SLEEPERS ? 0 : ROUND);
     } while (!atomic_compare_exchange_weak_explicit(&counter->wait, &value, next,
                                                     memory_order_seq_cst, memory_order_seq_cst));
@@ -166,8 +166,8 @@ static bool wake_next(struct counter *counter, uint32_t value) {
 }
 
 /* Wake a waiter of the binding that has its turn. @return false: there is none, or it is awake */
-static bool wake_chosen(const struct segment *segment, struct counter *counter,
-                        enum priority_turn turn) {
+static bool wake_next_binding(const struct segment *segment, struct counter *counter,
+                              enum priority_turn turn) {
     bool wrapped = false;
     const uint32_t bit = fairness_choose_waiter(segment, counter, turn, &wrapped);
     if (bit == 0) {
@@ -189,7 +189,7 @@ static void wake_waiter(const struct segment *segment, struct counter *counter, 
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
         wait_claim(counter);
-        if (wake_chosen(segment, counter, turn) ||
+        if (wake_next_binding(segment, counter, turn) ||
             (turn == PRIORITY_ANYBODY && wake_next(counter, value))) {
             return;
         }
@@ -205,10 +205,10 @@ static void wake_waiter(const struct segment *segment, struct counter *counter, 
 }
 
 /* Wake queues and the bridge, if these bits say so. */
-static void wake_others(const struct segment *segment, const struct counter *counter,
-                        uint32_t bits) {
+static void wake_queues_and_bridge(const struct segment *segment, const struct counter *counter,
+                                   uint32_t bits) {
     if (bits & WAIT_QUEUES) {
-        queues_ring(segment->header);
+        queues_wake(segment->header);
     }
     if (bits & WAIT_BRIDGE) {
         counter_mark_wanted(segment, (uint32_t)(counter - segment->counters));
@@ -218,12 +218,12 @@ static void wake_others(const struct segment *segment, const struct counter *cou
 
 COLD void wait_wake_slow(const struct segment *segment, struct counter *counter) {
     uint32_t bits = clear_bits(counter, ALL_BITS, WAIT_SLEEPERS);
-    if (queue_is_next(bits)) {
+    if (next_slot_is_for_queue(bits)) {
         wait_claim(counter);
     } else {
         wake_waiter(segment, counter, bits);
     }
-    wake_others(segment, counter, bits);
+    wake_queues_and_bridge(segment, counter, bits);
 }
 
 void wait_wake_all(const struct segment *segment, struct counter *counter) {
@@ -233,12 +233,12 @@ void wait_wake_all(const struct segment *segment, struct counter *counter) {
     /* A waiter can sleep while the bit is clear: an earlier waiter was woken and will set the bit
      * again, or was killed. So wake sleepers without reading the bit. */
     uint32_t bits = clear_bits(counter, ALL_BITS, 0);
-    wake_others(segment, counter, bits);
+    wake_queues_and_bridge(segment, counter, bits);
     (void)futex(&counter->wait, FUTEX_WAKE, INT_MAX, NULL, 0);
 }
 
 void wait_wake_everybody(const struct segment *segment) {
-    queues_ring(segment->header);
+    queues_wake(segment->header);
     /* With the fence in wait_register(): an owner whose `waiting` is not visible yet sees the new
      * caps. */
     atomic_thread_fence(memory_order_seq_cst);
@@ -334,7 +334,7 @@ void wait_announce_retry(struct counter *counter, struct wait_pass *last) {
 
 /* ---- doorbells ------------------------------------------------------------------------------- */
 
-void queues_ring(struct header *header) {
+void queues_wake(struct header *header) {
     /* seq_cst: before the queue's next read of its counters */
     atomic_fetch_add_explicit(&header->queues, 1, memory_order_seq_cst);
     (void)futex(&header->queues, FUTEX_WAKE, INT_MAX, NULL, 0);

@@ -124,7 +124,7 @@ bool wait_pass(const struct counter *counter, struct wait_pass *last);
 void wait_announce_retry(struct counter *counter, struct wait_pass *last);
 
 /** Wake, or sleep on, the futex that the threads of all queues on this host share. */
-void queues_ring(struct header *header);
+void queues_wake(struct header *header);
 void queues_sleep(struct header *header, uint32_t value, uint64_t timeout_ms);
 
 /** Wake the bridge, or wait to be woken. doorbell_sleep() returns true if it was woken. */

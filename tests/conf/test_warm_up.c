@@ -58,10 +58,10 @@ TEST(rises_each_day) {
 /* A day matters only while a limit rises. */
 TEST(days_that_matter) {
     struct conf *conf = on_day("20 + 50% daily from 2027-01-04", FROM);
-    assert_false(conf_day_matters(conf, 0, FROM));
-    assert_true(conf_day_matters(conf, FROM, FROM + 1));
-    assert_true(conf_day_matters(conf, FROM + 4, FROM + 3));
-    assert_false(conf_day_matters(conf, FROM + 4, FROM + 5));
+    assert_false(conf_warm_up_differs_between(conf, 0, FROM));
+    assert_true(conf_warm_up_differs_between(conf, FROM, FROM + 1));
+    assert_true(conf_warm_up_differs_between(conf, FROM + 4, FROM + 3));
+    assert_false(conf_warm_up_differs_between(conf, FROM + 4, FROM + 5));
 }
 
 /* A rule set has enough data for another day. */

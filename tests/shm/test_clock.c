@@ -54,7 +54,7 @@ TEST(callers_are_not_late) {
     start();
     for (int slew = -8; slew <= 8; slew += 4) {
         const uint64_t until = clock_boot() + 60000;
-        const uint64_t theirs = clock_for_callers(until);
+        const uint64_t theirs = clock_to_boottime_deadline(until);
         struct timespec now = {0};
         int seconds = 0;
         while ((uint64_t)now.tv_sec * 1000 < theirs) {

@@ -48,7 +48,7 @@ static inline size_t name_length(const char *name) {
 }
 
 /* A long rate limit refuses for a moment whenever the bridge must store more of it on the disk. */
-static inline bool has_room_soon(slotshare *handle, const struct slotshare_limit *rate) {
+static inline bool rate_admits_soon(slotshare *handle, const struct slotshare_limit *rate) {
     enum { SOON_MS = 100 };
     struct slotshare_segment_stat stat;
     return rate->would_admit ||
@@ -78,7 +78,7 @@ static inline void message_rates_read(slotshare *handle,
                                       .of_recipients = unit == SLOTSHARE_UNIT_RECIPIENTS,
                                       .room = limit->share - limit->in_use};
             out->key = (out->key + counter_key(limit)) | 1;
-            out->can_wait = out->can_wait && limit->waiting == 0 && has_room_soon(handle, limit);
+            out->can_wait = out->can_wait && limit->waiting == 0 && rate_admits_soon(handle, limit);
         }
     }
 }
@@ -99,7 +99,7 @@ static inline const struct slotshare_limit *find_closed(const struct slotshare_e
  * its message against the operator's commands, so it is only a few for each slot.
  * @param least  the number for queue runners
  */
-static inline int64_t burst_waiters(const struct slotshare_limit *limit, int64_t least) {
+static inline int64_t max_burst_waiters(const struct slotshare_limit *limit, int64_t least) {
     enum { PER_SLOT = 5, MOST = 100 };
     const int64_t most = limit->limit < MOST / PER_SLOT ? PER_SLOT * (int64_t)limit->limit : MOST;
     return most > least ? most : least;
@@ -114,7 +114,7 @@ struct takes_search {
     uint64_t takes;
 };
 
-static inline int note_takes(const struct slotshare_counter_stat *counter, void *arg) {
+static inline int read_acquire_count(const struct slotshare_counter_stat *counter, void *arg) {
     struct takes_search *search = arg;
     const bool found = strcmp(counter->name, search->counter) == 0;
     search->takes = found ? counter->takes : 0;
@@ -122,15 +122,15 @@ static inline int note_takes(const struct slotshare_counter_stat *counter, void 
 }
 
 /** Return how many slots of a counter this host has acquired so far. */
-static inline uint64_t count_takes(slotshare *handle, const char *counter) {
+static inline uint64_t count_acquires(slotshare *handle, const char *counter) {
     struct takes_search search = {.counter = counter};
-    (void)slotshare_stat_counters(handle, note_takes, &search);
+    (void)slotshare_stat_counters(handle, read_acquire_count, &search);
     return search.takes;
 }
 
 /* Does a section apply to this host that does not apply to every host? */
-static inline bool is_host_named(slotshare *handle, struct slotshare_connection to,
-                                 const char *host) {
+static inline bool host_has_own_section(slotshare *handle, struct slotshare_connection to,
+                                        const char *host) {
     struct slotshare_explanation own, any;
     to.host = host;
     const bool known = slotshare_explain(handle, &to, &own) == SLOTSHARE_OK;
@@ -157,8 +157,8 @@ static inline bool is_host_named(slotshare *handle, struct slotshare_connection 
  */
 static inline void prefer_alias(slotshare *handle, struct slotshare_connection *connection,
                                 const char *alias) {
-    if (alias != NULL && alias[0] != '\0' && is_host_named(handle, *connection, alias) &&
-        !is_host_named(handle, *connection, connection->host)) {
+    if (alias != NULL && alias[0] != '\0' && host_has_own_section(handle, *connection, alias) &&
+        !host_has_own_section(handle, *connection, connection->host)) {
         connection->host = alias;
     }
 }

@@ -34,7 +34,7 @@ static uint32_t hash_key(const char *key) {
 /* Find the next older fact with this key.
  * @param age  0 at first; set to that of the fact, which is 1 for the newest of all
  * @return its row; -1: there is none */
-static int find_older(const struct dns_cache *facts, const char *key, unsigned *age) {
+static int find_next_older_entry(const struct dns_cache *facts, const char *key, unsigned *age) {
     const uint32_t hash = hash_key(key);
     while (++*age <= NAMES_FACTS && *age <= facts->count) {
         const int at = (int)((facts->count - *age) % NAMES_FACTS);
@@ -51,7 +51,7 @@ static size_t find_entry(const struct dns_cache *facts, const char *key, struct 
                          size_t room) {
     size_t count = 0;
     unsigned age = 0;
-    for (int at; (at = find_older(facts, key, &age)) >= 0;) {
+    for (int at; (at = find_next_older_entry(facts, key, &age)) >= 0;) {
         struct names names = facts->row[at].names;
         if (count > 0 && strcasecmp(names.domain, out->domain) == 0 &&
             names.preference < out->preference) {
@@ -79,7 +79,7 @@ static void add_entry(struct dns_cache *facts, const char *key, const struct nam
         return; /* the root of the DNS has no hosts */
     }
     copy_name(fact.key, key);
-    for (int at; (at = find_older(facts, fact.key, &age)) >= 0; is_newest = false) {
+    for (int at; (at = find_next_older_entry(facts, fact.key, &age)) >= 0; is_newest = false) {
         const struct names *old = &facts->row[at].names;
         if (strcasecmp(old->host, names->host) == 0 &&
             strcasecmp(old->domain, names->domain) == 0 && old->preference == names->preference) {
@@ -94,7 +94,7 @@ static void add_entry(struct dns_cache *facts, const char *key, const struct nam
 }
 
 /* Is this the header of an answer to one question? */
-static bool is_answer(const unsigned char *data, size_t size) {
+static bool is_dns_answer(const unsigned char *data, size_t size) {
     enum { KIND = 2, KIND_BITS = 0xf8, ANSWER = 0x80, QUESTIONS = 4 };
     return size > NS_HFIXEDSZ && size <= NS_MAXMSG && (data[KIND] & KIND_BITS) == ANSWER &&
            ns_get16(data + QUESTIONS) == 1;
@@ -102,11 +102,11 @@ static bool is_answer(const unsigned char *data, size_t size) {
 
 const unsigned char *dns_find_answer(const unsigned char *data, size_t *size) {
     /* Over TCP, an answer begins with its length. */
-    if (*size > NS_INT16SZ && !is_answer(data, *size) && ns_get16(data) == *size - NS_INT16SZ) {
+    if (*size > NS_INT16SZ && !is_dns_answer(data, *size) && ns_get16(data) == *size - NS_INT16SZ) {
         data += NS_INT16SZ;
         *size -= NS_INT16SZ;
     }
-    return is_answer(data, *size) ? data : NULL;
+    return is_dns_answer(data, *size) ? data : NULL;
 }
 
 /* Read a name in a record's data. @return false: there is none. */
@@ -119,7 +119,7 @@ static bool read_name(const ns_msg *message, const ns_rr *record, size_t before,
 
 /* Return the domain of the name "_service._tcp.domain". NULL: it is no such name, or that of a
  * service that Postfix asks for its tables. */
-static const char *domain_of_service(const char *name) {
+static const char *domain_of_srv_name(const char *name) {
     static const char tcp[] = "._tcp.";
     const char *end = strchrnul(name, '.');
     const bool is_table = strncasecmp(name, "_ldap", strlen("_ldap")) == 0 ||
@@ -135,7 +135,7 @@ static bool learn_record(struct dns_cache *facts, const ns_msg *message, const n
     const ns_type type = (ns_type)ns_rr_type(*record);
     const size_t size = ns_rr_rdlen(*record);
     const char *domain = type == ns_t_mx    ? asked->host
-                         : type == ns_t_srv ? domain_of_service(asked->host)
+                         : type == ns_t_srv ? domain_of_srv_name(asked->host)
                                             : NULL;
     if (domain != NULL &&
         read_name(message, record, type == ns_t_mx ? NS_INT16SZ : SRV_HOST, text)) {

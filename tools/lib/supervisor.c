@@ -11,7 +11,7 @@ static void set_result(struct supervisor *self, int result, const char *error, i
     char reason[sizeof self->reason] = "";
     if (result != SLOTSHARE_OK) {
         (void)snprintf(reason, sizeof reason, "%s", error);
-        complete_reason(reason, sizeof reason, result);
+        fill_default_reason(reason, sizeof reason, result);
     }
     const bool is_news = strcmp(reason, self->reason) != 0;
     memcpy(self->reason, reason, sizeof reason);

@@ -15,7 +15,7 @@
 #include "shm/system/sock_diag.h"
 
 /* Read "ADDRESS PORT". @return its length; 0: another format */
-static size_t read_end(const char *text, int family, void *address, in_port_t *port) {
+static size_t parse_endpoint(const char *text, int family, void *address, in_port_t *port) {
     char word[INET6_ADDRSTRLEN]; /* 46 */
     char digits[6];
     int length = 0;
@@ -32,9 +32,9 @@ bool connection_read(struct connection_ends *out, const char *text) {
     struct inet_diag_sockid *id = &out->id;
     *out = (struct connection_ends){.family = ip_family(text),
                                     .id.idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}};
-    const size_t local = read_end(text, out->family, id->idiag_src, &id->idiag_sport);
+    const size_t local = parse_endpoint(text, out->family, id->idiag_src, &id->idiag_sport);
     text += local + strspn(text + local, " ,");
-    const size_t remote = read_end(text, out->family, id->idiag_dst, &id->idiag_dport);
+    const size_t remote = parse_endpoint(text, out->family, id->idiag_dst, &id->idiag_dport);
     return local > 0 && remote > 0 && text[remote] == '\0';
 }
 
@@ -45,7 +45,7 @@ struct search {
 
 /* Note the state of a connection. If it does not exist, the kernel may return a listening socket
  * instead. */
-static bool note_state(const struct inet_diag_msg *found, void *arg) {
+static bool store_tcp_state(const struct inet_diag_msg *found, void *arg) {
     static const enum connection_state states[TCP_CLOSING + 1] = {
         [TCP_SYN_SENT] = CONNECTION_OPEN,     [TCP_ESTABLISHED] = CONNECTION_OPEN,
         [TCP_CLOSE_WAIT] = CONNECTION_OPEN,   [TCP_FIN_WAIT1] = CONNECTION_CLOSING,
@@ -64,7 +64,7 @@ enum connection_state connection_state(const struct connection_ends *ends) {
     struct search search = {ends, CONNECTION_GONE};
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    return sock_diag_query(&wanted, false, note_state, &search) || errno == ENOENT
+    return sock_diag_query(&wanted, false, store_tcp_state, &search) || errno == ENOENT
                ? search.state
                : CONNECTION_UNKNOWN;
 }
@@ -75,7 +75,7 @@ bool connection_is_ours(const char *remote) {
     struct in6_addr address;
     in_port_t port;
     bool found = false;
-    const bool valid = read_end(remote, family, &address, &port) > 0;
+    const bool valid = parse_endpoint(remote, family, &address, &port) > 0;
     /* One call finds the open descriptors, because a slot may be unused meanwhile. If it fails, all
      * count as open. */
     struct pollfd all[DESCRIPTORS];

@@ -54,7 +54,7 @@ static const struct option_row option_rows[] = {
 };
 #undef AT
 
-static void more_help(void) {
+static void print_extended_help(void) {
     screen_help(stdout);
     snapshot_json_help(stdout);
     fputs("\nMetrics:\n", stdout);
@@ -66,7 +66,7 @@ static void more_help(void) {
 }
 
 /* @return the tables to print. */
-static unsigned views_of(const struct settings *settings) {
+static unsigned selected_views(const struct settings *settings) {
     return settings->json ? (1U << VIEWS) - 1
            : settings->events
                ? 1U << VIEW_EVENTS
@@ -78,8 +78,8 @@ static unsigned views_of(const struct settings *settings) {
 
 static int show(struct snapshot *snapshot, const struct settings *settings) {
     char problem[1024] = "";
-    const enum bridge_result result = cluster_ask(settings, views_of(settings), settings->counter,
-                                                  snapshot, problem, sizeof problem);
+    const enum bridge_result result = cluster_ask(
+        settings, selected_views(settings), settings->counter, snapshot, problem, sizeof problem);
 
     /* The segment is shown anyway, unless only data of the bridge was requested. */
     if (result != BRIDGE_ANSWERED && (settings->from != NULL || settings->events)) {
@@ -94,7 +94,7 @@ static int show(struct snapshot *snapshot, const struct settings *settings) {
         return NOTHING;
     }
     if (settings->json ? !snapshot_print_json(stdout, snapshot)
-                       : !tables_show(stdout, snapshot, views_of(settings), problem)) {
+                       : !tables_show(stdout, snapshot, selected_views(settings), problem)) {
         fprintf(stderr, "shmstat: out of memory, or standard output cannot be written\n");
         return EX_OSERR;
     }
@@ -102,7 +102,7 @@ static int show(struct snapshot *snapshot, const struct settings *settings) {
 }
 
 /* Print readings until the end. If the segment disappears, print that once, and retry. */
-static int print_run(struct segment_reader *source, const struct settings *settings) {
+static int print_repeatedly(struct segment_reader *source, const struct settings *settings) {
     struct snapshot_choice choice = {.idle = settings->idle || settings->from != NULL,
                                      .counter = settings->counter};
     struct snapshot snapshot = {0};
@@ -170,7 +170,7 @@ static int run(const struct settings *settings) {
                isatty(STDOUT_FILENO)) {
         status = screen_run(&source, settings);
     } else {
-        status = print_run(&source, settings);
+        status = print_repeatedly(&source, settings);
     }
     segment_reader_close(&source);
     return status;
@@ -211,7 +211,7 @@ static const struct command command_show = {
         "'shmstat check' tells a monitoring system how full the limits are. 'shmstat verify'\n"
         "compares counts with records. Each has its own --help.",
     .options = option_rows,
-    .more_help = more_help,
+    .more_help = print_extended_help,
     .exits = "  0      shown\n"
              "  1      there is no such counter (--counter), or no such node (--from)\n"
              "  64     wrong usage\n"

@@ -53,7 +53,7 @@ static json_t *find_differences(const struct snapshot *snapshot) {
 }
 
 /* Remove differences that are not the same now. */
-static void keep_persistent(json_t *suspects, const json_t *now) {
+static void keep_persistent_differences(json_t *suspects, const json_t *now) {
     const char *line;
     void *next;
     json_t *changes;
@@ -93,7 +93,7 @@ static int run(struct segment_reader *source) {
         if (i == 0) {
             suspects = json_incref(now);
         }
-        keep_persistent(suspects, now);
+        keep_persistent_differences(suspects, now);
         json_decref(now);
         if (json_object_size(suspects) == 0 && !snapshot.damaged) {
             break;

@@ -268,7 +268,7 @@ static bool run_probe(void) {
     return first == '4';
 }
 
-static bool check_path(void) {
+static bool check_packet_path(void) {
     if (!conntrack_list(adopt_unknown_connection)) {
         service_log("cannot read the conntrack table: %s; the gate needs the kernel module "
                     "nf_conntrack_netlink",
@@ -292,7 +292,7 @@ static bool check_path(void) {
     return true;
 }
 
-static bool is_leaving(void) {
+static bool any_flow_is_half_closing(void) {
     const struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->state.stage == FLOW_LEAVING && !flow->has_receiver_fin) {
@@ -306,7 +306,8 @@ static void stop_direct_mode(bool is_off) {
     enum { LEAVING_MS = 10000 };
     struct flow *flow;
     /* Without a gate, the program would ignore a late reply on a leaving connection. */
-    for (const int64_t end = clock_ms() + LEAVING_MS; is_off && is_leaving() && clock_ms() < end;) {
+    for (const int64_t end = clock_ms() + LEAVING_MS;
+         is_off && any_flow_is_half_closing() && clock_ms() < end;) {
         gate_handle_events(SWEEP_MS);
     }
     read_log(NULL, 0);
@@ -326,7 +327,7 @@ static void stop_direct_mode(bool is_off) {
 
 const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over,
-                                 .check_path = check_path,
+                                 .check_path = check_packet_path,
                                  .fetch = fetch_queue_results,
                                  .sweep = sweep_flows,
                                  .stop = stop_direct_mode};

@@ -111,7 +111,7 @@ void ending_continue(struct flow *flow, int64_t now) {
     }
 }
 
-static void accept_with_numbers(struct queued *queued, uint32_t seq, uint32_t ack) {
+static void accept_with_new_seq_ack(struct queued *queued, uint32_t seq, uint32_t ack) {
     const bool is_editable = packet_is_editable(&queued->packet);
     if (is_editable) {
         packet_set_numbers(&queued->packet, seq, ack);
@@ -119,7 +119,7 @@ static void accept_with_numbers(struct queued *queued, uint32_t seq, uint32_t ac
     packet_accept(&queued->ticket, is_editable ? &queued->packet : NULL);
 }
 
-static bool inspect_leaving_reply(struct flow *flow, struct queued *queued) {
+static bool inspect_reply_after_half_close(struct flow *flow, struct queued *queued) {
     enum { LAST_ACK_MS = 60000 };
     struct flow_state *state = &flow->state;
     const struct packet packet = queued->packet;
@@ -137,7 +137,7 @@ static bool inspect_leaving_reply(struct flow *flow, struct queued *queued) {
     state->received = seq_after(next, state->received) ? next : state->received;
     flow->is_dirty = true;
     state->is_fin_acked = true;
-    accept_with_numbers(queued, packet.seq, state->acked);
+    accept_with_new_seq_ack(queued, packet.seq, state->acked);
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         flow->has_receiver_fin = true;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
@@ -146,7 +146,7 @@ static bool inspect_leaving_reply(struct flow *flow, struct queued *queued) {
     return true;
 }
 
-static bool inspect_leaving_request(struct flow *flow, struct queued *queued) {
+static bool inspect_request_after_half_close(struct flow *flow, struct queued *queued) {
     const struct flow_state *state = &flow->state;
     const struct packet packet = queued->packet;
     if (packet.is_forged) {
@@ -167,8 +167,8 @@ static bool inspect_leaving_request(struct flow *flow, struct queued *queued) {
                              (struct tcp_fields){FLAG_ACK, state->acked + 1, packet.ack, NULL});
         }
     } else {
-        accept_with_numbers(queued, state->is_fin_acked ? state->acked + 1 : packet.seq,
-                            packet.ack);
+        accept_with_new_seq_ack(queued, state->is_fin_acked ? state->acked + 1 : packet.seq,
+                                packet.ack);
     }
     if (is_last) {
         conntrack_label(&state->tuple, IS_CHOSEN | IS_ADMITTED);
@@ -222,5 +222,6 @@ bool ending_judge_packet(struct flow *flow, struct queued *queued, bool is_reply
         inspect_reset_flow(flow, queued, is_reply);
         return true;
     }
-    return is_reply ? inspect_leaving_reply(flow, queued) : inspect_leaving_request(flow, queued);
+    return is_reply ? inspect_reply_after_half_close(flow, queued)
+                    : inspect_request_after_half_close(flow, queued);
 }

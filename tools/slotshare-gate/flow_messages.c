@@ -90,7 +90,7 @@ static int count_message(struct flow *flow, enum smtp_step step) {
 }
 
 /* A 421 must not take the place of a reply that the receiver owes, which may accept a message. */
-static bool can_refuse(const struct flow *flow) {
+static bool can_inject_421(const struct flow *flow) {
     const struct inspection *inspection = flow->inspection;
     return inspection->smtp.awaited == 0 || inspection->smtp.messages == 0 ||
            clock_ms() - inspection->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
@@ -125,11 +125,11 @@ static void pass_commands(struct flow *flow) {
         return;
     }
     inspection->paused_at = inspection->paused_at != 0 ? inspection->paused_at : clock_ms();
-    if (result == SLOTSHARE_ERECIPIENTS && can_refuse(flow)) {
+    if (result == SLOTSHARE_ERECIPIENTS && can_inject_421(flow)) {
         char reason[256];
         explain_recipients(gate_segment.handle, reason, sizeof reason);
         flow_reset(flow, reason, true);
-    } else if (clock_ms() - inspection->paused_at >= settings.wait_ms && can_refuse(flow)) {
+    } else if (clock_ms() - inspection->paused_at >= settings.wait_ms && can_inject_421(flow)) {
         flow_reset(flow, "a limit for messages or recipients has no room, try again later", true);
     }
 }
@@ -154,7 +154,7 @@ static void follow_reply(struct inspection *inspection, const struct packet *pac
     }
 }
 
-static void stop_if_opaque(struct flow *flow) {
+static void stop_inspecting_if_encrypted(struct flow *flow) {
     if (flow->inspection->smtp.is_lost && flow->held.packet.bytes == NULL &&
         flow->state.stage <= FLOW_OPEN) {
         flow->state.is_opaque = true;
@@ -194,7 +194,7 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
             pass_commands(flow);
         }
     }
-    stop_if_opaque(flow);
+    stop_inspecting_if_encrypted(flow);
 }
 
 void messages_sweep(struct flow *flow) {
@@ -206,6 +206,6 @@ void messages_sweep(struct flow *flow) {
     }
     if (flow->inspection != NULL && flow->held.packet.bytes != NULL) {
         pass_commands(flow);
-        stop_if_opaque(flow);
+        stop_inspecting_if_encrypted(flow);
     }
 }

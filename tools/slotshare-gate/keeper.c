@@ -90,7 +90,7 @@ static bool hand_over(void) {
     return is_done;
 }
 
-static void outlive_connections(int listener) {
+static void wait_until_connections_end(int listener) {
     enum { LOOK_MS = 200 };
     conntrack_forget_socket();
     flows_start();
@@ -110,19 +110,19 @@ static void await_end_of_gate(void) {
     (void)!read(LINE_FD, &byte, 1);
 }
 
-static void keep_for_direct(void) {
+static void run_direct_mode_keeper(void) {
     await_end_of_gate();
-    outlive_connections(fcntl(LISTENER_FD, F_GETFD) >= 0 ? LISTENER_FD : -1);
+    wait_until_connections_end(fcntl(LISTENER_FD, F_GETFD) >= 0 ? LISTENER_FD : -1);
 }
 
 /* The kernel closes a relay's connections, and receivers need a moment to notice. */
-static void keep_for_relay(void) {
+static void run_relay_mode_keeper(void) {
     await_end_of_gate();
     (void)poll(NULL, 0, CLOSE_MS);
 }
 
-static void keep_abandoned(void) {
-    outlive_connections(-1);
+static void run_keeper_of_abandoned_slots(void) {
+    wait_until_connections_end(-1);
 }
 
 /* ---- the gate ---- */
@@ -187,7 +187,7 @@ static pid_t start_child(const int *fds, int count, void (*run)(void)) {
 
 void keeper_abandon(void) {
     if (inherited >= 0) {
-        (void)start_child((const int[]){inherited, inherited}, 2, keep_abandoned);
+        (void)start_child((const int[]){inherited, inherited}, 2, run_keeper_of_abandoned_slots);
         remove_from_fd_store();
     }
     release_predecessor();
@@ -203,7 +203,7 @@ void keeper_start(int kept, bool outlives) {
     if (pipe2(pipe, O_CLOEXEC) == 0) {
         const int fds[] = {pipe[0], kept, outlives ? open_socket(true) : -1};
         child = start_child(fds, fds[LISTENER_FD] >= 0 ? 3 : 2,
-                            outlives ? keep_for_direct : keep_for_relay);
+                            outlives ? run_direct_mode_keeper : run_relay_mode_keeper);
         line = pipe[1];
         (void)close(fds[LINE_FD]);
         (void)close(fds[LISTENER_FD]);

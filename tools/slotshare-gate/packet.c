@@ -135,7 +135,7 @@ bool packet_timestamp(const struct packet *packet, uint32_t *out) {
 
 /* ---- editing ---- */
 
-static uint64_t add_words(const uint8_t *bytes, size_t size) {
+static uint64_t sum_16_bit_words(const uint8_t *bytes, size_t size) {
     uint64_t sum = 0;
     for (size_t i = 0; i < size; i++) {
         sum += i % 2 == 0 ? (uint32_t)bytes[i] << 8 : bytes[i];
@@ -157,14 +157,14 @@ static void write_length_and_checksums(uint8_t *bytes, size_t size, size_t tcp_a
     if (is_v4(bytes)) {
         put16(bytes + V4_LENGTH, size);
         put16(bytes + V4_SUM, 0);
-        put_checksum(bytes + V4_SUM, add_words(bytes, tcp_at));
-        sum += add_words(bytes + V4_SOURCE, V4_SIZE - V4_SOURCE);
+        put_checksum(bytes + V4_SUM, sum_16_bit_words(bytes, tcp_at));
+        sum += sum_16_bit_words(bytes + V4_SOURCE, V4_SIZE - V4_SOURCE);
     } else {
         put16(bytes + V6_LENGTH, size - V6_SIZE);
-        sum += add_words(bytes + V6_SOURCE, V6_SIZE - V6_SOURCE);
+        sum += sum_16_bit_words(bytes + V6_SOURCE, V6_SIZE - V6_SOURCE);
     }
     put16(bytes + tcp_at + TCP_SUM, 0);
-    put_checksum(bytes + tcp_at + TCP_SUM, sum + add_words(bytes + tcp_at, size - tcp_at));
+    put_checksum(bytes + tcp_at + TCP_SUM, sum + sum_16_bit_words(bytes + tcp_at, size - tcp_at));
 }
 
 bool packet_is_editable(const struct packet *packet) {

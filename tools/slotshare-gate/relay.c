@@ -255,7 +255,7 @@ static void borrow_program_slot(struct relayed *relayed) {
 }
 
 /* Fill `why`, and note whether its limits count messages or recipients. */
-static void note_limits(struct relayed *relayed) {
+static void look_up_limits(struct relayed *relayed) {
     const struct slotshare_connection to = connection_names(relayed);
     const bool is_known = slotshare_explain(gate_segment.handle, &to, &why) == SLOTSHARE_OK;
     relayed->has_message_limit = is_known && limits_count(&why, conf_is_message);
@@ -266,7 +266,7 @@ static void note_limits(struct relayed *relayed) {
  * a message that waits for a rate limit has no connection. */
 static void acquire_or_enqueue(struct relayed *relayed) {
     const struct slotshare_connection to = connection_names(relayed);
-    note_limits(relayed);
+    look_up_limits(relayed);
     const bool is_alone = relayed->needs_recipients;
     if (is_alone && find_rate_beyond_timeout(&why, settings.wait_ms) != NULL) {
         refuse_connection(relayed, "4.3.2", no_slot);
@@ -341,7 +341,7 @@ static void report_reply(void *arg, const char *line) {
     }
 }
 
-static void note_if_opaque(struct relayed *relayed) {
+static void report_if_uncountable(struct relayed *relayed) {
     if (relayed->smtp.is_lost && relayed->has_message_limit && relayed->has_slot) {
         const struct slotshare_connection connection = connection_names(relayed);
         relayed->has_message_limit = false;
@@ -359,7 +359,7 @@ static void read_server(struct relayed *relayed) {
             return;
         }
         smtp_tracker_on_reply(&relayed->smtp, chunk, (size_t)used, report_reply, relayed);
-        note_if_opaque(relayed);
+        report_if_uncountable(relayed);
         consume(&relayed->server, used, size);
     }
     if (size < 0 && relayed->stage == RESUMING) {
@@ -613,7 +613,7 @@ static void relays_accept(int listener, size_t most) {
 
 /* When a relayed connection of the gate last waited for a counter, by the hash of its name. The
  * segment shows only the oldest request of a queue. */
-static int64_t *awaited_at(const struct slotshare_limit *limit) {
+static int64_t *last_wait_time_of_counter(const struct slotshare_limit *limit) {
     enum { COUNTERS = 8192 };
     static int64_t at[COUNTERS];
     return &at[XXH3_64bits(limit->counter, strlen(limit->counter)) % COUNTERS];
@@ -645,7 +645,7 @@ static void sweep_waiting(struct relayed *relayed, int64_t now) {
         left_ms = find_rate_beyond_timeout(&why, left_ms) != NULL ? 0 : left_ms;
         for (uint32_t i = 0; i < why.count; i++) {
             if (!why.counter[i].would_admit) {
-                *awaited_at(&why.counter[i]) = now;
+                *last_wait_time_of_counter(&why.counter[i]) = now;
                 left_ms = why.counter[i].limit == 0 ? 0 : left_ms;
             }
         }
@@ -660,13 +660,13 @@ static void sweep_waiting(struct relayed *relayed, int64_t now) {
 }
 
 /* A wait before the relayed connection was opened can be its own. */
-static bool is_awaited(const struct relayed *relayed, int64_t now) {
+static bool slot_is_wanted_by_waiter(const struct relayed *relayed, int64_t now) {
     const int64_t recent = now - LOOK_MS - LOOK_MS / 2;
     const int64_t after = relayed->since > recent ? relayed->since : recent;
     for (uint32_t i = 0; i < why.count; i++) {
         const struct slotshare_limit *limit = &why.counter[i];
         if (limit->seconds == 0 && !limit->would_admit &&
-            (limit->waiting > 0 || *awaited_at(limit) > after)) {
+            (limit->waiting > 0 || *last_wait_time_of_counter(limit) > after)) {
             return true;
         }
     }
@@ -706,12 +706,12 @@ static int64_t time_left(struct relayed *relayed, int64_t now, bool *is_excess) 
                : INT64_MAX;
 }
 
-static void sweep_open(struct relayed *relayed, int64_t now, bool must_end) {
+static void sweep_open_connection(struct relayed *relayed, int64_t now, bool must_end) {
     const bool idle = is_idle(relayed, now);
     const bool has_had_turn =
         now - relayed->since >= TURN_MS && !relayed->smtp.is_unique && !relayed->smtp.is_lost;
     if (relayed->has_slot && (idle || has_had_turn) && refresh_limits(relayed, now)) {
-        relayed->must_yield = is_awaited(relayed, now);
+        relayed->must_yield = slot_is_wanted_by_waiter(relayed, now);
         must_end = must_end || relayed->must_yield;
     }
     relayed->must_yield = relayed->must_yield || must_end;
@@ -746,7 +746,7 @@ static void sweep_connection(struct relayed *relayed, int64_t now, bool ends) {
                          sizeof(struct linger));
         end_connection(relayed);
     } else if (relayed->stage == OPEN) {
-        sweep_open(relayed, now, ends || is_excess);
+        sweep_open_connection(relayed, now, ends || is_excess);
     } else if (relayed->stage == GONE || now - relayed->since < stage_timeout_ms(relayed)) {
         return;
     } else if (relayed->stage == CONNECTING || relayed->stage == RESUMING) {
@@ -811,7 +811,7 @@ static void accept_relays(struct watcher *self, uint32_t events) {
 
 /* Containers reach the relay at the address of their network's interface, so it listens on all.
  * @return false, after a message */
-static bool listen_to(struct listener *listener, int family) {
+static bool open_relay_listener(struct listener *listener, int family) {
     const int yes = 1, segment_bytes = GATE_SEGMENT_BYTES;
     union address all = {
         .v6 = {.sin6_family = (sa_family_t)family, .sin6_port = htons((uint16_t)settings.listen)}};
@@ -844,7 +844,7 @@ static void raise_connection_limit(void) {
 static bool start_relay(void) {
     static struct listener v4, v6;
     raise_connection_limit();
-    return listen_to(&v4, AF_INET) && listen_to(&v6, AF_INET6);
+    return open_relay_listener(&v4, AF_INET) && open_relay_listener(&v6, AF_INET6);
 }
 
 static void sweep_all(void) {

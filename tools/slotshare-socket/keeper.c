@@ -75,7 +75,7 @@ static void close_service(struct service *service) {
 }
 
 static void await_connections(struct candidates *candidates, struct outgoing_table *all) {
-    while (survivors_left(candidates, all, service_clock())) {
+    while (open_connections_remain(candidates, all, service_clock())) {
         (void)poll(NULL, 0, POLL_MS);
     }
     free(candidates->row);
@@ -106,8 +106,8 @@ static void run_keeper(struct service *service, int keep, int line,
         stand_in(service);
     } else if (holdings->leases > 0) {
         (void)poll(NULL, 0, CONNECT_MS);
-        survivors_find(&candidates, &service->outgoing_table, service_clock(), holdings->users,
-                       holdings->since);
+        open_connections_snapshot(&candidates, &service->outgoing_table, service_clock(),
+                                  holdings->users, holdings->since);
         candidates.known = candidates.known && !holdings->other_netns;
         await_connections(&candidates, &service->outgoing_table);
     }
@@ -125,7 +125,8 @@ struct holdings *keeper_open(struct service *service) {
     }
     /* Nothing is known about its clients. So wait for the mail connections of all users. */
     struct candidates candidates;
-    survivors_find(&candidates, &service->outgoing_table, service_clock(), UINT64_MAX, INT64_MAX);
+    open_connections_snapshot(&candidates, &service->outgoing_table, service_clock(), UINT64_MAX,
+                              INT64_MAX);
     const pid_t child = fork();
     if (child == 0) {
         become_keeper();

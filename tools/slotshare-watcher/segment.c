@@ -41,7 +41,7 @@ void segment_check(void) {
     }
     if (segment.handle == NULL) {
         problem_set(PROBLEM_SEGMENT, "%s; until this is fixed, mail is %s", segment.reason,
-                    effect_on_mail(segment.result, settings->hold != 0));
+                    describe_effect_on_mail(segment.result, settings->hold != 0));
         return;
     }
     struct slotshare_step step[SLOTSHARE_STEPS];

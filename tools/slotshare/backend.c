@@ -17,13 +17,13 @@
 #include "tools/lib/safe_call.h"
 #include "tools/slotshare/commands.h"
 
-static bool is_given(const char *name) {
+static bool is_nonempty(const char *name) {
     return name != NULL && *name != '\0';
 }
 
 bool is_connection_given(const struct slotshare_connection *connection) {
-    return is_given(connection->binding) || is_given(connection->domain) ||
-           is_given(connection->host);
+    return is_nonempty(connection->binding) || is_nonempty(connection->domain) ||
+           is_nonempty(connection->host);
 }
 
 void print_text(const char *text) {
@@ -47,9 +47,9 @@ const char *user_name(void) {
     if (name == NULL && getuid() == 0) {
         name = getenv("SUDO_USER");
     }
-    const struct passwd *entry = is_given(name) ? NULL : getpwuid(getuid());
+    const struct passwd *entry = is_nonempty(name) ? NULL : getpwuid(getuid());
     (void)snprintf(number, sizeof number, "%u", (unsigned)getuid());
-    return is_given(name) ? name : entry != NULL ? entry->pw_name : number;
+    return is_nonempty(name) ? name : entry != NULL ? entry->pw_name : number;
 }
 
 int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
@@ -70,7 +70,7 @@ static bool read_stat(const char *name, const char *directory, struct slotshare_
 }
 
 /* Only a bridge knows after a boot what has begun before. [node] can show that one runs. */
-static void warn_of_window(const struct conf *conf) {
+static void warn_if_quota_needs_bridge(const struct conf *conf) {
     const struct conf_limit *longest = NULL;
     struct slotshare_segment_stat stat;
     char where[4096];
@@ -81,7 +81,7 @@ static void warn_of_window(const struct conf *conf) {
     }
     if (longest != NULL && !conf->clustered && conf->http[0] == '\0' && !conf->follow &&
         !(read_stat(conf->segment, conf->directory, &stat) && stat.bridge_alive)) {
-        conf_where(conf->file, conf->files, longest->line, where, sizeof where);
+        conf_format_position(conf->file, conf->files, longest->line, where, sizeof where);
         fprintf(stderr,
                 "warning: %s: after each boot, nothing is sent there for %u s, unless "
                 "slotshare-bridge runs on this host: see \"One host with limits for a day\" in the "
@@ -94,7 +94,7 @@ void print_conf_warnings(const struct conf *conf) {
     for (size_t i = 0; i < conf->warnings.count; i++) {
         fprintf(stderr, "warning: %s\n", conf->warnings.line[i]);
     }
-    warn_of_window(conf);
+    warn_if_quota_needs_bridge(conf);
 }
 
 void print_conf_errors(struct conf_errors *errors) {
@@ -282,7 +282,7 @@ struct edition {
 };
 
 /* @return true: the bridge loads the file later, because another one is promised. */
-static bool is_postponed(const json_t *status, const struct edition *edition) {
+static bool reload_is_postponed(const json_t *status, const struct edition *edition) {
     const json_t *pending = json_object_get(status, "pending");
     return edition->version == 0 && field_is_true(status, "file_later") &&
            !field_equals(pending, "digest", edition->digest);
@@ -304,7 +304,7 @@ void print_waits(const json_t *pending) {
 
 static int print_pending(const json_t *status, const struct edition *edition) {
     const json_t *pending = json_object_get(status, "pending");
-    if (is_postponed(status, edition)) {
+    if (reload_is_postponed(status, edition)) {
         puts("later: another change is promised already, and comes first; the file is read again "
              "after it. That one is");
     }
@@ -315,7 +315,7 @@ static int print_pending(const json_t *status, const struct edition *edition) {
 
 /* If another operator has replaced the change before its commit, print that. @return true: it was
  * replaced. */
-static bool print_lost(const json_t *changes, int64_t version) {
+static bool print_if_superseded(const json_t *changes, int64_t version) {
     size_t i;
     json_t *item;
     json_array_foreach(json_object_get(changes, "lost"), i, item) {
@@ -333,14 +333,14 @@ static bool print_lost(const json_t *changes, int64_t version) {
 /* Print the state of a change if it is decided. A commit may also contain changes of other
  * operators.
  * @return the exit status; -1: not committed yet */
-static int print_decided(const json_t *status, const struct edition *edition) {
+static int print_final_state(const json_t *status, const struct edition *edition) {
     const json_t *changes = json_object_get(status, "changes");
     const char *pending = field_text(json_object_get(status, "pending"), "digest");
     const bool is_file = edition->version == 0;
-    if (!is_file && print_lost(changes, edition->version)) {
+    if (!is_file && print_if_superseded(changes, edition->version)) {
         return EXIT_LOST;
     }
-    if (is_postponed(status, edition)) {
+    if (reload_is_postponed(status, edition)) {
         return -1;
     }
     if (is_file ? field_equals(status, "digest", edition->digest)
@@ -366,7 +366,7 @@ static int wait_committed(const struct ask *ask, const struct edition *edition) 
         if (result != EX_OK) {
             return result;
         }
-        result = print_decided(status, edition);
+        result = print_final_state(status, edition);
         if (result < 0 && clock_ms() >= end) {
             result = print_pending(status, edition);
         }
@@ -379,8 +379,8 @@ static int wait_committed(const struct ask *ask, const struct edition *edition) 
 }
 
 /* Say what applies until an override is committed. from: the limit before it; NULL: unknown */
-static void print_meanwhile(const struct ask *ask, const struct conf_override *override,
-                            const json_t *from) {
+static void print_interim_limit(const struct ask *ask, const struct conf_override *override,
+                                const json_t *from) {
     const int64_t before = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
     const bool rises = before >= 0 && (override->limit < 0 || override->limit > before);
     json_t *status = rises ? ask_status(ask) : NULL;
@@ -403,7 +403,7 @@ static void print_meanwhile(const struct ask *ask, const struct conf_override *o
 }
 
 /* Say what a change of the members costs. What a node has sent still counts against rate limits. */
-static void warn_of_rates(const struct ask *ask, const char *node) {
+static void warn_of_member_change_cost(const struct ask *ask, const char *node) {
     struct conf *conf = load_file_in_force(ask);
     bool shared = false;
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
@@ -447,12 +447,12 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
         const struct edition edition = {.digest = field_text(answer, "digest"),
                                         .version = field_number(answer, "version")};
         if (node && new->node->listed != CONF_LISTED_WITNESS) {
-            warn_of_rates(ask, new->node->name);
+            warn_of_member_change_cost(ask, new->node->name);
         }
         status = wait_committed(ask, &edition);
     }
     if (status == EX_TEMPFAIL && !node && !new->override->over) {
-        print_meanwhile(ask, new->override, json_object_get(answer, "from"));
+        print_interim_limit(ask, new->override, json_object_get(answer, "from"));
     }
     json_decref(answer);
     return status;

@@ -24,25 +24,26 @@ struct walk {
     enum descendants found;
 };
 
-static void raise_to(struct walk *walk, enum descendants state) {
+static void raise_found_state(struct walk *walk, enum descendants state) {
     walk->found = state > walk->found ? state : walk->found;
 }
 
 /* A process that has just ended needs nothing. After any other error, assume a connection. */
 static void note_error(struct walk *walk) {
-    raise_to(walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE : DESCENDANTS_CONNECTED);
+    raise_found_state(walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE
+                                                              : DESCENDANTS_CONNECTED);
 }
 
-static bool clear_if_same(const struct inet_diag_msg *found, void *arg) {
+static bool clear_inode_if_found(const struct inet_diag_msg *found, void *arg) {
     uint32_t *inode = arg;
     *inode = found->idiag_inode == *inode ? 0 : *inode;
     return true;
 }
 
-static bool listens(uint32_t inode, uint8_t family) {
+static bool is_listening_socket(uint32_t inode, uint8_t family) {
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = family, .sdiag_protocol = IPPROTO_TCP, .idiag_states = 1U << TCP_LISTEN};
-    (void)sock_diag_query(&wanted, true, clear_if_same, &inode);
+    (void)sock_diag_query(&wanted, true, clear_inode_if_found, &inode);
     return inode == 0;
 }
 
@@ -52,9 +53,10 @@ static void inspect_socket(struct walk *walk, const char *path, uint32_t inode, 
         note_error(walk);
     } else if (strstr(protocol, "TCP") != NULL) { /* also TCPv6 and MPTCP */
         const uint8_t family = strstr(protocol, "v6") != NULL ? AF_INET6 : AF_INET;
-        raise_to(walk, listens(inode, family) ? DESCENDANTS_IDLE : DESCENDANTS_CONNECTED);
+        raise_found_state(walk, is_listening_socket(inode, family) ? DESCENDANTS_IDLE
+                                                                   : DESCENDANTS_CONNECTED);
     } else if (!is_stdio) {
-        raise_to(walk, DESCENDANTS_ACTIVE);
+        raise_found_state(walk, DESCENDANTS_ACTIVE);
     }
 }
 
@@ -90,7 +92,7 @@ static bool add_children_of(struct walk *walk, pid_t pid, const char *thread) {
     }
     while (fscanf(list, "%15s", word) == 1) {
         if (walk->count == PROCESSES_MAX) {
-            raise_to(walk, DESCENDANTS_CONNECTED);
+            raise_found_state(walk, DESCENDANTS_CONNECTED);
             break;
         }
         walk->pid[walk->count++] = (pid_t)strtol(word, NULL, 10);
@@ -130,7 +132,7 @@ enum descendants descendants_inspect(uint32_t ignored) {
     for (size_t i = 0; i < walk.count && walk.found != DESCENDANTS_CONNECTED; i++) {
         const int state = state_of(walk.pid[i]);
         if (state == 'R' || state == 'D') {
-            raise_to(&walk, DESCENDANTS_ACTIVE);
+            raise_found_state(&walk, DESCENDANTS_ACTIVE);
         }
         if (state != 'Z') {
             inspect_descriptors(&walk, walk.pid[i]);

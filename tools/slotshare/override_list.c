@@ -39,7 +39,7 @@ static bool is_listed(const json_t *list, const json_t *wanted) {
 }
 
 /* Add what the bridge knows and the cluster has not committed yet. */
-static void add_waiting(json_t *list, const json_t *status) {
+static void add_uncommitted_changes(json_t *list, const json_t *status) {
     const json_t *changes = json_object_get(status, "changes");
     const char *pending = field_text(json_object_get(status, "pending"), "waits_for");
     json_t *waits = json_string(*pending != '\0' ? pending : "the coordinator");
@@ -76,7 +76,7 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
     }
     if (result == SLOTSHARE_OK) {
         *out = make_list(&changes);
-        add_waiting(*out, status);
+        add_uncommitted_changes(*out, status);
     }
     conf_changes_free(&changes);
     free(text);
@@ -84,7 +84,7 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
 }
 
 /* Print why a reply of a receiver has set an override. NULL: print nothing. */
-static void print_lowered(const char *before, const json_t *lowered) {
+static void print_throttle_cause(const char *before, const json_t *lowered) {
     if (lowered != NULL) {
         print_line(stdout, "%s%s %s; at %s a receiver replied to %s: %s", before,
                    field_is_true(lowered, "climbs") ? "climbs back to" : "was",
@@ -95,7 +95,7 @@ static void print_lowered(const char *before, const json_t *lowered) {
 }
 
 /* Print the user and the reason of a change, and the members that have not confirmed it. */
-static void end_change(const json_t *change, const char *before) {
+static void print_change_footer(const json_t *change, const char *before) {
     const char *user = field_text(change, "user");
     const char *reason = field_text(change, "reason");
     const char *waits = field_text(change, "waits_for");
@@ -123,14 +123,14 @@ bool print_changes(const char *before, const json_t *changes) {
         printf("%s%-9s ", before, text_limit(field_number(item, "limit")).text);
         print_text(field_text(item, "of"));
         printf(" until %s, %s left", text_when(end).text, text_span(end - time(NULL)).text);
-        end_change(item, below);
-        print_lowered(below, json_object_get(item, "lowered"));
+        print_change_footer(item, below);
+        print_throttle_cause(below, json_object_get(item, "lowered"));
     }
     json_array_foreach(drained, i, item) {
         const char *node = json_is_string(item) ? json_string_value(item) : "?";
         printf("%sdrained   ", before);
         print_text(node);
-        end_change(json_object_get(json_object_get(changes, "drained_by"), node), below);
+        print_change_footer(json_object_get(json_object_get(changes, "drained_by"), node), below);
     }
     return json_array_size(overrides) + json_array_size(drained) > 0;
 }

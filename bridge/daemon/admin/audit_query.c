@@ -25,20 +25,20 @@ struct listing {
 };
 
 /* Copy a standing. A note has a beginning, and ends with another text. */
-static struct standing make_status(const char *state, const char *note, const char *more) {
+static struct standing make_change_status(const char *state, const char *note, const char *more) {
     struct standing out = {.state = state};
     (void)snprintf(out.note, sizeof out.note, "%s%s", note, more);
     return out;
 }
 
 static struct standing uncommitted_status(const struct listing *listing, bool in_force) {
-    return make_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
-                       *listing->waits != '\0' ? listing->waits : "the coordinator");
+    return make_change_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
+                              *listing->waits != '\0' ? listing->waits : "the coordinator");
 }
 
 /* ---- what has not ended ---- */
 
-static void add_live(struct listing *listing, json_t *entry, struct standing standing) {
+static void add_change_in_force(struct listing *listing, json_t *entry, struct standing standing) {
     (void)json_object_set_new(entry, "state", json_string(standing.state));
     (void)json_object_set_new(entry, "note", text_json(standing.note));
     if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
@@ -47,8 +47,8 @@ static void add_live(struct listing *listing, json_t *entry, struct standing sta
     (void)json_object_set_new(listing->live, field_text(entry, "id"), entry);
 }
 
-static bool override_is_in(const struct conf_changes *changes,
-                           const struct conf_override *override) {
+static bool changes_contain_override(const struct conf_changes *changes,
+                                     const struct conf_override *override) {
     const struct conf_override *found = conf_override_find(changes, override);
     return found != NULL && !found->over && conf_stamp_order(&found->last, &override->last) == 0;
 }
@@ -62,30 +62,32 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
             continue;
         }
         const char *problem = conf_override_problem(committed, one);
-        add_live(
+        add_change_in_force(
             listing, audit_override_entry(daemon, one),
-            problem != NULL ? make_status("without effect", problem, "")
-            : override_is_in(&committed->changes, one)
-                ? make_status(CHANGE_IN_FORCE, "", "")
+            problem != NULL ? make_change_status("without effect", problem, "")
+            : changes_contain_override(&committed->changes, one)
+                ? make_change_status(CHANGE_IN_FORCE, "", "")
                 : uncommitted_status(listing, daemon_limit_applied(daemon, one) == one->limit));
     }
     /* The end of a lower limit is a raise, which can wait for long. */
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
         const struct conf_override *one = &committed->changes.override[i];
         const struct conf_override *next = conf_override_find(now, one);
-        if (!one->over && !override_is_in(now, one) &&
+        if (!one->over && !changes_contain_override(now, one) &&
             daemon_limit_applied(daemon, one) == one->limit &&
             (next == NULL || next->over || next->limit != one->limit) && *listing->waits != '\0') {
-            add_live(listing, audit_override_entry(daemon, one),
-                     make_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
+            add_change_in_force(
+                listing, audit_override_entry(daemon, one),
+                make_change_status(CHANGE_IN_FORCE, "its end waits for ", listing->waits));
         }
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_member *member = conf_member_find(committed, now->node[i].name);
         if (now->node[i].drained) {
-            add_live(listing, audit_node_entry(daemon, &now->node[i], "drain"),
-                     member != NULL && member->drained ? make_status(CHANGE_IN_FORCE, "", "")
-                                                       : uncommitted_status(listing, true));
+            add_change_in_force(listing, audit_node_entry(daemon, &now->node[i], "drain"),
+                                member != NULL && member->drained
+                                    ? make_change_status(CHANGE_IN_FORCE, "", "")
+                                    : uncommitted_status(listing, true));
         }
     }
 }
@@ -97,9 +99,9 @@ static void add_throttles(struct listing *listing) {
         const struct conf_override *one = &found.override;
         const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
         if (throttle_is_effective(one, control_limit(daemon->control, one->counter))) {
-            add_live(listing, audit_override_entry(daemon, one),
-                     make_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
-                                 climbs ? log_int(one->limit).text : ""));
+            add_change_in_force(listing, audit_override_entry(daemon, one),
+                                make_change_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
+                                                   climbs ? log_int(one->limit).text : ""));
         }
     }
 }
@@ -109,8 +111,8 @@ static void find_live_changes(struct listing *listing) {
     const struct conf_changes *seen = &daemon->auditor->seen;
     for (uint32_t i = 0; i < seen->overrides; i++) {
         if (seen->override[i].ms > daemon->now) {
-            add_live(listing, audit_override_entry(daemon, &seen->override[i]),
-                     make_status(CHANGE_IN_FORCE, "", ""));
+            add_change_in_force(listing, audit_override_entry(daemon, &seen->override[i]),
+                                make_change_status(CHANGE_IN_FORCE, "", ""));
         }
     }
     add_throttles(listing);
@@ -131,8 +133,8 @@ static void find_live_changes(struct listing *listing) {
 /* ---- one entry ---- */
 
 /* Return the entry that came after this one about the same subject, and take its place. */
-static const json_t *swap_later_entry(struct listing *listing, json_t *entry, const char *subject,
-                                      const char *node) {
+static const json_t *swap_with_successor_entry(struct listing *listing, json_t *entry,
+                                               const char *subject, const char *node) {
     char key[KEY_MAX];
     (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
     const json_t *later = json_object_get(listing->later, key); /* others have references, too */
@@ -154,64 +156,66 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
     uint64_t digest = 0;
     const bool contact = daemon_member_digest(daemon, member, &digest);
     const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
-    const json_t *here = swap_later_entry(listing, entry, "file", node);
+    const json_t *here = swap_with_successor_entry(listing, entry, "file", node);
     const json_t *anywhere =
-        shared && committed ? swap_later_entry(listing, entry, "commit", "") : NULL;
+        shared && committed ? swap_with_successor_entry(listing, entry, "commit", "") : NULL;
     if (here != NULL ||
         (anywhere != NULL && comparable_limit(anywhere, "to") != comparable_limit(entry, "to"))) {
-        return make_status("replaced", limit ? "" : "by a later file, which may keep some of it",
-                           "");
+        return make_change_status("replaced",
+                                  limit ? "" : "by a later file, which may keep some of it", "");
     }
     if (daemon->conf->clustered && member == NULL && (!shared || !committed)) {
-        return make_status("ended", "that node is no member", "");
+        return make_change_status("ended", "that node is no member", "");
     }
     if (!committed && (!contact || digest != daemon->configs.committed.digest)) {
         if (!contact || !listing->agreed) {
             const bool known = contact || problem_list_find(&daemon->status.problems,
                                                             "files-differ", node, NULL) != NULL;
-            return make_status("waiting",
-                               known ? "not all nodes have this file" : "no contact with ",
-                               known ? "" : node);
+            return make_change_status("waiting",
+                                      known ? "not all nodes have this file" : "no contact with ",
+                                      known ? "" : node);
         }
         return uncommitted_status(listing,
                                   core_raises(daemon->core) || comparable_limit(entry, "to") <
                                                                    comparable_limit(entry, "from"));
     }
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
-    return make_status(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
-                       cover != NULL && limit ? log_int(field_number(cover, "to")).text : "");
+    return make_change_status(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
+                              cover != NULL && limit ? log_int(field_number(cover, "to")).text
+                                                     : "");
 }
 
 static struct standing override_status(struct listing *listing, json_t *entry) {
-    const json_t *later = swap_later_entry(listing, entry, "override", "");
+    const json_t *later = swap_with_successor_entry(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
     if (field_equals(entry, "kind", "clear")) {
-        return later != NULL   ? make_status("replaced", "", "")
+        return later != NULL   ? make_change_status("replaced", "", "")
                : cover != NULL ? uncommitted_status(listing, false)
-                               : make_status(CHANGE_IN_FORCE, "", "");
+                               : make_change_status(CHANGE_IN_FORCE, "", "");
     }
     if (later != NULL && field_number(later, "at_ms") / 1000 < until) {
-        return make_status(field_equals(later, "kind", "clear") ? "cleared" : "replaced", "", "");
+        return make_change_status(field_equals(later, "kind", "clear") ? "cleared" : "replaced", "",
+                                  "");
     }
-    return make_status(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
+    return make_change_status(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
 }
 
 static struct standing node_change_status(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    if (swap_later_entry(listing, entry, lists ? "member" : "drain", "") != NULL) {
-        return make_status("replaced", "", "");
+    if (swap_with_successor_entry(listing, entry, lists ? "member" : "drain", "") != NULL) {
+        return make_change_status("replaced", "", "");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
-        return make_status("ended", "", ""); /* unless it is live */
+        return make_change_status("ended", "", ""); /* unless it is live */
     }
     const bool done = lists ? (member != NULL) == field_equals(entry, "kind", "add")
                             : member == NULL || !member->drained;
-    return done                                            ? make_status(CHANGE_IN_FORCE, "", "")
+    return done ? make_change_status(CHANGE_IN_FORCE, "", "")
            : listing->daemon->configs.pending.conf != NULL ? uncommitted_status(listing, false)
-                                                           : make_status("ended", "", "");
+                                                           : make_change_status("ended", "", "");
 }
 
 /* Call it for all entries, the newest first. */
@@ -223,8 +227,9 @@ static struct standing entry_status(struct listing *listing, json_t *entry) {
                 field_equals(entry, "kind", "clear")
             ? override_status(listing, entry)
             : node_change_status(listing, entry);
-    return live != NULL ? make_status(field_text(live, "state"), field_text(live, "note"), "")
-                        : standing;
+    return live != NULL
+               ? make_change_status(field_text(live, "state"), field_text(live, "note"), "")
+               : standing;
 }
 
 /* ---- the list ---- */
@@ -253,7 +258,7 @@ static json_t *describe_entry(const json_t *entry) {
 }
 
 /* Make a row of the list. Copy only fields of the right type, because members wrote them. */
-static json_t *make_row(const json_t *entry, const struct standing *standing) {
+static json_t *make_output_row(const json_t *entry, const struct standing *standing) {
     static const char *const texts[] = {"of", "counter", "user", "reason", "reply", "how"};
     static const char *const numbers[] = {"from", "to", "until"};
     json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at",
@@ -273,7 +278,7 @@ static json_t *make_row(const json_t *entry, const struct standing *standing) {
 
 /* Add the node of a file's row to a later row, if the same user has done the same there.
  * @return false: there is no such row */
-static bool join_rows(json_t *rows, const json_t *row) {
+static bool merge_into_identical_row(json_t *rows, const json_t *row) {
     static const char *const same[] = {"kind", "what", "user", "reason", "how", "state", "note"};
     json_t *node = json_array_get(json_object_get(row, "nodes"), 0);
     for (size_t i = json_array_size(rows); field_equals(row, "kind", "file") && i > 0; i--) {
@@ -343,9 +348,10 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
             !matches_search(all[i], find)) {
             continue;
         }
-        json_t *row = json_array_size(rows) < LISTED_MAX ? make_row(all[i], &standing) : NULL;
+        json_t *row =
+            json_array_size(rows) < LISTED_MAX ? make_output_row(all[i], &standing) : NULL;
         left_out += row == NULL;
-        if (row != NULL && !join_rows(rows, row)) {
+        if (row != NULL && !merge_into_identical_row(rows, row)) {
             (void)json_array_append(rows, row);
         }
         json_decref(row);

@@ -49,7 +49,7 @@ static json_t *make_entry(const char *kind, const char *of, const char *node, ui
                      kind, "of", text_json(of), "node", text_json(node));
 }
 
-static void write_counter(const struct conf_override *override, char *out) {
+static void format_counter_name(const struct conf_override *override, char *out) {
     name_of_section(override->scope, override->binding, override->name, override->option, out);
     if (override->counter[0] != '\0') {
         memcpy(out, override->counter, sizeof override->counter);
@@ -72,7 +72,7 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
                                   : "override",
                    conf_override_section(override, of), node,
                    version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
-    write_counter(override, counter);
+    format_counter_name(override, counter);
     set_field(entry, "counter", text_json_given(counter));
     set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
     set_note(entry, &override->note);
@@ -107,7 +107,8 @@ static void send_audit_log(struct daemon *daemon) {
 }
 
 /* Do not use daemon_store_state(), because a failure here does not stop commits. */
-static bool store_text(struct daemon *daemon, enum state_file file, const char *text, size_t size) {
+static bool store_audit_file(struct daemon *daemon, enum state_file file, const char *text,
+                             size_t size) {
     char error[1024] = "out of memory";
     const bool stored = text != NULL && state_store(daemon->state, file, 1, 1, text, size, error,
                                                     sizeof error) == 0;
@@ -120,7 +121,7 @@ static bool store_text(struct daemon *daemon, enum state_file file, const char *
 
 /* Return the time for a new entry. It is after those of the last seconds, also if the clock of
  * another member is a little ahead. */
-static int64_t next_time_ms(const struct audit_log *audit_log) {
+static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
     const int64_t now = clock_of(CLOCK_REALTIME);
     for (size_t i = 0; i < audit_log->count; i++) {
         const int64_t at = field_number(audit_log->entry[i], "at_ms");
@@ -135,7 +136,7 @@ static int64_t next_time_ms(const struct audit_log *audit_log) {
 static void add_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
     if (auditor != NULL) {
-        set_field(entry, "at_ms", json_integer(next_time_ms(&auditor->audit_log)));
+        set_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
     }
     if (auditor != NULL && audit_log_add(&auditor->audit_log, entry)) {
         auditor->audit_log.differs = true;
@@ -150,7 +151,7 @@ static void add_entry(struct daemon *daemon, json_t *entry) {
 /* Add an entry that has no stamp to make its id unique. */
 static void add_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
                                 json_t *fields) {
-    const uint64_t now = (uint64_t)next_time_ms(&daemon->auditor->audit_log);
+    const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
     json_t *entry = make_entry(kind, of, daemon->conf->node, now);
     (void)json_object_update_missing(entry, fields);
     json_decref(fields);
@@ -159,13 +160,13 @@ static void add_unstamped_entry(struct daemon *daemon, const char *kind, const c
 
 /* ---- overrides and nodes of a cluster ---- */
 
-static int32_t limit_in(const struct conf *conf, struct ruleset rules,
-                        const struct conf_override *of) {
+static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rules,
+                                     const struct conf_override *of) {
     const struct conf_limit like = conf_override_limit(of);
     struct ruleset_match match;
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     const struct conf_limit *found = section_find(conf, conf->limits, &like);
-    write_counter(of, counter);
+    format_counter_name(of, counter);
     return found != NULL ? found->limit
            : rules.size > 0 && ruleset_counter(&rules, counter, &match) == SLOTSHARE_OK
                ? match.limit
@@ -177,15 +178,18 @@ int32_t daemon_limit_applied(const struct daemon *daemon, const struct conf_over
     if (!daemon->serving || configs->committed.conf == NULL) {
         return LIMIT_UNKNOWN;
     }
-    const int32_t now = limit_in(configs->committed.conf, control_rules(daemon->control), of);
-    const int32_t next = configs->pending.conf != NULL
-                             ? limit_in(configs->pending.conf, control_pending(daemon->control), of)
-                             : now;
+    const int32_t now =
+        find_overridden_limit(configs->committed.conf, control_rules(daemon->control), of);
+    const int32_t next =
+        configs->pending.conf != NULL
+            ? find_overridden_limit(configs->pending.conf, control_pending(daemon->control), of)
+            : now;
     /* as unsigned, negative limits are the highest */
     return (uint32_t)next < (uint32_t)now || core_raises(daemon->core) ? next : now;
 }
 
-static const char *kind_of_node(const struct conf_node *node, const struct conf_node *before) {
+static const char *classify_node_change(const struct conf_node *node,
+                                        const struct conf_node *before) {
     const enum conf_listed listed = before != NULL ? before->listed : CONF_LISTED_IN_FILE;
     const bool drained = before != NULL && before->drained;
     return node->listed == CONF_LISTED_REMOVED &&
@@ -208,8 +212,9 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
         const struct conf_node *node = &new->node[i];
-        add_entry(daemon, audit_node_entry(daemon, node,
-                                           kind_of_node(node, conf_node_find(before, node->name))));
+        add_entry(daemon,
+                  audit_node_entry(daemon, node,
+                                   classify_node_change(node, conf_node_find(before, node->name))));
     }
 }
 
@@ -225,8 +230,8 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
 }
 
 /* Return the note of a signature if it is for this change; otherwise NULL. */
-static const struct conf_note *note_for(const struct attribution *attribution, const char *kind,
-                                        const char *of) {
+static const struct conf_note *find_attribution(const struct attribution *attribution,
+                                                const char *kind, const char *of) {
     return attribution != NULL && strcmp(attribution->kind, kind) == 0 &&
                    (*attribution->of == '\0' || strcmp(attribution->of, of) == 0)
                ? &attribution->note
@@ -245,7 +250,7 @@ static void record_throttles(struct daemon *daemon, const struct attribution *at
         }
         if (whole.over && !conf_is_back_off(&whole) && !found.received &&
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
-            note_for(attribution, "clear", conf_override_section(&whole, of)) != NULL) {
+            find_attribution(attribution, "clear", conf_override_section(&whole, of)) != NULL) {
             found.override.note = attribution->note;
             add_entry(daemon, audit_override_entry(daemon, &found.override));
         }
@@ -330,8 +335,8 @@ static void apply_member_changes(const struct daemon *daemon, struct conf *conf)
     qsort(conf->member, conf->members, sizeof *conf->member, array_compare_names);
 }
 
-static void record_difference(struct daemon *daemon, json_t *fields, struct conf *old,
-                              struct conf *new) {
+static void record_config_difference(struct daemon *daemon, json_t *fields, struct conf *old,
+                                     struct conf *new) {
     struct loaded loaded = {.fields = fields, .left = FILE_LIMITS};
     char rest[1000];
     use_limits_as_written(old);
@@ -346,7 +351,8 @@ static void record_difference(struct daemon *daemon, json_t *fields, struct conf
 }
 
 /* Compare a file with the one that was recorded last, and store it for the next time. */
-static void record_text(struct daemon *daemon, const struct config_version *file, json_t *fields) {
+static void record_file_changes(struct daemon *daemon, const struct config_version *file,
+                                json_t *fields) {
     const struct config_version *committed = &daemon->configs.committed;
     struct state_saved saved;
     struct config_version old = {0};
@@ -358,10 +364,10 @@ static void record_text(struct daemon *daemon, const struct config_version *file
         text != NULL && size == file->file_size && memcmp(text, file->text, size) == 0;
     if (text != NULL && !same && config_version_parse(&old, daemon->config_path, text, size) == 0 &&
         config_version_parse(&new, daemon->config_path, file->text, file->file_size) == 0) {
-        record_difference(daemon, fields, old.conf, new.conf);
+        record_config_difference(daemon, fields, old.conf, new.conf);
     }
     if (!found || !same) {
-        (void)store_text(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
+        (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
     config_version_free(&old);
     config_version_free(&new);
@@ -378,15 +384,15 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
     set_note(fields, note);
     if (configs->queued.conf != NULL) { /* after the commit of another one */
         set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
-        record_text(daemon, &configs->queued, fields);
+        record_file_changes(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
         set_field(fields, "epoch",
                   configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
                                                 : NULL);
-        record_text(daemon, daemon_latest_config(daemon), fields);
+        record_file_changes(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
-        record_text(daemon, &file, fields);
+        record_file_changes(daemon, &file, fields);
     }
     config_version_free(&file);
     json_decref(fields);
@@ -396,7 +402,7 @@ void daemon_audit_pushed(struct daemon *daemon) {
     const struct config_version *later = &daemon->configs.queued;
     const struct config_version *file = later->conf != NULL ? later : daemon_latest_config(daemon);
     if (daemon->auditor != NULL) {
-        (void)store_text(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
+        (void)store_audit_file(daemon, STATE_AUDITED_FILE, file->text, file->file_size);
     }
 }
 
@@ -460,10 +466,10 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
                                     const struct attribution *attribution) {
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    write_counter(old, counter);
+    format_counter_name(old, counter);
     json_t *fields =
         json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter", text_json_given(counter));
-    set_note(fields, note_for(attribution, "clear", conf_override_section(old, of)));
+    set_note(fields, find_attribution(attribution, "clear", conf_override_section(old, of)));
     add_unstamped_entry(daemon, "clear", of, fields);
 }
 
@@ -479,11 +485,11 @@ static bool was_drained(const struct audit_log *audit_log) {
 }
 
 /* Record what has changed in the segment since the last look. */
-static void record_segment(struct daemon *daemon, const struct attribution *attribution,
-                           const char *how) {
+static void record_segment_changes(struct daemon *daemon, const struct attribution *attribution,
+                                   const char *how) {
     struct auditor *auditor = daemon->auditor;
     struct conf_changes now;
-    daemon_audit_file(daemon, note_for(attribution, "file", ""), how);
+    daemon_audit_file(daemon, find_attribution(attribution, "file", ""), how);
     if (!read_changes(daemon, &now)) {
         return;
     }
@@ -502,7 +508,7 @@ static void record_segment(struct daemon *daemon, const struct attribution *attr
     const bool drained = now.nodes > 0 && now.node[0].drained;
     if (drained != was_drained(&auditor->audit_log)) {
         json_t *fields = json_object();
-        set_note(fields, drained ? &now.node[0].note : note_for(attribution, "resume", ""));
+        set_note(fields, drained ? &now.node[0].note : find_attribution(attribution, "resume", ""));
         add_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
     }
     conf_changes_free(&auditor->seen);
@@ -517,7 +523,7 @@ static void audit_segment_if_stable(struct daemon *daemon) {
         return;
     }
     if (auditor->looked == 0 || (stat.rules == auditor->rules && stat.rules != auditor->looked)) {
-        record_segment(daemon, NULL, auditor->looked == 0 ? "start" : "");
+        record_segment_changes(daemon, NULL, auditor->looked == 0 ? "start" : "");
         auditor->looked = stat.rules;
     }
     auditor->rules = stat.rules;
@@ -527,7 +533,7 @@ void daemon_audit_attribute(struct daemon *daemon, const struct attribution *att
     if (daemon->auditor != NULL) {
         record_throttles(daemon, attribution);
         if (!daemon->conf->clustered) {
-            record_segment(daemon, attribution, "");
+            record_segment_changes(daemon, attribution, "");
         }
     }
 }
@@ -579,7 +585,7 @@ void daemon_audit_tick(struct daemon *daemon) {
         (daemon->now >= auditor->store_next || daemon->leave_until != 0)) {
         char *text = audit_log_text(&auditor->audit_log);
         auditor->audit_log.unstored =
-            !store_text(daemon, STATE_AUDIT_LOG, text, text != NULL ? strlen(text) : 0) &&
+            !store_audit_file(daemon, STATE_AUDIT_LOG, text, text != NULL ? strlen(text) : 0) &&
             daemon->leave_until == 0;
         auditor->store_next = daemon->now + STORE_MS;
         free(text);

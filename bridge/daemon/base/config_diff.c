@@ -14,7 +14,7 @@ enum {
 };
 
 /* The others committed it while this node was down, or this node was restored from a backup. */
-static bool is_foreign(const struct daemon *daemon, const struct member *member) {
+static bool was_committed_without_us(const struct daemon *daemon, const struct member *member) {
     return daemon->configs.epoch != 0 && member->differs.epoch > daemon->configs.epoch;
 }
 
@@ -55,7 +55,8 @@ static void log_difference(struct daemon *daemon, struct member *member, const c
               twice ? "founded_twice" : "files_differ", "member", member->name, "digest_there",
               text_hex(member->differs.digest).text, "epoch_there",
               epoch != 0 ? log_uint(epoch).text : NULL, "difference", difference, "reason",
-              explain_difference(twice, is_foreign(daemon, member), difference, same), NULL);
+              explain_difference(twice, was_committed_without_us(daemon, member), difference, same),
+              NULL);
     member->differs.until = 0;
 }
 
@@ -109,7 +110,7 @@ static void compare_for_status(const struct daemon *daemon, struct member *membe
 void daemon_files_receive(struct daemon *daemon, struct member *member,
                           const struct wire_file *file) {
     struct files *files = &daemon->files;
-    const bool foreign = is_foreign(daemon, member);
+    const bool foreign = was_committed_without_us(daemon, member);
     struct config_version theirs;
     char difference[1000];
     for (uint32_t i = 0; i < file->wanted; i++) {

@@ -53,7 +53,7 @@ void counter_ids_destroy(struct counter_ids *keys) {
     }
 }
 
-static int by_hash(const void *a, const void *b) {
+static int compare_by_hash(const void *a, const void *b) {
     const uint64_t one = ((const struct key *)a)->hash;
     const uint64_t other = ((const struct key *)b)->hash;
     return one < other ? -1 : one > other;
@@ -108,9 +108,9 @@ static struct key *add_key(struct counter_ids *keys, const char *name, uint64_t 
     }
     const uint32_t next = entry->next;
     *entry = (struct key){.name = strdup(name), .hash = hash};
-    if (entry->name == NULL || tsearch(entry, &keys->tree, by_hash) == NULL ||
+    if (entry->name == NULL || tsearch(entry, &keys->tree, compare_by_hash) == NULL ||
         !define_in_core(keys, key, name, hash, limit)) {
-        (void)tdelete(entry, &keys->tree, by_hash);
+        (void)tdelete(entry, &keys->tree, compare_by_hash);
         free(entry->name);
         *entry = (struct key){.next = next};
         return NULL;
@@ -126,7 +126,7 @@ static struct key *add_key(struct counter_ids *keys, const char *name, uint64_t 
 bool counter_ids_find(struct counter_ids *keys, uint64_t now, const char *name, int32_t limit,
                       uint32_t *key) {
     const struct key like = {.hash = name_hash_text(name)};
-    struct key *const *found = tfind(&like, &keys->tree, by_hash);
+    struct key *const *found = tfind(&like, &keys->tree, compare_by_hash);
     struct key *entry = found != NULL ? *found : add_key(keys, name, like.hash, limit);
     if (entry == NULL) {
         return false;
@@ -174,13 +174,13 @@ static void free_key(struct counter_ids *keys, uint32_t key) {
     if (entry->bound) {
         control_unpin(keys->control, entry->index);
     }
-    (void)tdelete(entry, &keys->tree, by_hash);
+    (void)tdelete(entry, &keys->tree, compare_by_hash);
     free(entry->name);
     *entry = (struct key){.next = keys->free};
     keys->free = key + 1;
 }
 
-static void end_if_removed(struct counter_ids *keys, uint64_t now, uint32_t key) {
+static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now, uint32_t key) {
     struct key *entry = &keys->entry[key];
     struct ruleset_match match;
     const struct ruleset rules = control_rules(keys->control);
@@ -195,7 +195,7 @@ static void end_if_removed(struct counter_ids *keys, uint64_t now, uint32_t key)
 
 void counter_ids_end_removed(struct counter_ids *keys, uint64_t now) {
     for (uint32_t key = 0; keys->control != NULL && key < keys->fresh; key++) {
-        end_if_removed(keys, now, key);
+        end_counter_if_limit_removed(keys, now, key);
     }
 }
 
@@ -216,7 +216,7 @@ void counter_ids_sweep(struct counter_ids *keys, uint64_t now) {
         /* A late record brings the account back. Admissions then name the counter, and a restarted
          * member, which does not know it, refuses them. */
         if (keys->entry[key].removed) {
-            end_if_removed(keys, now, key);
+            end_counter_if_limit_removed(keys, now, key);
         }
         if (keys->entry[key].name != NULL && now - keys->entry[key].asked > IDLE_MS &&
             core_counter_forget(keys->core, key)) {

@@ -53,7 +53,7 @@ bool daemon_member_digest(const struct daemon *daemon, const struct member *memb
 
 /* @return the member's current entry, from the pending configuration if it is there, because that
  * may have a newer address. NULL: no member. */
-static const struct conf_member *entry_of(const struct daemon *daemon, const char *name) {
+static const struct conf_member *find_member_config(const struct daemon *daemon, const char *name) {
     const struct conf_member *pending = conf_member_find(daemon->configs.pending.conf, name);
     return pending != NULL ? pending : conf_member_find(daemon->configs.committed.conf, name);
 }
@@ -112,7 +112,7 @@ static int add_members(struct daemon *daemon, const struct conf *conf, char *err
 int daemon_members_update(struct daemon *daemon, char *error, size_t error_size) {
     const struct conf *committed = daemon->configs.committed.conf;
     daemon_each_member(daemon, member) {
-        const struct conf_member *entry = entry_of(daemon, member->name);
+        const struct conf_member *entry = find_member_config(daemon, member->name);
         if (entry == NULL || strcmp(entry->url, member->url) != 0) {
             remove_member(daemon, member);
         }

@@ -13,7 +13,7 @@ enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE
 /* ---- sending ---- */
 
 /* Return the hash of the file that was loaded last, which may wait for a promised one. */
-static uint64_t hash_loaded(const struct daemon *daemon) {
+static uint64_t hash_of_last_loaded_file(const struct daemon *daemon) {
     const struct config_version *later = &daemon->configs.queued;
     const struct config_version *loaded =
         later->conf != NULL ? later : daemon_latest_config(daemon);
@@ -40,7 +40,7 @@ void daemon_push_begin(struct daemon *daemon) {
     daemon->push.next = daemon->now;
     daemon->push.copies = COPIES;
     daemon_remove_state(daemon, STATE_REPLACED);
-    store_push_command(daemon, next_push_number(daemon), hash_loaded(daemon));
+    store_push_command(daemon, next_push_number(daemon), hash_of_last_loaded_file(daemon));
 }
 
 void daemon_push_resume(struct daemon *daemon) {
@@ -74,7 +74,8 @@ void daemon_push_tick(struct daemon *daemon) {
     daemon_each_member(daemon, member) {
         wanted = wanted || member_lacks_config(daemon, member, latest->digest);
     }
-    if (push->sent != hash_loaded(daemon) || (!wanted && daemon->configs.pending.conf == NULL)) {
+    if (push->sent != hash_of_last_loaded_file(daemon) ||
+        (!wanted && daemon->configs.pending.conf == NULL)) {
         store_push_command(daemon, push->number, 0);
     } else if (wanted && daemon->configs.queued.conf == NULL) {
         push->copies -= push->copies > 0;

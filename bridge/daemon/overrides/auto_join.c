@@ -41,13 +41,13 @@ static bool change_member_list(struct daemon *daemon, const char *name, enum con
 }
 
 /* Versions are seconds of the wall clock, which may have been ahead then. */
-static uint64_t age_s(const struct daemon *daemon, const struct conf_node *entry) {
+static uint64_t change_age_seconds(const struct daemon *daemon, const struct conf_node *entry) {
     const uint64_t clock = (uint64_t)time(NULL);
     const uint64_t known = (daemon->now - entry->known) / 1000;
     return clock > entry->last.version + known ? clock - entry->last.version : known;
 }
 
-static bool all_in_contact(const struct daemon *daemon) {
+static bool all_members_in_contact(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     for (uint32_t i = 0; i < committed->members; i++) {
         const char *name = committed->member[i].name;
@@ -98,7 +98,7 @@ static bool remove_overdue_joiners(struct daemon *daemon) {
         struct conf_node *entry = &daemon->changes.now.node[i];
         entry->known = entry->known != 0 ? entry->known : daemon->now;
         if (entry->listed == CONF_LISTED_MEMBER && !is_member(committed, entry->name) &&
-            age_s(daemon, entry) > JOIN_S && may_join(committed, entry->name, NULL)) {
+            change_age_seconds(daemon, entry) > JOIN_S && may_join(committed, entry->name, NULL)) {
             char name[SLOTSHARE_BINDING_MAX + 1];
             memcpy(name, entry->name, sizeof name);
             return change_member_list(
@@ -121,7 +121,7 @@ static bool should_add_node(struct daemon *daemon, const char *name) {
         return true; /* it has left by itself */
     }
     return entry == NULL ||
-           (entry->listed != CONF_LISTED_REMOVED && age_s(daemon, entry) >= AGAIN_S);
+           (entry->listed != CONF_LISTED_REMOVED && change_age_seconds(daemon, entry) >= AGAIN_S);
 }
 
 void daemon_joins_tick(struct daemon *daemon) {
@@ -136,7 +136,7 @@ void daemon_joins_tick(struct daemon *daemon) {
     }
     daemon->joins.next = daemon->now + LOOK_MS;
     if (!core_leading(daemon->core, daemon->now) || !daemon_may_change(daemon) ||
-        remove_overdue_joiners(daemon) || !all_in_contact(daemon)) {
+        remove_overdue_joiners(daemon) || !all_members_in_contact(daemon)) {
         return;
     }
     for (size_t i = 0; net_join_candidate(daemon->net, i, name); i++) {
@@ -176,7 +176,7 @@ bool daemon_leave_begin(struct daemon *daemon) {
         !may_join(configs->committed.conf, daemon->conf->node, NULL) ||
         !is_member(configs->committed.conf, daemon->conf->node) || !daemon_may_change(daemon) ||
         !conf_others_take_slots(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
-        !all_in_contact(daemon)) {
+        !all_members_in_contact(daemon)) {
         return false;
     }
     daemon->joins.until = daemon->now + QUIET_MS;

@@ -31,8 +31,8 @@ static bool note_change(const struct conf_stamp **stamp, const struct conf_stamp
 
 /* Find the note of the only change that is new since a configuration. Leave it empty if there are
  * several, or if an override has ended, because one user has not done all of that. */
-static struct conf_note find_only_note(const struct conf_changes *now,
-                                       const struct conf_changes *was) {
+static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
+                                                 const struct conf_changes *was) {
     const struct conf_stamp *stamp = NULL;
     struct conf_note note = {.user = ""};
     bool only = now->day_version == was->day_version;
@@ -69,7 +69,7 @@ static void load_changes(struct daemon *daemon, struct reload_outcome *outcome) 
     outcome->digest = whole.digest;
     outcome->differences =
         conf_difference(from->conf, whole.conf, outcome->difference, sizeof outcome->difference);
-    outcome->note = find_only_note(&whole.conf->changes, &from->conf->changes);
+    outcome->note = find_note_of_sole_change(&whole.conf->changes, &from->conf->changes);
     outcome->result = daemon_propose(daemon, &whole, &outcome->errors);
     config_version_free(&whole);
 }
@@ -90,7 +90,7 @@ static void log_changes(const struct daemon *daemon, const struct reload_outcome
               outcome->errors.count > 0 ? outcome->errors.line[0] : reason, NULL);
 }
 
-static void try_to_load(struct daemon *daemon, const char *why) {
+static void try_load_changes(struct daemon *daemon, const char *why) {
     struct reload_outcome outcome = {.result = RELOAD_REFUSED};
     load_changes(daemon, &outcome);
     daemon->due.changes = outcome.result == RELOAD_LATER || outcome.result == RELOAD_REFUSED;
@@ -121,8 +121,8 @@ static void restore_list(struct changes *changes, struct conf_changes *before) {
 
 /* Note that another change has replaced this one. If this node made it, and it was not committed,
  * two operators made changes at the same time. On this node, an operator sees what is replaced. */
-static void note_replaced(struct daemon *daemon, const struct conf_stamp *change, const char *of,
-                          const char *by) {
+static void record_superseded_change(struct daemon *daemon, const struct conf_stamp *change,
+                                     const char *of, const char *by) {
     const char *self = daemon->conf->node;
     const struct conf *committed = daemon->configs.committed.conf;
     if (strcmp(change->author, self) != 0 || committed == NULL ||
@@ -154,8 +154,8 @@ static void finish_merge(struct daemon *daemon, struct conf_changes *before) {
         if (same && after->over && !old->over) {
             daemon_log_ended(daemon, after); /* earlier than on this node */
         } else if (after != NULL && !same && !conf_is_back_off(old)) {
-            note_replaced(daemon, &old->last, conf_override_section(old, section),
-                          after->last.author);
+            record_superseded_change(daemon, &old->last, conf_override_section(old, section),
+                                     after->last.author);
         }
     }
     for (uint32_t i = 0; i < before->nodes; i++) {
@@ -163,7 +163,7 @@ static void finish_merge(struct daemon *daemon, struct conf_changes *before) {
         const struct conf_node *after = conf_node_find(now, old->name);
         if (after != NULL && (after->drained != old->drained || after->listed != old->listed ||
                               strcmp(after->url, old->url) != 0)) {
-            note_replaced(daemon, &old->last, old->name, after->last.author);
+            record_superseded_change(daemon, &old->last, old->name, after->last.author);
         }
     }
     conf_changes_free(before);
@@ -181,8 +181,8 @@ struct conf_stamp daemon_changes_stamp(const struct daemon *daemon) {
 
 /* Make changes of this node. outcome: as of daemon_reload(); RELOAD_REFUSED: nothing has changed
  * @return daemon_limit_applied() of the first override, before the change */
-static int32_t make_changes(struct daemon *daemon, const struct conf_changes *new, const char *why,
-                            struct reload_outcome *outcome) {
+static int32_t apply_local_changes(struct daemon *daemon, const struct conf_changes *new,
+                                   const char *why, struct reload_outcome *outcome) {
     struct changes *changes = &daemon->changes;
     struct conf_changes before;
     const int32_t from =
@@ -211,7 +211,7 @@ static int32_t make_changes(struct daemon *daemon, const struct conf_changes *ne
 
 bool daemon_changes_set(struct daemon *daemon, const struct conf_changes *new, const char *why) {
     struct reload_outcome outcome;
-    (void)make_changes(daemon, new, why, &outcome);
+    (void)apply_local_changes(daemon, new, why, &outcome);
     conf_errors_free(&outcome.errors);
     return outcome.result != RELOAD_REFUSED;
 }
@@ -376,7 +376,7 @@ static void advance_warm_up_day(struct daemon *daemon) {
     changes->today = today;
     /* The last coordinator's time may be a little ahead. More than a day was a mistake. */
     if ((today > day || today + 1 < day) &&
-        conf_day_matters(daemon->configs.committed.conf, day, today)) {
+        conf_warm_up_differs_between(daemon->configs.committed.conf, day, today)) {
         const struct conf_changes new = {.day = today,
                                          .day_version = daemon_changes_stamp(daemon).version};
         (void)daemon_changes_set(daemon, &new, "a new day for warm_up");
@@ -417,7 +417,7 @@ void daemon_changes_tick(struct daemon *daemon) {
         changes->now.version += changes->now.version == 0 ? 1 : 0;
         daemon->due.list = daemon->due.ceiling = true;
         changes->send_next = daemon->now;
-        try_to_load(daemon, "hours begin or end");
+        try_load_changes(daemon, "hours begin or end");
     }
     if (changes->now.version == 0 && !daemon->due.list) {
         return;
@@ -433,7 +433,7 @@ void daemon_changes_tick(struct daemon *daemon) {
         why = "received from a member";
     }
     if (why != NULL) {
-        try_to_load(daemon, why);
+        try_load_changes(daemon, why);
     }
     if (daemon->now >= changes->send_next) {
         send_changes(daemon);
@@ -476,7 +476,7 @@ static const char *check_removal(const struct daemon *daemon, const char *name) 
 
 /* Complete a new entry: an operator either drains or resumes the node, or adds it to the members or
  * removes it. @return NULL; or why it is refused */
-static const char *complete_node(const struct daemon *daemon, struct conf_node *node) {
+static const char *complete_node_change(const struct daemon *daemon, struct conf_node *node) {
     const struct conf_node *found = conf_node_find(&daemon->changes.now, node->name);
     const struct conf_node before = found != NULL ? *found : (struct conf_node){0};
     if (node->listed == CONF_LISTED_IN_FILE) {
@@ -491,7 +491,7 @@ static const char *complete_node(const struct daemon *daemon, struct conf_node *
 }
 
 /* Replace the only entry, which clears an override, by one for each override. */
-static void clear_all(const struct daemon *daemon, struct conf_changes *new) {
+static void expand_clear_all_request(const struct daemon *daemon, struct conf_changes *new) {
     const struct conf_changes *now = &daemon->changes.now;
     const struct conf_note note = new->override[0].note;
     new->overrides = 0;
@@ -522,7 +522,7 @@ static bool check_and_complete_entries(const struct daemon *daemon, struct conf_
         new->override[i].keep = new->override[i].ms + CHANGES_REMEMBER_MS;
     }
     for (uint32_t i = 0; problem == NULL && i < new->nodes; i++) {
-        problem = complete_node(daemon, &new->node[i]);
+        problem = complete_node_change(daemon, &new->node[i]);
         new->node[i].last = stamp;
         node = new->node[i].name;
     }
@@ -562,14 +562,14 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
                                   new.override->note});
     }
     if (all) {
-        clear_all(daemon, &new);
+        expand_clear_all_request(daemon, &new);
     } else if (ended) {
         new.overrides = 0; /* only a throttle had these names */
     }
     good = good && check_and_complete_entries(daemon, &new, reply);
     if (good) {
         const int32_t from =
-            make_changes(daemon, &new, "requested by an operator on this node", outcome);
+            apply_local_changes(daemon, &new, "requested by an operator on this node", outcome);
         (void)json_object_set_new(reply, "from",
                                   !clears && from != LIMIT_UNKNOWN ? json_integer(from) : NULL);
         (void)json_object_set_new(reply, "version",

@@ -55,7 +55,7 @@ static struct silence shortest_silence(const struct status *status, const struct
     return best;
 }
 
-static void judge_member(const struct daemon *daemon, struct member_status *out) {
+static void classify_member_health(const struct daemon *daemon, struct member_status *out) {
     const struct member *member = out->member;
     struct reported_usage usage = {out->session, out->usage.in_use, out->usage.wants};
     if (!is_reachable(&daemon->status, member)) {
@@ -94,7 +94,7 @@ void status_judge_members(struct daemon *daemon) {
     qsort(status->listed, status->listed_count, sizeof(struct member_status *), by_name);
     for (size_t i = 0; i < status->listed_count; i++) {
         struct member_status *each = &status->member[status->listed[i] - status->member];
-        judge_member(daemon, each);
+        classify_member_health(daemon, each);
         up += each->condition != CONDITION_DOWN;
     }
     status->majority = 2 * up > status->listed_count;

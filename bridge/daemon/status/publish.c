@@ -48,7 +48,7 @@ static void write_status_file(struct daemon *daemon) {
 /* ---- problems ---- */
 
 /* Give each new problem the present time, and each old one the time that it had. */
-static void date_problems(struct problem_list *found, const struct problem_list *before) {
+static void set_problem_start_times(struct problem_list *found, const struct problem_list *before) {
     for (struct problem *row = found->row; row < found->row + found->count; row++) {
         if (row->since == 0 && row->level > PROBLEM_NOTE && strcmp(row->kind, "certificate") != 0) {
             const struct problem *old = problem_list_find(before, row->kind, row->node, row->about);
@@ -63,7 +63,7 @@ void status_publish(struct daemon *daemon) {
     struct problem_list found;
     status_refresh(daemon);
     health_check_local(daemon, &found);
-    date_problems(&found, &status->local);
+    set_problem_start_times(&found, &status->local);
     problem_copy(&status->local, &found);
     if (self != NULL && daemon->conf->clustered && daemon->serving) {
         reports_update(daemon, self);

@@ -176,7 +176,7 @@ static uint32_t persistent_count(const struct bypass_detector *detector) {
     return found[LOOKS - FOUND];
 }
 
-static bool is_named(const json_t *holders) {
+static bool holder_pid_is_known(const json_t *holders) {
     return field_number(json_array_get(holders, 0), "pid") != 0;
 }
 
@@ -187,7 +187,8 @@ static uint32_t compare_per_process(struct bypass_detector *detector, struct hol
     /* Connections that are not in the list can have slots, too. */
     const int64_t idle =
         found.idle - (int64_t)(detector->connections.local + detector->connections.omitted);
-    if (is_named(found.holders) || (found.without_slot > 0 && !is_named(detector->holders))) {
+    if (holder_pid_is_known(found.holders) ||
+        (found.without_slot > 0 && !holder_pid_is_known(detector->holders))) {
         json_decref(detector->holders);
         detector->holders = json_incref(found.holders);
     }

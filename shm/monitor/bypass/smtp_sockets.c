@@ -48,7 +48,7 @@ static bool is_ignored(const struct ignored *ignored, const struct in6_addr *add
 /* ---- the kernel's list ---- */
 
 /* For the kernel, such a connection leads to the receiver. But only that of the gate does. */
-static bool ends_at_gate(const struct inet_diag_msg *found) {
+static bool is_redirected_to_gate(const struct inet_diag_msg *found) {
     struct sock_diag_traffic use;
     return sock_diag_traffic(found, &use) &&
            (use.segment == GATE_SEGMENT_BYTES ||
@@ -57,7 +57,7 @@ static bool ends_at_gate(const struct inet_diag_msg *found) {
 
 static bool add_row(const struct inet_diag_msg *found, void *arg) {
     struct connections *out = arg;
-    if (ends_at_gate(found)) {
+    if (is_redirected_to_gate(found)) {
         return true;
     }
     struct connection_row *row = array_add(&out->row, &out->count, &out->room, sizeof *row);
@@ -76,7 +76,7 @@ static bool add_row(const struct inet_diag_msg *found, void *arg) {
 
 /* Read the connections that a program has open. After its close(), the kernel ends the connection
  * alone, and the program may have released the slot. @return false, and errno */
-static bool read_family(struct connections *out, uint8_t family) {
+static bool read_sockets_of_family(struct connections *out, uint8_t family) {
     const struct inet_diag_req_v2 wanted = {.sdiag_family = family,
                                             .idiag_ext = 1 << (INET_DIAG_INFO - 1),
                                             .idiag_states =
@@ -122,8 +122,8 @@ static const char *advice_for_errno(int error) {
 bool connections_read(struct connections *connections, char *error, size_t size) {
     struct ifaddrs *own = NULL;
     connections->count = connections->local = connections->omitted = 0;
-    const bool good = getifaddrs(&own) == 0 && read_family(connections, AF_INET) &&
-                      read_family(connections, AF_INET6);
+    const bool good = getifaddrs(&own) == 0 && read_sockets_of_family(connections, AF_INET) &&
+                      read_sockets_of_family(connections, AF_INET6);
     if (good) {
         sort_and_filter(connections, own);
     } else {

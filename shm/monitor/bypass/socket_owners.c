@@ -143,7 +143,7 @@ static int by_holder(const void *one, const void *other) {
     return (order > 0) - (order < 0);
 }
 
-static int by_need(const void *one, const void *other) {
+static int compare_by_missing_slots(const void *one, const void *other) {
     const struct holder *a = one, *b = other;
     return (a->without_slot < b->without_slot) - (a->without_slot > b->without_slot);
 }
@@ -167,8 +167,8 @@ static bool starts_with(const char *text, const char *with) {
 /* The ways in which a slot can belong to a connection, from the most certain one. */
 enum relation { SAME_PROCESS, SAME_USER, HANDED_OVER, FOR_OTHERS, RELATIONS };
 
-static bool is_related(enum relation relation, const struct owner_slots *owner,
-                       const struct connection_row *row) {
+static bool owner_matches_process(enum relation relation, const struct owner_slots *owner,
+                                  const struct connection_row *row) {
     switch (relation) {
     case SAME_PROCESS:
         return owner->pid == row->pid;
@@ -189,9 +189,9 @@ static bool is_related(enum relation relation, const struct owner_slots *owner,
 static void assign_slots(struct holders *holders, struct holder *holder, enum relation relation) {
     for (size_t i = 0; i < holders->count; i++) {
         struct owner_slots *owner = &holders->row[i];
-        owner->vague = owner->vague || is_related(SAME_USER, owner, holder->row);
+        owner->vague = owner->vague || owner_matches_process(SAME_USER, owner, holder->row);
         if (holder->without_slot > 0 && owner->spare > 0 &&
-            is_related(relation, owner, holder->row)) {
+            owner_matches_process(relation, owner, holder->row)) {
             const int64_t slots =
                 owner->spare < holder->without_slot ? owner->spare : holder->without_slot;
             owner->spare -= slots;
@@ -232,7 +232,7 @@ static json_t *holder_json(const struct holder *holder) {
 
 /* Add the old slots that are left. A connection is taken to have the oldest slot that can be its
  * own. */
-static void find_idle(const struct holders *holders, struct holders_found *out) {
+static void find_idle_slots(const struct holders *holders, struct holders_found *out) {
     for (size_t i = 0; i < holders->count; i++) {
         const struct owner_slots *owner = &holders->row[i];
         const int64_t old = owner->records > 0 ? owner->old * owner->held / owner->records : 0;
@@ -283,7 +283,7 @@ struct holders_found slot_holders_compare(struct holders *holders,
             assign_slots(holders, &holder[i], relation);
         }
     }
-    qsort(holder, count, sizeof *holder, by_need);
+    qsort(holder, count, sizeof *holder, compare_by_missing_slots);
     for (size_t i = 0; i < count && holder[i].without_slot > 0; i++) {
         out.without_slot += holder[i].without_slot;
         if (i < HOLDERS_MAX) {
@@ -291,6 +291,6 @@ struct holders_found slot_holders_compare(struct holders *holders,
         }
     }
     free(holder);
-    find_idle(holders, &out);
+    find_idle_slots(holders, &out);
     return out;
 }

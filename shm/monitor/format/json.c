@@ -79,7 +79,7 @@ bool snapshot_print_json(FILE *out, const struct snapshot *snapshot) {
     return good;
 }
 
-static void help_view(FILE *out, enum view_name name) {
+static void print_view_help(FILE *out, enum view_name name) {
     const struct view *view = view_get(name);
 
     fprintf(out, "  %s: %s\n", view->name, view->help);
@@ -124,9 +124,9 @@ void snapshot_json_help(FILE *out) {
           "    wants            these, and those that are requested\n"
           "    unheard          an array of the members that it does not hear\n",
           out);
-    help_view(out, VIEW_BLOCKED);
-    help_view(out, VIEW_SEGMENT);
+    print_view_help(out, VIEW_BLOCKED);
+    print_view_help(out, VIEW_SEGMENT);
     for (enum view_name name = 0; name < VIEWS; name++) {
-        help_view(out, name);
+        print_view_help(out, name);
     }
 }

@@ -5,7 +5,7 @@
 #include "shm/util/text.h"
 
 /* Say why a receiver's reply has set an override. @return NULL: an operator has set it */
-static json_t *lowered_json(const struct conf_override *override) {
+static json_t *throttle_cause_json(const struct conf_override *override) {
     const struct conf_back_off_state *lowered = &override->lowered;
     return !conf_is_back_off(override)
                ? NULL
@@ -27,7 +27,7 @@ json_t *override_json(const struct conf_override *override) {
                      slotshare_scope_name(override->scope), "limit", (int) override->limit, "until",
                      (json_int_t) override->until, "user", text_json_given(override->note.user),
                      "reason", text_json_given(override->note.reason), "lowered",
-                     lowered_json(override), "counter", text_json_given(counter));
+                     throttle_cause_json(override), "counter", text_json_given(counter));
 }
 
 json_t *override_note_json(const struct conf_note *note) {

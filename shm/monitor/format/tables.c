@@ -44,7 +44,7 @@ static void show_waits(FILE *out, const struct snapshot *snapshot) {
     char text[CELL_MAX * 2];
 
     for (size_t i = 0; i < snapshot->waits; i++) {
-        view_wait(snapshot->wait[i], text, sizeof text);
+        view_format_wait_reason(snapshot->wait[i], text, sizeof text);
         fprintf(out, "%s%-12s %s\n", i == 0 ? "\n" : "", i == 0 ? "waiting for" : "", text);
     }
 }
@@ -111,7 +111,7 @@ bool tables_show(FILE *out, const struct snapshot *snapshot, unsigned views, con
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     tables_show_problem(out, &problems);
-    view_facts(snapshot, &facts);
+    view_summary_fields(snapshot, &facts);
     for (size_t i = 0; i < facts.count; i++) {
         fprintf(out, "%-12s %s\n", facts.fact[i].label, facts.fact[i].text);
     }

@@ -204,7 +204,7 @@ __attribute__((format(printf, 4, 5))) static void add(struct view_facts *facts, 
 
 /* "mta2 0.4s, mta3 silent 12s, mta4 no contact", as far as it fits. Small terminals show only the
  * head, and programs read it. */
-static void add_peers(struct view_facts *facts, const struct snapshot *snapshot) {
+static void add_peer_summary(struct view_facts *facts, const struct snapshot *snapshot) {
     char text[sizeof facts->fact->text];
     int length = 0;
 
@@ -225,7 +225,7 @@ static void add_peers(struct view_facts *facts, const struct snapshot *snapshot)
     }
 }
 
-void view_facts(const struct snapshot *snapshot, struct view_facts *out) {
+void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out) {
     static const char single[] = "none (single host)";
     const struct segment_row *segment = &snapshot->segment;
     const struct slotshare_segment_stat *stat = &segment->stat;
@@ -252,7 +252,7 @@ void view_facts(const struct snapshot *snapshot, struct view_facts *out) {
         stat->coordinator[0] != '\0' ? stat->coordinator
         : stat->clustered            ? "none known"
                                      : single);
-    add_peers(out, snapshot);
+    add_peer_summary(out, snapshot);
     add(out, false, "owners", segment->reaping > 0 ? "%u of %u, %u being reaped" : "%u of %u",
         stat->owners_used, stat->owners_max, segment->reaping);
     add(out, false, "slots", "%u of %u", stat->slots_used, stat->slots_max);
@@ -261,7 +261,7 @@ void view_facts(const struct snapshot *snapshot, struct view_facts *out) {
         stat->slots_reaped);
 }
 
-void view_wait(const json_t *wait, char *out, size_t size) {
+void view_format_wait_reason(const json_t *wait, char *out, size_t size) {
     const int64_t until_ms = field_number(wait, "until_ms");
     snprintf(out, size, "%s%s",
              until_ms > 0 ? text_local(until_ms / 1000, "until %H:%M:%S: ").text : "",

@@ -137,7 +137,7 @@ struct view_facts {
     } fact[12];
     size_t count;
 };
-void view_facts(const struct snapshot *snapshot, struct view_facts *out);
+void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out);
 
 /** Write one sentence: what the cluster waits for, and until when. */
-void view_wait(const json_t *wait, char *out, size_t size);
+void view_format_wait_reason(const json_t *wait, char *out, size_t size);

@@ -327,7 +327,7 @@ static bool stop_queue(struct world *world, struct actor *actor) {
         !set_trap(actor, &trap, sleeping) || ptrace(PTRACE_CONT, actor->tid, NULL, NULL) != 0) {
         return false;
     }
-    queues_ring(world->segment->header); /* it may be asleep */
+    queues_wake(world->segment->header); /* it may be asleep */
     bool good = await_stop(actor);
     lift_trap(actor, &trap);
     /* Give it work before it sleeps. */

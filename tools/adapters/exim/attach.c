@@ -48,7 +48,7 @@ static void log_problem(const struct settings *settings, int result, const char 
     static int logged; /* the last one of this process */
     char line[3 * TEXT_BYTES];
     (void)snprintf(line, sizeof line, "%.1000s; until this is fixed, mail is %s", reason,
-                   effect_on_mail(result, settings->hold != 0));
+                   describe_effect_on_mail(result, settings->hold != 0));
     if (result != logged &&
         (settings->mark == NULL || record_logged_problem(settings->mark, line))) {
         exim_log(line);

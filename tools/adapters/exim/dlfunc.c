@@ -99,7 +99,7 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     struct slotshare_connection connection = {
         .binding = argument(argc, argv, 0), .domain = argument(argc, argv, 1), .host = host};
 
-    refused_begin();
+    refused_hosts_init();
     settings_read(&settings, argument(argc, argv, 3));
     recipient_count_add(&looks, NULL, connection.domain, getpid());
     bool hold = false;
@@ -123,15 +123,15 @@ static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
                                   const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
-    if (!settings->equal && waits_for_other(connection->host, recipient)) {
-        refused_add(connection->host, NULL);
+    if (!settings->equal && waits_for_other_host(connection->host, recipient)) {
+        refused_hosts_add(connection->host, NULL);
         return "slotshare: mail waits for a slot of another host";
     }
-    const struct slotshare_connection to = limited_names(settings, connection);
+    const struct slotshare_connection to = names_for_limits(settings, connection);
     if (result_without_segment(
             settings,
             slot_acquire(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
-        refused_add(connection->host, recipient);
+        refused_hosts_add(connection->host, recipient);
         return no_slot;
     }
     if (!settings->equal) {
@@ -163,10 +163,10 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion(yield, on_tcp_connect(&settings, &connection, ends, data));
     }
-    const struct slotshare_connection to = limited_names(&settings, &connection);
+    const struct slotshare_connection to = names_for_limits(&settings, &connection);
     if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
         result_without_segment(&settings, slot_greeted(&settings, &to))) {
-        refused_add(connection.host, recipient);
+        refused_hosts_add(connection.host, recipient);
         return set_expansion(yield, no_slot);
     }
     if (strcmp(event, "tcp:close") == 0) {
@@ -186,7 +186,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
 int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    refused_begin();
+    refused_hosts_init();
     slots_prepare_child();
     return set_expansion(yield, "false");
 }
@@ -194,7 +194,7 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
 /* retry_include_ip_address: {HOST} -> "no" after a refusal. Then the retry record has another key
  * than those of real failures, and Exim never looks it up. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    return set_expansion(yield, refused_before(argument(argc, argv, 0)) ? "no" : "yes");
+    return set_expansion(yield, host_was_refused(argument(argc, argv, 0)) ? "no" : "yes");
 }
 
 /* Return the host for which this process was refused a slot, or "". */
@@ -208,5 +208,5 @@ int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return set_expansion(yield, refused_pattern());
+    return set_expansion(yield, refused_hosts_pattern());
 }

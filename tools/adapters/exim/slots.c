@@ -40,7 +40,7 @@ static bool is_transport_process(void) {
     return parent != 0 && parent != getpid();
 }
 
-void refused_begin(void) {
+void refused_hosts_init(void) {
     if (parent == getpid()) {
         return;
     }
@@ -62,10 +62,10 @@ static const struct refusal *find_host(const char *host) {
     return refusal;
 }
 
-void refused_add(const char *host, const char *recipient) {
+void refused_hosts_add(const char *host, const char *recipient) {
     enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
     if (parent == 0) {
-        refused_begin();
+        refused_hosts_init();
     }
     /* Call-outs run in the parent, and may ask the backup. */
     refusal_add(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
@@ -78,7 +78,7 @@ const char *awaited_host(void) {
     return first_refusal;
 }
 
-bool refused_before(const char *host) {
+bool host_was_refused(const char *host) {
     const bool refused = find_host(host) != NULL;
     if (refused && skipped[0] == '\0') {
         (void)snprintf(skipped, sizeof skipped, "%s", host);
@@ -86,7 +86,7 @@ bool refused_before(const char *host) {
     return refused;
 }
 
-bool waits_for_other(const char *host, const char *recipient) {
+bool waits_for_other_host(const char *host, const char *recipient) {
     const struct refusal *refusal = refusal_awaited(shared, message, recipient);
     const char *awaited = refusal != NULL ? refusal->host : skipped;
     return awaited[0] != '\0' && strcasecmp(awaited, host) != 0;
@@ -100,7 +100,7 @@ void refused_clear(const char *recipient) {
     skipped[0] = first_refusal[0] = '\0';
 }
 
-const char *refused_pattern(void) {
+const char *refused_hosts_pattern(void) {
     enum { HOSTS = 64 /* at least so many fit */, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
     static char text[HOSTS * HOST_MAX + END];
     size_t length = 0;
@@ -202,7 +202,7 @@ static void clear_stashed_descriptor(void) {
 }
 
 /* Return the last two of the words "LOCAL PORT REMOTE PORT". The first can be empty. */
-static const char *find_remote(const char *ends) {
+static const char *find_remote_endpoint(const char *ends) {
     for (int i = 0; i < 2; i++) {
         ends += strcspn(ends, " ");
         ends += *ends == ' ';
@@ -227,8 +227,8 @@ static bool has_too_many_waiters(const struct settings *settings,
                                  const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
     return !why->would_admit &&
-           limit->waiting >=
-               (settings->immediate ? burst_waiters(limit, settings->waiters) : settings->waiters);
+           limit->waiting >= (settings->immediate ? max_burst_waiters(limit, settings->waiters)
+                                                  : settings->waiters);
 }
 
 int slot_peek(const struct settings *settings, const struct slotshare_connection *connection,
@@ -259,12 +259,12 @@ struct attempt_call {
     uint64_t takes;
 };
 
-static int call_alias(struct call *call) {
+static int call_resolve_alias(struct call *call) {
     prefer_alias(call->handle, &call->connection, ((struct attempt_call *)call)->alias);
     return SLOTSHARE_OK;
 }
 
-static int call_rates(struct call *call) {
+static int call_read_rate_limits(struct call *call) {
     const int result = call_explain(call);
     if (result == SLOTSHARE_OK) {
         message_rates_read(call->handle, &call->connection, &call->why,
@@ -288,21 +288,21 @@ static int call_acquire_connection(struct call *call) {
 
 static int call_count_takes(struct call *call) {
     struct attempt_call *attempt_call = (struct attempt_call *)call;
-    attempt_call->takes = count_takes(call->handle, attempt_call->counter);
+    attempt_call->takes = count_acquires(call->handle, attempt_call->counter);
     return SLOTSHARE_OK;
 }
 
-static int call_count(struct call *call) {
+static int call_count_message(struct call *call) {
     return slotshare_message_for(call->handle, call->held.slot,
                                  recipients_counted(call->recipients),
                                  &((struct attempt_call *)call)->retry_ms);
 }
 
-struct slotshare_connection limited_names(const struct settings *settings,
-                                          const struct slotshare_connection *connection) {
+struct slotshare_connection names_for_limits(const struct settings *settings,
+                                             const struct slotshare_connection *connection) {
     struct attempt_call names = {.call.connection = *connection, .alias = settings->alias};
     if (settings->alias != NULL && settings->alias[0] != '\0') {
-        (void)segment_call(settings, &names.call, call_alias);
+        (void)segment_call(settings, &names.call, call_resolve_alias);
     }
     return names.call.connection;
 }
@@ -320,7 +320,7 @@ static void release_slot(const struct settings *settings, struct slot *slot) {
 }
 
 /* Will Exim have an event for the greeting? Not with TLS on connect, which uses other ports. */
-static bool can_count_later(const char *ends) {
+static bool can_count_at_greeting(const char *ends) {
     const char *port = strrchr(ends, ' ');
     return is_transport_process() && !attempt.is_early && port != NULL &&
            (strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0);
@@ -372,7 +372,7 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
 /* Acquire a slot, and count the message with it unless it is counted, or can be counted later. */
 static int acquire(const struct settings *settings, struct attempt_call *take, bool later) {
     struct call *call = &take->call;
-    int result = segment_call(settings, call, call_rates);
+    int result = segment_call(settings, call, call_read_rate_limits);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -383,7 +383,7 @@ static int acquire(const struct settings *settings, struct attempt_call *take, b
     const int64_t began = clock_ms();
     int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 && !has_greeted(call->connection.host)) {
-        /* Without a wait first, because count_takes() reads the whole table. */
+        /* Without a wait first, because count_acquires() reads the whole table. */
         const int wait_ms = call->wait_ms;
         call->wait_ms = 0;
         result = call->why.would_admit ? segment_call(settings, call, function) : SLOTSHARE_FULL;
@@ -406,7 +406,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
     struct slot *slot = attempt.unused;
     reported[0] = '\0';
     if (slot != NULL && strcmp(attempt.host, host) == 0 &&
-        (attempt.due == 0 || can_count_later(ends))) {
+        (attempt.due == 0 || can_count_at_greeting(ends))) {
         clear_stashed_descriptor();
     } else {
         slots_release_closed(settings, connection,
@@ -419,10 +419,10 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
         const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
         struct attempt_call take = {.call = call}, look = {.call = call};
-        int result = acquire(settings, &take, can_count_later(ends));
+        int result = acquire(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
         if (result == SLOTSHARE_OK && attempt.due != 0 &&
-            segment_call(settings, &look.call, call_rates) == SLOTSHARE_OK &&
+            segment_call(settings, &look.call, call_read_rate_limits) == SLOTSHARE_OK &&
             !look.rates.can_wait) { /* others have used it meanwhile */
             release_slot(settings, slot);
             result = acquire(settings, &look, false);
@@ -435,7 +435,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         (void)fcntl(slot->held.keep, F_SETFD, 0); /* cannot fail */
     }
     stash_descriptor(slot->held.keep);
-    (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote(ends));
+    (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
     (void)snprintf(attempt.host, sizeof attempt.host, "%s", host);
     attempt.unused = is_transport_process() ? slot : NULL;
     attempt.recipients = recipients;
@@ -460,7 +460,7 @@ int slot_greeted(const struct settings *settings, const struct slotshare_connect
     attempt.is_open = true;
     memcpy(attempt.greeted, attempt.host, sizeof attempt.greeted);
     while (due != 0 &&
-           (result = segment_call(settings, &count.call, call_count)) == SLOTSHARE_FULL &&
+           (result = segment_call(settings, &count.call, call_count_message)) == SLOTSHARE_FULL &&
            clock_ms() + (count.retry_ms != UINT64_MAX ? (int64_t)count.retry_ms : 0) < end) {
         (void)poll(NULL, 0, POLL_MS);
     }
@@ -503,8 +503,8 @@ static void await_receiver(const struct slot *slot, const char *closed) {
     const int64_t end = clock_ms() + CLOSE_MS;
     char text[TEXT_BYTES];
     struct connection_ends ends;
-    (void)snprintf(text, sizeof text, "%.*s%s", (int)(find_remote(closed) - closed), closed,
-                   slot->remote);
+    (void)snprintf(text, sizeof text, "%.*s%s", (int)(find_remote_endpoint(closed) - closed),
+                   closed, slot->remote);
     while (connection_read(&ends, text) && connection_state(&ends) == CONNECTION_CLOSING &&
            clock_ms() < end) {
         (void)nanosleep(&pause, NULL);

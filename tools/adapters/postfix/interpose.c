@@ -14,7 +14,7 @@
 
 #include "tools/adapters/postfix/shim.h"
 
-static bool is_active(void) {
+static bool shim_is_active(void) {
     return shim_service[0] != '\0';
 }
 
@@ -33,7 +33,7 @@ __attribute__((constructor)) static void init_shim(int argc, char **argv) {
 /* ---- the queue file ---- */
 
 static int after_open(int fd, const char *path) {
-    if (fd >= 0 && is_active()) {
+    if (fd >= 0 && shim_is_active()) {
         delivery_opened(fd, path);
     }
     return fd;
@@ -52,7 +52,7 @@ OPEN_CALL(open)   /* NOLINT(clang-analyzer-valist.Uninitialized): it has va_star
 OPEN_CALL(open64) /* NOLINT(clang-analyzer-valist.Uninitialized) */
 
 EXPORT int close(int fd) {
-    if (fd >= 0 && is_active()) {
+    if (fd >= 0 && shim_is_active()) {
         const int error = errno;
         session_closing(fd);
         delivery_closing(fd);
@@ -64,7 +64,7 @@ EXPORT int close(int fd) {
 /* ---- lookups. A delivery waits for its turn in the first one that finds an address ---- */
 
 static int learn_dns_answer(const unsigned char *answer, int size, int length) {
-    if (is_active() && length > 0 && length <= size) {
+    if (shim_is_active() && length > 0 && length <= size) {
         const int error = errno;
         struct turn turn;
         if (next_hop_learn_answer(answer, length, &turn)) {
@@ -77,7 +77,7 @@ static int learn_dns_answer(const unsigned char *answer, int size, int length) {
 
 /* After a refusal, Postfix goes on to the other next hops of the message. If the last of them has
  * no address, that permanent error would bounce it. So the error becomes a temporary one. */
-static int soften(int length, int type, int *error) {
+static int make_dns_error_temporary(int length, int type, int *error) {
     if (length < 0 && (type == ns_t_a || type == ns_t_aaaa) && delivery_is_held_back()) {
         h_errno = *error = TRY_AGAIN;
     }
@@ -90,12 +90,13 @@ static int soften(int length, int type, int *error) {
 EXPORT int res_nsearch(res_state state, const char *name, int class, int type,
                        unsigned char *answer, int size) {
     const int length = NEXT(res_nsearch)(state, name, class, type, answer, size);
-    return learn_dns_answer(answer, size, soften(length, type, &state->res_h_errno));
+    return learn_dns_answer(answer, size,
+                            make_dns_error_temporary(length, type, &state->res_h_errno));
 }
 
 EXPORT int res_search(const char *name, int class, int type, unsigned char *answer, int size) {
     const int length = NEXT(res_search)(name, class, type, answer, size);
-    return learn_dns_answer(answer, size, soften(length, type, &h_errno));
+    return learn_dns_answer(answer, size, make_dns_error_temporary(length, type, &h_errno));
 }
 
 EXPORT int res_nsend(res_state state, const unsigned char *query, int bytes, unsigned char *answer,
@@ -114,7 +115,7 @@ OLD_NAME(res_search)
 EXPORT int getaddrinfo(const char *node, const char *service, const struct addrinfo *hints,
                        struct addrinfo **out) {
     const int result = NEXT(getaddrinfo)(node, service, hints, out);
-    if (is_active() && result == 0 && node != NULL) {
+    if (shim_is_active() && result == 0 && node != NULL) {
         const int error = errno;
         struct turn turn;
         if (next_hop_learn_addresses(node, *out, &turn)) {
@@ -122,7 +123,8 @@ EXPORT int getaddrinfo(const char *node, const char *service, const struct addri
         }
         errno = error;
     }
-    return result != 0 && delivery_is_held_back() ? EAI_AGAIN : result; /* as in soften() */
+    return result != 0 && delivery_is_held_back() ? EAI_AGAIN
+                                                  : result; /* as in make_dns_error_temporary() */
 }
 
 /* ---- connecting ---- */
@@ -139,14 +141,15 @@ static bool is_tcp(int fd, const struct sockaddr *to, socklen_t length) {
 /* In glibc, the type of the address is a union of pointers to all kinds of addresses. */
 EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
     const struct sockaddr *to = address.__sockaddr__;
-    return is_active() && is_tcp(fd, to, length) ? session_connect(fd, to, length)
-                                                 : NEXT(connect)(fd, address, length);
+    return shim_is_active() && is_tcp(fd, to, length) ? session_connect(fd, to, length)
+                                                      : NEXT(connect)(fd, address, length);
 }
 
 /* A refusal is EUSERS, which no real connect() has. Postfix logs "connect to HOST: %m". */
 EXPORT char *strerror(int error) {
-    return error == EUSERS && is_active() && delivery_reason()[0] != '\0' ? delivery_reason()
-                                                                          : NEXT(strerror)(error);
+    return error == EUSERS && shim_is_active() && delivery_reason()[0] != '\0'
+               ? delivery_reason()
+               : NEXT(strerror)(error);
 }
 
 /* ---- the dialogue ---- */
@@ -167,7 +170,7 @@ static void after_read(int fd, enum layer layer, const void *data, ssize_t size)
 }
 
 EXPORT ssize_t write(int fd, const void *data, size_t size) {
-    if (!is_active() || fd < 0) {
+    if (!shim_is_active() || fd < 0) {
         return NEXT(write)(fd, data, size);
     }
     const ssize_t result =
@@ -178,7 +181,7 @@ EXPORT ssize_t write(int fd, const void *data, size_t size) {
 
 EXPORT ssize_t read(int fd, void *data, size_t size) {
     const ssize_t result = NEXT(read)(fd, data, size);
-    after_read(is_active() ? fd : -1, LAYER_SOCKET, data, result);
+    after_read(shim_is_active() ? fd : -1, LAYER_SOCKET, data, result);
     return result;
 }
 
@@ -199,7 +202,7 @@ EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size);
 
 /* @return -1: it is not to be followed */
 static int socket_of(const struct ssl_st *ssl) {
-    return is_active() && SSL_get_fd != NULL ? SSL_get_fd(ssl) : -1;
+    return shim_is_active() && SSL_get_fd != NULL ? SSL_get_fd(ssl) : -1;
 }
 
 /* A library that a daemon has loaded with dlopen() can have an OpenSSL that RTLD_NEXT does not

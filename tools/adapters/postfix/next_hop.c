@@ -43,7 +43,7 @@ static void add_mx_host(const struct exchanger *host) {
 }
 
 /* @return false: it can be a content filter, whose port is not known yet */
-static bool make_turn(const struct sockaddr *address, struct turn *turn) {
+static bool build_turn_request(const struct sockaddr *address, struct turn *turn) {
     size_t length = 0;
     (void)dns_cache_find(&facts, address, &turn->names, 1);
     (void)snprintf(turn->hosts, sizeof turn->hosts, " %u:%s", turn->names.preference,
@@ -70,11 +70,11 @@ bool next_hop_learn_answer(const unsigned char *answer, int length, struct turn 
         struct exchanger host;
         if (ns_rr_type(record) == ns_t_a && size == sizeof v4.sin_addr) {
             memcpy(&v4.sin_addr, data, size);
-            return make_turn((struct sockaddr *)&v4, turn);
+            return build_turn_request((struct sockaddr *)&v4, turn);
         }
         if (ns_rr_type(record) == ns_t_aaaa && size == sizeof v6.sin6_addr) {
             memcpy(&v6.sin6_addr, data, size);
-            return make_turn((struct sockaddr *)&v6, turn);
+            return build_turn_request((struct sockaddr *)&v6, turn);
         }
         if (ns_rr_type(record) == ns_t_mx && size > NS_INT16SZ &&
             dn_expand(answer, answer + length, data + NS_INT16SZ, host.name, NAME_BYTES) > 0 &&
@@ -86,7 +86,7 @@ bool next_hop_learn_answer(const unsigned char *answer, int length, struct turn 
     return false;
 }
 
-static bool is_table_port(uint16_t port) {
+static bool is_lookup_table_port(uint16_t port) {
     for (uint32_t i = 0; i < table_ports.count; i++) {
         if (table_ports.port[i] == port) {
             return true;
@@ -101,7 +101,7 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
     }
     const uint16_t port = ip_port(list->ai_addr);
     if (port != 0) {
-        if (!is_table_port(port)) {
+        if (!is_lookup_table_port(port)) {
             (void)ports_add(&table_ports, port);
         }
         return false;
@@ -109,10 +109,10 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
     for (const struct addrinfo *at = list; at != NULL; at = at->ai_next) {
         dns_cache_learn_address(&facts, node, at->ai_family, ip_bytes(at->ai_addr));
     }
-    return make_turn(list->ai_addr, turn);
+    return build_turn_request(list->ai_addr, turn);
 }
 
 bool next_hop_find(const struct sockaddr *to, struct names *names) {
     const bool is_known = dns_cache_find(&facts, to, names, 1) > 0;
-    return port_is_for_mail(ip_port(to)) || (is_known && !is_table_port(ip_port(to)));
+    return port_is_for_mail(ip_port(to)) || (is_known && !is_lookup_table_port(ip_port(to)));
 }

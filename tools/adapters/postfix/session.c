@@ -27,7 +27,7 @@ static struct session {
     struct dialogue dialogue;
 } session = {.fd = -1};
 
-static bool is_counted(void) {
+static bool session_is_limited(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
 }
 
@@ -70,7 +70,7 @@ static void adopt_session(int fd, const char *data, size_t size) {
     if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
         const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
         session = (struct session){.fd = fd, .verdict = verdict};
-        if (is_counted()) {
+        if (session_is_limited()) {
             (void)watcher_tell(-1, "alias %llu", socket_cookie(fd));
         }
     } else if (session.fd < 0 &&
@@ -81,7 +81,7 @@ static void adopt_session(int fd, const char *data, size_t size) {
 
 /* Is this the plain text of a session that has a slot? */
 static bool is_tracked_plaintext(int fd, enum layer layer) {
-    return fd == session.fd && is_counted() && session.is_encrypted == (layer == LAYER_TLS);
+    return fd == session.fd && session_is_limited() && session.is_encrypted == (layer == LAYER_TLS);
 }
 
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
@@ -128,7 +128,7 @@ void session_has_read(int fd, enum layer layer, const char *data, ssize_t size) 
     }
 }
 
-static enum ending find_ending(bool is_connected) {
+static enum ending classify_session_end(bool is_connected) {
     if (session.unseen >= HANDSHAKE_WRITES && !session.sees_tls) {
         return ENDING_OPAQUE;
     }
@@ -140,7 +140,7 @@ static enum ending find_ending(bool is_connected) {
         return session.is_used ? ENDING_OTHER : ENDING_FAILED;
     }
     const bool is_idle =
-        is_counted() && !session.is_encrypted && dialogue_is_idle(&session.dialogue);
+        session_is_limited() && !session.is_encrypted && dialogue_is_idle(&session.dialogue);
     return is_idle ? ENDING_IDLE : ENDING_OTHER;
 }
 
@@ -152,8 +152,8 @@ void session_closing(int fd) {
     if (fd != session.fd) {
         return;
     }
-    const enum ending ending =
-        find_ending(getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
+    const enum ending ending = classify_session_end(
+        getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
     if (session.verdict != VERDICT_UNCOUNTED) {
         (void)watcher_tell(ending == ENDING_QUIT || ending == ENDING_IDLE ? fd : -1, "left %s",
                            ending_word(ending));

@@ -19,7 +19,7 @@ _Thread_local bool must_not_move;
 
 /* Call the library where it can find its files. A daemon that changes its root directory has no
  * path to files outside, but a working directory outside still reaches them. */
-static int call_from_root(struct call *call, int (*function)(struct call *)) {
+static int call_outside_chroot(struct call *call, int (*function)(struct call *)) {
     const bool outside = atomic_load(&is_confined) && !must_not_move;
     const int back = outside ? open(".", O_PATH | O_DIRECTORY | O_CLOEXEC) : -1;
     /* Change the directory only if it can be restored. */
@@ -36,26 +36,26 @@ static int call_from_root(struct call *call, int (*function)(struct call *)) {
 }
 
 /* Open the segment, because this process may be unable to find it later. */
-static void open_now(void) {
+static void open_segment_early(void) {
     struct call call = {0};
-    (void)call_from_root(&call, call_explain);
+    (void)call_outside_chroot(&call, call_explain);
 }
 
 void segment_prepare(void) {
     const int fd = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     root = fcntl(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY);
     (void)close(fd);
-    open_now();
+    open_segment_early();
 }
 
-void segment_confine(void) {
+void segment_prepare_for_chroot(void) {
     if (!atomic_exchange(&is_confined, true)) {
         settings.place.directory++; /* relative to the root directory */
         settings.place.config += settings.place.config != NULL;
     }
     if (fcntl(root, F_GETFD) >= 0) { /* the program has not closed it */
         safe_call_close();
-        open_now();
+        open_segment_early();
     }
 }
 
@@ -70,9 +70,9 @@ static void describe_failure(const char *reason, int result, char out[REASON_BYT
     const bool relative = reason[0] != '/' && strcspn(reason, "/") < strcspn(reason, ": ");
     (void)snprintf(out, REASON_BYTES, "%s%s", relative ? "/" : "", reason);
     (void)snprintf(name, sizeof name, "trouble/%u/%s", geteuid(), settings.binding);
-    if (claim_name(name_address(name)) >= 0) {
+    if (bind_abstract_socket(abstract_socket_address(name)) >= 0) {
         (void)snprintf(line, sizeof line, "%s; until this is fixed, mail is %s", out,
-                       effect_on_mail(result, settings.hold != 0));
+                       describe_effect_on_mail(result, settings.hold != 0));
         log_line(line);
     }
 }
@@ -92,13 +92,13 @@ static bool may_block(void) {
 static int acquire_within(struct call *call, int wait_ms) {
     call->wait_ms = wait_ms;
     call->until = -1;
-    return call_from_root(call, call_acquire);
+    return call_outside_chroot(call, call_acquire);
 }
 
 /* Has a rate limit no room within this time? Then it is the reason of the refusal. */
 static bool rate_outlasts_timeout(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
-    const struct slotshare_limit *rate = call_from_root(&look, call_explain) == SLOTSHARE_OK
+    const struct slotshare_limit *rate = call_outside_chroot(&look, call_explain) == SLOTSHARE_OK
                                              ? find_rate_beyond_timeout(&look.why, wait_ms)
                                              : NULL;
     if (rate != NULL) {
@@ -154,7 +154,7 @@ static struct slotshare_connection connection_names(const struct connection *con
 
 /* Limits for names cannot apply to a host that the program knows only by its address. Log that
  * once, unless the address has its own section. */
-static void note_address(const struct connection *connection) {
+static void warn_if_host_has_no_name(const struct connection *connection) {
     const char *host = connection->names.host;
     struct in6_addr address;
     char text[REASON_BYTES];
@@ -163,9 +163,9 @@ static void note_address(const struct connection *connection) {
         return;
     }
     struct call call = {.connection = connection_names(connection)};
-    const bool named = call_from_root(&call, call_detail) != SLOTSHARE_OK || call.names_host;
+    const bool named = call_outside_chroot(&call, call_detail) != SLOTSHARE_OK || call.names_host;
     (void)snprintf(text, sizeof text, "address/%u/%s", geteuid(), settings.binding);
-    if (!named && claim_name(name_address(text)) >= 0) {
+    if (!named && bind_abstract_socket(abstract_socket_address(text)) >= 0) {
         (void)snprintf(text, sizeof text,
                        "%s connects to %s without looking up a name, so no limit for a name "
                        "applies: give the program the name of that host, or add [host \"%s\"]",
@@ -180,7 +180,7 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
     if (known || !atomic_load(&is_confined)) {
         result = acquire_within(&call, 0);
     } else {
-        result = call_from_root(&call, call_explain);
+        result = call_outside_chroot(&call, call_explain);
         if (result == SLOTSHARE_OK) {
             result = SLOTSHARE_ENAME;
             (void)snprintf(call.reason, sizeof call.reason,
@@ -198,8 +198,8 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
     }
     if (result == SLOTSHARE_OK) {
         connection->held = call.held;
-        open_now(); /* the thread that releases the slot may be unable to */
-        note_address(connection);
+        open_segment_early(); /* the thread that releases the slot may be unable to */
+        warn_if_host_has_no_name(connection);
     } else if (result == SLOTSHARE_FULL) {
         const struct slotshare_limit *limit = &call.why.counter[0];
         char when[TEXT_BYTES] = "later";
@@ -216,21 +216,21 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
 
 void segment_note_port(uint16_t port) {
     struct call call = {.port = port};
-    (void)call_from_root(&call, call_note_port);
+    (void)call_outside_chroot(&call, call_note_port);
 }
 
 void segment_release(const struct connection *connection) {
     struct call call = {.held = connection->held};
-    (void)call_from_root(&call, call_release);
+    (void)call_outside_chroot(&call, call_release);
     (void)close(call.held.keep);
 }
 
 void segment_report(const struct connection *connection, const char *reply) {
     struct call call = {.held = connection->held, .reply = reply};
-    (void)call_from_root(&call, call_report);
+    (void)call_outside_chroot(&call, call_report);
 }
 
 bool segment_is_limited(const struct connection *connection) {
     struct call call = {.connection = connection_names(connection)};
-    return call_from_root(&call, call_explain) != SLOTSHARE_OK || has_limit(&call.why);
+    return call_outside_chroot(&call, call_explain) != SLOTSHARE_OK || has_limit(&call.why);
 }

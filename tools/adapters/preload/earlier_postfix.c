@@ -16,7 +16,7 @@
 
 #define SHIM "libslotshare-postfix.so"
 
-static bool find_beside(const char *name, char out[PATH_MAX]) {
+static bool path_beside_library(const char *name, char out[PATH_MAX]) {
     char own[PATH_MAX];
     Dl_info library;
     if (dladdr(&settings, &library) == 0 || realpath(library.dli_fname, own) == NULL) {
@@ -30,7 +30,7 @@ static bool find_beside(const char *name, char out[PATH_MAX]) {
 static void start_watcher(void) {
     char path[PATH_MAX];
     pid_t pid;
-    if (find_beside(LIBDIR_TO_WATCHER, path) &&
+    if (path_beside_library(LIBDIR_TO_WATCHER, path) &&
         posix_spawn(&pid, path, NULL, NULL, (char *[]){path, NULL}, environ) == 0) {
         while (waitpid(pid, NULL, 0) < 0 && errno == EINTR) {
         }
@@ -44,7 +44,7 @@ void postfix_load_shim(char **argv) {
     if (loaded != NULL && strstr(loaded, SHIM) != NULL) {
         return;
     }
-    if (find_beside(SHIM, path)) {
+    if (path_beside_library(SHIM, path)) {
         start_watcher();
         (void)snprintf(libraries, sizeof libraries, "%s:%s", path, loaded != NULL ? loaded : "");
         if (setenv("LD_PRELOAD", libraries, 1) == 0) {

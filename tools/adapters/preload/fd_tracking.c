@@ -170,7 +170,7 @@ void connection_copied(int from, int to) {
     }
 }
 
-void connections_share(void) {
+void connections_share_with_child(void) {
     for (int fd = connection_next(-1); fd >= 0; fd = connection_next(fd)) {
         table[fd]->passed = true;
         keep_over_exec(fd);

@@ -151,8 +151,8 @@ void candidates_note_extension(struct candidates *candidates, int64_t now) {
 
 /* KumoMTA sends QUIT at once, and then closes the connection. An unlikely suspect still counts if
  * it has sent QUIT, unless a reply shows that it was in the middle of a message. */
-static bool can_end(const struct candidate *candidate, const struct outgoing *row, int64_t past,
-                    bool goes_on) {
+static bool candidate_may_be_closing(const struct candidate *candidate, const struct outgoing *row,
+                                     int64_t past, bool goes_on) {
     const bool has_sent = row->sent > candidate->sent;
     const bool quits = candidate->only_if_halted && goes_on
                            ? has_sent && row->heard == candidate->heard
@@ -160,7 +160,7 @@ static bool can_end(const struct candidate *candidate, const struct outgoing *ro
     return row->closing != 0 || (quits && row->sent < candidate->sent + QUIT_BYTES);
 }
 
-bool candidates_left(struct candidates *candidates, struct outgoing_table *all, int64_t now) {
+bool candidates_remain(struct candidates *candidates, struct outgoing_table *all, int64_t now) {
     size_t kept = 0;
     if (!candidates->known || !outgoing_table_read(all, now)) {
         return true;
@@ -168,7 +168,8 @@ bool candidates_left(struct candidates *candidates, struct outgoing_table *all, 
     for (size_t i = 0; i < candidates->count; i++) {
         const struct candidate *candidate = &candidates->row[i];
         const struct outgoing *row = find_by_cookie(all, candidate->cookie);
-        if (row != NULL && can_end(candidate, row, now - candidates->at, candidates->goes_on)) {
+        if (row != NULL &&
+            candidate_may_be_closing(candidate, row, now - candidates->at, candidates->goes_on)) {
             candidates->row[kept++] = *candidate;
         }
     }
@@ -178,8 +179,8 @@ bool candidates_left(struct candidates *candidates, struct outgoing_table *all, 
 
 /* ---- after the end of the service ---- */
 
-void survivors_find(struct candidates *out, struct outgoing_table *all, int64_t now, uint64_t users,
-                    int64_t since) {
+void open_connections_snapshot(struct candidates *out, struct outgoing_table *all, int64_t now,
+                               uint64_t users, int64_t since) {
     all->next = 0;
     *out = (struct candidates){.at = now};
     out->row = outgoing_table_read(all, now) ? malloc((all->count + 1) * sizeof *out->row) : NULL;
@@ -194,7 +195,8 @@ void survivors_find(struct candidates *out, struct outgoing_table *all, int64_t 
     }
 }
 
-bool survivors_left(const struct candidates *survivors, struct outgoing_table *all, int64_t now) {
+bool open_connections_remain(const struct candidates *survivors, struct outgoing_table *all,
+                             int64_t now) {
     enum { OTHER_MS = 30000, MAIL_MS = 600000 };
     const int64_t past = now - survivors->at;
     bool left = !survivors->known && past < OTHER_MS;

@@ -65,7 +65,7 @@ void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t
 void candidates_note_extension(struct candidates *candidates, int64_t now);
 
 /** Return whether the connection of the lease may still be open at the receiver. */
-bool candidates_left(struct candidates *candidates, struct outgoing_table *all, int64_t now);
+bool candidates_remain(struct candidates *candidates, struct outgoing_table *all, int64_t now);
 
 /** Return the bit of a user in a set of users. Several users have the same bit. */
 static inline uint64_t user_bit(uid_t user) {
@@ -78,9 +78,10 @@ static inline uint64_t user_bit(uid_t user) {
  * @param users  a set of user_bit()
  * @param since  when the oldest lease began, in ms
  */
-void survivors_find(struct candidates *out, struct outgoing_table *all, int64_t now, uint64_t users,
-                    int64_t since);
+void open_connections_snapshot(struct candidates *out, struct outgoing_table *all, int64_t now,
+                               uint64_t users, int64_t since);
 
 /** Can any of them still count? One to a port for mail counts for at most 10 minutes. Others, and
  * those that are not known, count for at most 30 s, because they may never end. */
-bool survivors_left(const struct candidates *survivors, struct outgoing_table *all, int64_t now);
+bool open_connections_remain(const struct candidates *survivors, struct outgoing_table *all,
+                             int64_t now);

@@ -24,7 +24,7 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-static void print_part(size_t count, const char *what) {
+static void print_limit_subtotal(size_t count, const char *what) {
     if (count > 0) {
         printf(", %zu of them %s", count, what);
     }
@@ -58,10 +58,10 @@ static void print_limits(const struct conf *conf) {
         }
         putchar(')');
     }
-    print_part(messages, "for messages");
-    print_part(recipients, "for recipients");
-    print_part(observed, "only observed");
-    print_part(hours, "with hours");
+    print_limit_subtotal(messages, "for messages");
+    print_limit_subtotal(recipients, "for recipients");
+    print_limit_subtotal(observed, "only observed");
+    print_limit_subtotal(hours, "with hours");
     for (const char *at = conf->first; at != NULL && *at != '\0'; at++) {
         if (*at == '\n') { /* the next section */
             fputs(at == conf->first ? ", first:" : ";", stdout);
@@ -71,7 +71,7 @@ static void print_limits(const struct conf *conf) {
     }
 }
 
-static void print_found(const struct conf *conf) {
+static void print_config_summary(const struct conf *conf) {
     printf("%s: good: ", conf->file);
     print_limits(conf);
     if (conf->clustered) {
@@ -129,7 +129,7 @@ static int run(const struct command *self, int argc, char **argv) {
         if (!settings.bridge) { /* the bridge reports these itself */
             warn_of_files(conf, argv[first]);
         }
-        print_found(conf);
+        print_config_summary(conf);
         status = command_flush(self->program, EX_OK);
         if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&
             !conf_is_empty(conf, argv[first])) {

@@ -37,7 +37,7 @@ struct edit {
     struct conf *conf; /* parsed text */
 };
 
-static int fail_file(const char *program, const char *path, const char *what) {
+static int report_file_error(const char *program, const char *path, const char *what) {
     int why = errno;
     fprintf(stderr, "%s: %s: cannot %s: %s\n", program, path, what, strerror(why));
     return why == EACCES || why == EPERM ? EX_NOPERM : EX_OSERR;
@@ -84,7 +84,8 @@ static int edit_open(struct edit *edit, const char *program, const char *path) {
     if (edit->path != NULL) {
         edit->text = read_text(edit->path);
     }
-    int status = edit->text != NULL ? check_text(edit) : fail_file(program, path, "read it");
+    int status =
+        edit->text != NULL ? check_text(edit) : report_file_error(program, path, "read it");
     if (status == EX_OK && !edit->conf->clustered) {
         fprintf(stderr, "%s: %s: has no [cluster] section, so there are no members\n", program,
                 path);
@@ -134,7 +135,7 @@ static int edit_save(const struct edit *edit, const char *program) {
     const int fd =
         asprintf(&temporary, "%s.XXXXXX", edit->path) > 0 ? mkostemp(temporary, O_CLOEXEC) : -1;
     if (fd < 0 || !write_text(edit, fd) || rename(temporary, edit->path) != 0) {
-        status = fail_file(program, edit->path, "write it");
+        status = report_file_error(program, edit->path, "write it");
     }
     if (fd >= 0) {
         close(fd);
@@ -195,7 +196,7 @@ static int declare_dead(const struct ask *ask, const char *name) {
 }
 
 /* Change the member list of all members. */
-static int change_all(const struct settings *settings, char **operand, bool adding) {
+static int change_cluster_membership(const struct settings *settings, char **operand, bool adding) {
     struct conf_changes new = {.nodes = 1};
     struct conf_node *node = new.node;
     const char *problem = adding ? value_url(operand[2], node->url) : NULL;
@@ -262,7 +263,7 @@ static int change_members(const struct command *self, const struct settings *set
             printf("%s: changed\n", edit.path);
         }
     } else if (status == EX_OK) {
-        status = change_all(settings, operand, adding);
+        status = change_cluster_membership(settings, operand, adding);
         if (!edits) {
             printf("%s: has %s member\n", edit.path, adding ? "this" : "no such");
         } else if (status == EX_OK || status == EX_TEMPFAIL) {

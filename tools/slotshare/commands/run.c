@@ -167,8 +167,8 @@ static bool slot_is_needed(struct watch *watch) {
 }
 
 /* End the hold of all copies of `keep`, which daemons may have inherited. It is a socket in whose
- * queue a lock is in flight, or rarely that lock itself: see lock_keep(). */
-static void end_hold(int keep) {
+ * queue a lock is in flight, or rarely that lock itself: see lock_keep_in_socket(). */
+static void release_inherited_slot_lock(int keep) {
     const struct flock all = {.l_type = F_UNLCK, .l_whence = SEEK_SET};
     char byte;
     if (recv(keep, &byte, 1, MSG_DONTWAIT) < 0) {
@@ -177,8 +177,8 @@ static void end_hold(int keep) {
 }
 
 /* Be the keeper. @return the exit status of the command */
-static int keep_slot(const char *program, char **command, slotshare *handle, int keep,
-                     const sigset_t *mask) {
+static int run_keeper(const char *program, char **command, slotshare *handle, int keep,
+                      const sigset_t *mask) {
     const pid_t parent = getppid();
     bool killed;
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
@@ -194,7 +194,7 @@ static int keep_slot(const char *program, char **command, slotshare *handle, int
     /* Wait a moment, so that the slot of an idle daemon is free when `run` returns. */
     do {
         if (!slot_is_needed(&watch)) {
-            end_hold(keep);
+            release_inherited_slot_lock(keep);
             return status;
         }
         (void)poll(NULL, 0, POLL_MS / 5);
@@ -210,7 +210,7 @@ static int keep_slot(const char *program, char **command, slotshare *handle, int
     while (slot_is_needed(&watch)) {
         (void)poll(NULL, 0, POLL_MS);
     }
-    end_hold(0);
+    release_inherited_slot_lock(0);
     (void)slotshare_reclaim(handle, 0);
     return status;
 }
@@ -229,7 +229,7 @@ static int start_command(const char *program, char **command, slotshare *handle,
     (void)fflush(NULL);
     const pid_t keeper = fork_dying_with_parent(program);
     if (keeper == 0) {
-        _exit(keep_slot(program, command, handle, keep, &before));
+        _exit(run_keeper(program, command, handle, keep, &before));
     }
     (void)close(keep);
     return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, 0, stays);
@@ -258,7 +258,7 @@ static int report_refusal(const struct command *self, slotshare *handle,
 
 /* Return whether the last refusal came from a rate limit that has room, which a bridge that runs
  * must only store first. */
-static bool awaits_bridge(slotshare *handle) {
+static bool refusal_awaits_checkpoint(slotshare *handle) {
     struct slotshare_explanation why;
     struct slotshare_segment_stat segment;
     const struct slotshare_limit *limit = &why.counter[0];
@@ -281,7 +281,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
             : NULL;
     int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot,
                                        late != NULL ? 0 : (int)settings->wait_ms, -1);
-    if (result == SLOTSHARE_FULL && late == NULL && awaits_bridge(handle)) {
+    if (result == SLOTSHARE_FULL && late == NULL && refusal_awaits_checkpoint(handle)) {
         result = slotshare_acquire_for(handle, &settings->to, recipients, &slot, BRIDGE_MS, -1);
     }
     const int keep = result == SLOTSHARE_OK ? slotshare_keep_fd(handle) : result;
