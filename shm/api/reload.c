@@ -68,6 +68,7 @@ struct change {
     struct conf_override override; /* to set or clear; without a scope: all */
     bool drained;
     struct conf *file;                   /* to put in force instead; free it with conf_free() */
+    bool ends_ceiling;                   /* of reload_set_ceiling() */
     bool no_limits;                      /* it may have none */
     const struct error_text *difference; /* what it changes */
     unsigned differences;
@@ -186,6 +187,11 @@ static bool begin_change(slotshare *handle, int timeout_ms) {
     return false;
 }
 
+/* relaxed: only the process that changes limits writes it */
+static bool has_ceiling(const struct segment *segment) {
+    return atomic_load_explicit(&segment->header->ceiling, memory_order_relaxed) % 2 != 0;
+}
+
 /* Change the limits of a single host. @return SLOTSHARE_OK; what change->edit returns; an error */
 static int make_change(struct change *change, int timeout_ms) {
     slotshare *handle = change->handle;
@@ -205,6 +211,9 @@ static int make_change(struct change *change, int timeout_ms) {
     if (result == SLOTSHARE_OK) {
         result = activate_rules(segment, self->owner, change->conf, change->error);
     }
+    if (result == SLOTSHARE_OK && change->ends_ceiling && has_ceiling(segment)) {
+        caps_set_ceiling_rules(segment, self->owner, NULL, 0);
+    }
     conf_free(change->conf);
     liveness_unlock(&segment->header->changing);
     pthread_mutex_unlock(&handle->mutex);
@@ -216,6 +225,22 @@ static int make_change(struct change *change, int timeout_ms) {
         wait_wake_everybody(segment);
     }
     return result;
+}
+
+int reload_set_ceiling(slotshare *handle, uint32_t me, const void *rules, size_t size,
+                       const struct error_text *error) {
+    enum { WAIT_MS = 1000 };
+    struct segment *segment = &handle->segment;
+    if (!begin_change(handle, WAIT_MS)) {
+        errno = ETIMEDOUT;
+        return segment_error(segment->lock_path, "change limits", error);
+    }
+    if (size > 0 || has_ceiling(segment)) {
+        caps_set_ceiling_rules(segment, me, rules, size);
+    }
+    liveness_unlock(&segment->header->changing);
+    pthread_mutex_unlock(&handle->mutex);
+    return SLOTSHARE_OK;
 }
 
 /* ---- changes that no operator has asked for -------------------------------------------------- */
@@ -443,6 +468,7 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
                             const struct error_text *difference, const struct error_text *error) {
     struct change change = {.handle = handle,
                             .edit = replace_config,
+                            .ends_ceiling = true,
                             .error = error,
                             .no_limits = (flags & SLOTSHARE_RELOAD_NO_LIMITS) != 0,
                             .difference = difference};

@@ -35,6 +35,12 @@ int reload_compile(const struct segment *segment, const struct conf *conf, void 
 int reload_publish(const struct segment *segment, uint32_t me, const struct conf *conf,
                    const struct error_text *error);
 
+/** On a single host, call caps_set_ceiling_rules() while no other process changes the limits. The
+ * ceiling lasts until the next call, or until a file is loaded.
+ * @return SLOTSHARE_OK, SLOTSHARE_ESYSTEM. */
+int reload_set_ceiling(slotshare *handle, uint32_t me, const void *rules, size_t size,
+                       const struct error_text *error);
+
 /** On a single host, return whether the rule set still contains an override that has expired.
  * Without overrides this costs one load. */
 static inline bool reload_is_due(const struct segment *segment) {

@@ -7,6 +7,7 @@ import signal
 import subprocess
 import unittest
 import urllib.request
+from pathlib import Path
 
 from bridges import BAD_CONFIG, BUILD, Cluster, Node, free_ports, wait_for
 
@@ -124,7 +125,7 @@ class Follow(unittest.TestCase):
             head = f"{before}follow = yes\n" + (f"[cluster]{rest}" if clustered else "")
             node.write_config(head + whole)
             nodes.append(node.start())
-            node.write_config(head + cut)
+            os.truncate(node.config, len(head + cut))
         for node, (clustered, _, reason) in zip(nodes, cases):
             wait_for("the warning", lambda n=node, r=reason: r in shmstat(n, "check").stdout)
             self.assertEqual(node.cluster.worker(0).explain().limit, 10)
@@ -135,19 +136,45 @@ class Follow(unittest.TestCase):
         for node in nodes[:2]:
             self.assertEqual(node.cluster.workers[0].explain().limit, -1)
 
-    def test_an_edit_that_removes_a_limit_is_loaded(self) -> None:
-        nodes = []
+    def start(self, clustered: bool, limits: str, drop_in: str = "") -> tuple[Node, str]:
+        cluster = self.enterContext(Cluster(count=1, start=False))
+        node = cluster.nodes[0]
+        before, _, rest = cluster.config_of(node, "\n").partition("[cluster]")
+        head = f"{before}follow = yes\n" + (f"[cluster]{rest}" if clustered else "")
+        node.write_config(head + limits)
+        os.mkdir(f"{node.config}.d")
+        Path(f"{node.config}.d/more.ini").write_text(drop_in, encoding="ascii")
+        return node.start(), head
+
+    def test_edits(self) -> None:
+        """A complete file is loaded, whatever it removes. Of one that may be cut off, the lower limits apply."""
+        complete, partial = [], []
         for clustered in (True, False):
-            cluster = self.enterContext(Cluster(count=1, start=False))
-            node = cluster.nodes[0]
-            before, _, rest = cluster.config_of(node, "\n").partition("[cluster]")
-            head = f"{before}follow = yes\n" + (f"[cluster]{rest}" if clustered else "")
-            node.write_config(head + limit(10) + self.OTHER)
-            nodes.append(node.start())
-            node.write_config(head + limit(2))
-        for node in nodes:
+            for before, after, expected in ((limit(10) + self.OTHER, limit(2), 2), (self.OTHER + limit(10), self.OTHER, -1)):
+                node, head = self.start(clustered, before)
+                node.write_config(head + after)
+                complete.append((node, expected))
+            node, _ = self.start(clustered, self.OTHER, drop_in=limit(10))
+            os.unlink(f"{node.config}.d/more.ini")
+            complete.append((node, -1))
+            node, head = self.start(clustered, limit(10) + self.OTHER)
+            os.unlink(f"{node.config}.d/more.ini")
+            node.write_config(head + limit(2)[:-1])
+            partial.append((node, head))
+        for node, expected in complete:
+            worker = node.cluster.worker(0)
+            wait_for("the new limit", lambda w=worker, e=expected: w.explain().limit == e)
+        for node, head in partial:
             worker = node.cluster.worker(0)
             wait_for("the lower limit", lambda w=worker: w.explain().limit == 2)
+            node.cluster.take_until([worker], 2, 2)
+            self.assertEqual(node.cluster.worker(0, "other.example.com").explain().limit, 30)
+            wait_for("the warning", lambda n=node: warns(n, NOT_LOADED))
+            node.write_config(head + limit(10) + self.OTHER)
+        partial[-1][0].kill()  # a single host needs no bridge to end the ceiling
+        for node, _ in partial:
+            self.assertIn(node.ask("reload", "--config", node.config)[0], (0, 75))
+            node.cluster.take_until(node.cluster.workers[:1], 10, 10)
 
 
 class Members(unittest.TestCase):

@@ -10,11 +10,19 @@
 
 /* ---- what was loaded ---- */
 
+void daemon_last_good_confirm(struct daemon *daemon) {
+    struct last_good *own = &daemon->last_good;
+    file_stamps_read(&own->stamps, daemon->config_path);
+    daemon->due.ceiling = daemon->due.ceiling || own->partial.conf != NULL;
+    config_version_free(&own->partial);
+}
+
 void daemon_last_good_keep(struct daemon *daemon, char *text) {
     struct last_good *own = &daemon->last_good;
     free(own->text);
     own->text = text;
     own->hash = text != NULL ? name_hash_text(text) : 0;
+    daemon_last_good_confirm(daemon);
 }
 
 void daemon_last_good_store(struct daemon *daemon) {
@@ -118,21 +126,36 @@ static bool lacks_trailing_limits(const struct conf *now, const struct conf *nex
     return false;
 }
 
-/* Return whether the text looks like a write that has not finished, and not like an edit. A writer
- * that stops leaves the beginning of what was there, half a line, or a whole number of disk blocks.
- */
-static bool looks_truncated(const struct config_version *last, const struct config_version *file) {
-    enum { BLOCK = 4096 };
+/* Return the length of the common prefix of two texts. */
+static size_t common_prefix(const struct config_version *last, const struct config_version *file) {
     size_t same = 0;
     while (same < file->size && same < last->size && file->text[same] == last->text[same]) {
         same++;
     }
+    return same;
+}
+
+static bool has_line_end(const struct config_version *file) {
+    return file->size > 0 && file->text[file->size - 1] == '\n';
+}
+
+/* Return whether the text looks like a write that has not finished, and not like an edit. A writer
+ * that stops leaves a whole number of disk blocks, half a line, or a prefix of the former text.
+ * Deleting the last section leaves a prefix, too, so that counts only if the file was shortened in
+ * place, and not replaced by rename(), as Ansible, Kubernetes and sed -i do. */
+static bool looks_truncated(const struct daemon *daemon, const struct config_version *last,
+                            const struct config_version *file) {
+    enum { BLOCK = 4096 };
+    const size_t same = common_prefix(last, file);
     const char *rest = file->text + same;
     const size_t left = file->size - same;
     const size_t mark = strlen(FILES_MARK);
     const size_t skip = left > 0 && *rest == '\n' ? 1 : 0;
-    return left == 0 || (left >= skip + mark && memcmp(rest + skip, FILES_MARK, mark) == 0) ||
-           file->text[file->size - 1] != '\n' || file->size % BLOCK == 0;
+    const bool is_prefix =
+        left == 0 || (left >= skip + mark && memcmp(rest + skip, FILES_MARK, mark) == 0);
+    return file->size % BLOCK == 0 || (has_line_end(last) && !has_line_end(file)) ||
+           ((is_prefix || !has_line_end(file)) &&
+            file_stamps_shrunk(&daemon->last_good.stamps, daemon->config_path));
 }
 
 bool daemon_file_is_in_force(const struct daemon *daemon) {
@@ -141,9 +164,9 @@ bool daemon_file_is_in_force(const struct daemon *daemon) {
                                  SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, NULL, 0) == 0;
 }
 
-void daemon_check_not_truncated(const struct daemon *daemon, const struct config_version *file,
+void daemon_check_not_truncated(struct daemon *daemon, const struct config_version *file,
                                 struct conf_errors *errors) {
-    const struct last_good *own = &daemon->last_good;
+    struct last_good *own = &daemon->last_good;
     struct config_version last;
     char changes[200];
     if (!own->follow || own->text == NULL || own->hash == name_hash(file->text, file->size) ||
@@ -151,19 +174,25 @@ void daemon_check_not_truncated(const struct daemon *daemon, const struct config
         config_version_parse(&last, daemon->config_path, own->text, strlen(own->text)) != 0) {
         return;
     }
-    if (lacks_trailing_limits(last.conf, file->conf) && looks_truncated(&last, file)) {
+    const size_t before = errors->count;
+    if (lacks_trailing_limits(last.conf, file->conf) && looks_truncated(daemon, &last, file)) {
         conf_difference(last.conf, file->conf, changes, sizeof changes);
         config_error_add(
             errors, daemon->config_path,
             "takes limits away, so it may be cut off, and follow = yes does not load it: "
             "%s",
             changes);
-    } else if (last.size > 0 && last.text[last.size - 1] == '\n' &&
-               (file->size == 0 || file->text[file->size - 1] != '\n')) {
+    } else if (has_line_end(&last) && !has_line_end(file)) {
         config_error_add(
             errors, daemon->config_path,
             "its last line has no end, so it may be cut off, and follow = yes does not "
             "load it");
+    }
+    /* In a mere prefix of the former text, a lower limit is a number that has lost digits. */
+    if (errors->count > before && common_prefix(&last, file) < file->size) {
+        config_version_free(&own->partial);
+        (void)config_version_copy(&own->partial, file);
+        daemon->due.ceiling = true;
     }
     config_version_free(&last);
 }

@@ -5,6 +5,17 @@
 
 enum { LOOK_MS = 5000 };
 
+/* A member does this in daemon_apply_ceiling(). On a single host, the next load of a file ends the
+ * ceiling, whichever process makes it. */
+static void apply_single_host_ceiling(struct daemon *daemon) {
+    char error[1024];
+    daemon->due.ceiling = control_set_ceiling_rules(daemon->control, daemon->last_good.partial.conf,
+                                                    error, sizeof error) != SLOTSHARE_OK;
+    if (daemon->due.ceiling) {
+        log_event(daemon->log, LOG_LEVEL_ERROR, "limits_not_lowered", "reason", error, NULL);
+    }
+}
+
 /* Writing a file takes time, so wait until two looks find the same text. */
 void daemon_follow_tick(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
@@ -20,9 +31,13 @@ void daemon_follow_tick(struct daemon *daemon) {
     follow->seen = now;
     if (now == own->hash && now != 0) {
         own->refused[0] = '\0';
+        daemon_last_good_confirm(daemon);
     } else if ((own->follow && settled && !follow->tried) ||
                (refused && daemon_file_is_in_force(daemon))) {
         follow->tried = true;
         daemon_reload_file(daemon, NULL);
+    }
+    if (!daemon->conf->clustered && daemon->serving && daemon->due.ceiling) {
+        apply_single_host_ceiling(daemon);
     }
 }
