@@ -81,6 +81,24 @@ class OnTest(Case):
                 answers["smtp_destination_concurrency_limit"] = each
                 self.assertRegex(command.concurrency_advice(f"directory={self.folder}"), advice)
 
+    def test_what_could_bounce(self) -> None:
+        """A rate needs no window, and a lifetime without a unit is in days."""
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        self.assertEqual(command.lowest_recipient_rate("config=" + self.config("outbound_throttle_recipients = 30\n")), 30)
+        for line, lifetime, days in (("cluster_outbound_throttle_messages = 500/1d", "5d", 0),
+                                     ("cluster_outbound_throttle_messages = 500/1d", "1", 2),
+                                     ("cluster_outbound_throttle_messages = 3000/31d", "5d", 35),
+                                     ("cluster_outbound_throttle_messages = 3000/31d\nenforce = no", "5d", 0),
+                                     ("outbound_throttle_recipients = 90/7200", "1h", 1),
+                                     ("hours = 09:00-17:00 UTC", "2d", 0), ("hours = Mon-Fri UTC", "2d", 4),
+                                     ("hours = Mon-Fri UTC", "5d", 0), ('Hours = "Sat-Sun 9-17 Europe/Monaco"', "5d", 7),
+                                     ("hours = Mon UTC\nhours = Thu UTC", "5d", 0), ("hours = Tue UTC", "5d", 8)):
+            with self.subTest(line):
+                answers = {"maximal_queue_lifetime": lifetime, "bounce_queue_lifetime": "50d"}
+                command.postconf = lambda *words, answers=answers: answers[words[-1]]
+                self.assertRegex(command.lifetime_advice("config=" + self.config(f'[host "a"]\n{line}\n')),
+                                 f"postconf -e maximal_queue_lifetime={days}d;" if days else "^$")
+
     def test_systemd_runs_it_outside_of_the_sandbox(self) -> None:
         """With ProtectSystem=full, it could not change main.cf."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
