@@ -27,6 +27,11 @@ static void as_request(const char *data, size_t size) {
     free(packet);
 }
 
+static void check_message(const struct listed_message *message) {
+    check_id(message->queue_id);
+    must(message->arrival >= 0 && message->arrival < INT64_MAX / 2, "a time that can overflow");
+}
+
 static void check_deferral(const struct deferral *deferral) {
     check_id(deferral->queue_id);
     must(deferral->queue_id[0] != '\0' && deferral->recipients > 0, "an empty deferral");
@@ -59,7 +64,8 @@ static void as_dialogue(const char *data, size_t size) {
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct turn turn;
     as_request((const char *)data, size);
-    (void)listing_parse((const char *)data, size, check_deferral);
+    listing_parse((const char *)data, size,
+                  &(struct listing_handlers){check_message, check_deferral});
     as_dialogue((const char *)data, size);
     next_hop_reset();
     (void)next_hop_learn_answer(data, (int)size, &turn);

@@ -11,6 +11,8 @@ from server_postfix import SASL, TRACE, table
 from sites import POSTFIX, unknown_users
 from trial import SENDER, mixed, site, to
 
+LIFETIME_S = 4
+
 
 @site(*POSTFIX)
 def sasl_relays(t):
@@ -283,6 +285,47 @@ def single_attempt(t):
     t.finish()
 
 
+def release_expired_mail(t, messages):
+    """The mail has been on hold for longer than Postfix keeps mail, so it bounces at its first deferral."""
+    t.send(messages)
+    time.sleep(LIFETIME_S + 1)
+    t.each("run", "postsuper", "-H", "ALL")
+    t.each("flush")
+
+
+@site(*POSTFIX)
+def last_attempt(t):
+    """Mail that is past maximal_queue_lifetime waits longer than `wait`: for a rate limit, for a closed limit, and for one
+    slot that more domains need than Postfix has processes."""
+    domains = [f"d{n}.example" for n in range(30)]
+    t.receiver("mx.provider.example", *domains, message_s=0.2, tls="none")
+    for name in ("one", "two"):
+        t.receiver(f"mx.{name}.example", f"{name}.example")
+    t.limit(host="mx.one.example", messages=(3, 3))
+    t.limit(host="mx.provider.example", connections=1)
+    closed = t.limit(host="mx.two.example", connections=2, closed=True)
+    t.start(maximal_queue_lifetime=f"{LIFETIME_S}s", smtpd_client_restrictions="static:HOLD", default_process_limit=20,
+            on=["--set", "wait=1"])
+    release_expired_mail(t, to("two.example", 3) + to("one.example", 12) + [(SENDER, f"u@{domain}") for domain in domains])
+    time.sleep(4)
+    t.open(closed)
+    t.finish()
+
+
+@site(*POSTFIX)
+def last_attempt_of_notices(t):
+    """Notices that are past bounce_queue_lifetime wait in their processes. Other mail of that age waits in the queue."""
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.two.example", "two.example")
+    closed = [t.limit(host=f"mx.{name}.example", connections=2, closed=True) for name in ("one", "two")]
+    t.start(bounce_queue_lifetime=f"{LIFETIME_S}s", smtpd_client_restrictions="static:HOLD", on=["--set", "wait=1"])
+    release_expired_mail(t, to("one.example", 4, sender="") + to("two.example", 8))
+    t.until("the other mail is deferred", lambda: not t.with_slotshare or sum(
+        len(server.files("/var/spool/postfix/deferred")) for server in t.servers) == 8)
+    t.open(*closed)
+    t.finish()
+
+
 @site(*POSTFIX)
 def restarted_while_closed(t):
     """Postfix is restarted while mail waits for a closed limit, and no new mail follows."""
@@ -372,6 +415,53 @@ def paused_transport(t):
     time.sleep(6)
     t.facts["messages that have left during the pause"] = len(t.ledger.messages)
     t.each("flush")
+    t.finish()
+
+
+@site(*POSTFIX)
+def deleted_backlog(t):
+    """The operator deletes all mail that waits for a slot, so its deliveries fail and Postfix suspends the destination. Later
+    mail still leaves at once, also if the watcher has deferred nothing for longer than minimal_backoff_time."""
+    backoff_s = 15
+    receiver = t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=1)
+    t.start(minimal_backoff_time=f"{backoff_s}s", initial_destination_concurrency=20, on=["--set", "wait=600"])
+    with t.slots_taken(receiver, "one.example"):
+        time.sleep((backoff_s + 12) * t.with_slotshare)
+        waiting = t.send(to("one.example", 19))  # each in an smtp process
+        t.let_wait(waiting)
+        t.on_queue("delete", waiting)
+    t.finish()
+    time.sleep(5)
+    t.until_arrived(t.send([(SENDER, "last@one.example")]), "later mail has arrived")
+
+
+@site(*POSTFIX)
+def slow_other_recipient(t):
+    """A limit refuses one recipient, and the message stays active for another one for longer than minimal_backoff_time."""
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.slow.example", "slow.example", greeting_s=30 * t.with_slotshare)
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(minimal_backoff_time="2s")
+    t.send([(SENDER, ["u@one.example", "u@slow.example"])])
+    time.sleep(2)
+    t.open(closed)
+    t.finish()
+
+
+@site(*POSTFIX)
+def stalled_cache(t):
+    """As many_logins, but scache pauses in each call that handles a descriptor, as on a busy machine. Any gap in which a
+    cached connection's descriptor number is free then leads to a wrong session. Needs strace."""
+    logins = {f"c{n}@sender.example": f"secret{n}" for n in range(40)}
+    t.receiver("relay.example", port=587, passwords=logins, tls="none", message_s=0)
+    t.limit(host="relay.example", connections=10)
+    t.start(relay="relay.example:587", logins=logins, smtp_connection_cache_destinations="relay.example")
+    messages = [(f"c{n * n % 97 % 40}@sender.example", f"u{n}@far.example") for n in range(t.scaled(300))]
+    t.until_arrived(t.send(messages[:t.options.nodes]), "scache has started")
+    t.finish()
+    t.each("trace", "scache", "-etrace=dup2,fchdir", "-einject=dup2,fchdir:delay_enter=2000")
+    t.send(messages[t.options.nodes:])
     t.finish()
 
 

@@ -48,7 +48,8 @@ class WatcherCase(Case):
 
     def list_queue(self, messages):
         """messages: (queue ID, the reason of each recipient), oldest first. An ID can begin with "QUEUE/"."""
-        lines = [{"queue_name": name.rpartition("/")[0] or "deferred", "queue_id": name.rpartition("/")[2], "arrival_time": n,
+        lines = [{"queue_name": name.rpartition("/")[0] or "deferred", "queue_id": name.rpartition("/")[2], "sender": "a@b",
+                  "arrival_time": int(time.time()) - len(messages) + n,
                   "recipients": [{"delay_reason": reason} for reason in reasons]} for n, (name, *reasons) in enumerate(messages)]
         os.rename(self.write("listing.new", "".join(f"{json.dumps(line)}\n" for line in lines)), self.path("listing"))
 
@@ -174,6 +175,30 @@ class WatcherTest(WatcherCase):
         self.assertEqual(late.recv(9), b"y")
         self.assertRegex(self.connect(late)[0], f"^dno slot for {MX} is free")
         self.assertEqual(self.job(hosts="10:free.example").recv(9), b"y")
+
+    def test_mail_that_a_deferral_would_bounce_waits_longer(self):
+        """So does other mail for its domain, whose deferrals would suspend it. A lifetime without a unit is in days."""
+        self.begin(ONE, "wait=0", main_cf="maximal_queue_lifetime = 2\n")
+        self.connected()
+        old, young = (f"A1 {int(time.time()) - days * 86400}" for days in (2, 1))
+        for _ in range(5):  # more than half of the processes
+            self.assertTrue(self.is_waiting(self.job(name=old)))
+        self.assertTrue(self.is_waiting(self.job(name=young)))
+        self.assertEqual(self.job(name=young, domain="b.example").recv(9), b"y")
+
+    def test_old_mail_for_a_closed_limit_leaves_processes_free(self):
+        self.begin(ONE.replace("= 1", "= 0"), main_cf="maximal_queue_lifetime = 0\n")
+        for _ in range(4):
+            self.assertTrue(self.is_waiting(self.job()))
+        self.assertEqual(self.job().recv(9), b"y")
+
+    def test_a_listing_tells_other_mail_from_notices(self):
+        self.begin(ONE.replace("= 1", "= 0"), main_cf="bounce_queue_lifetime = 0\n")
+        unknown, listed = self.job(), self.job(name="B1", domain="b.example")
+        self.assertTrue(self.is_waiting(listed))
+        self.list_queue([("active/B1", "")])
+        self.assertEqual(listed.recv(9), b"y")
+        self.assertTrue(self.is_waiting(unknown))
 
     def test_only_an_equal_host_replaces_a_full_one(self):
         self.begin(ONE, "wait=0")

@@ -74,6 +74,7 @@ static pid_t commands[COMMANDS_MAX];
 static int64_t
     refused_at; /* last; the start counts as one, for the deferrals of an earlier watcher */
 static int64_t scan_began_at, scan_ended_at;
+static int64_t active;    /* messages in that queue, in the present or last listing */
 static int64_t waited_at; /* when mail last waited in an smtp process */
 static enum pressure pressure;
 static bool is_scanning, is_overflowing;
@@ -158,8 +159,7 @@ static void forget_refusals(int64_t before) {
     }
 }
 
-/* Postfix may defer more mail with a reason of ours. */
-static void backlog_expect(void) {
+void backlog_expect(void) {
     refused_at = now;
 }
 
@@ -210,6 +210,18 @@ static struct destination *find_aborted(const char *host) {
         }
     }
     return destination;
+}
+
+/* A refused message stays in the active queue while Postfix tries its other recipients, which can
+ * take hours. Only a later listing finds it in the deferred queue. */
+static void note_listed(const struct listed_message *message) {
+    json_t *refusal = json_object_get(refused, message->queue_id);
+    active += message->is_active;
+    if (message->is_active && (refusal != NULL || message->has_route_tag)) {
+        (void)json_integer_set(json_object_get(refusal, "at"), now);
+        backlog_expect();
+    }
+    expiry_note(message);
 }
 
 static void add_listed(const struct deferral *deferral) {
@@ -267,7 +279,7 @@ static bool is_stale(const struct parked *entry) {
 }
 
 /* The listing replaces what was known, except for the refusals that it may have missed. */
-static void end_scan(bool succeeded, int64_t active) {
+static void end_scan(bool succeeded) {
     const int64_t oldest = scan_began_at - ARRIVAL_MS;
     size_t kept = 0;
     for (size_t i = 0; i < entry_count; i++) {
@@ -284,6 +296,7 @@ static void end_scan(bool succeeded, int64_t active) {
     }
     free_unused_destinations();
     json_object_clear(tried);
+    expiry_end_listing();
     if (succeeded) {
         forget_refusals(oldest - SCAN_IDLE_MS);
         problem_clear(PROBLEM_LISTING);
@@ -308,6 +321,7 @@ static void end_scan(bool succeeded, int64_t active) {
 }
 
 static void scan_if_due(void) {
+    static const struct listing_handlers handlers = {note_listed, add_listed};
     const int64_t quiet = now - refused_at;
     const bool may_grow = quiet < settings->backoff_ms + SCAN_MAX_MS;
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
@@ -321,8 +335,9 @@ static void scan_if_due(void) {
     }
     scan_began_at = now;
     is_scanning = true;
-    if (!queue_scan_start(add_listed, end_scan)) {
-        end_scan(false, 0);
+    active = 0;
+    if (!queue_scan_start(&handlers, end_scan)) {
+        end_scan(false);
     }
 }
 

@@ -17,9 +17,8 @@ static struct scan {
     int output;
     char *text; /* that is not parsed yet */
     size_t length, size;
-    int64_t active;
-    void (*found)(const struct deferral *deferral);
-    void (*ended)(bool succeeded, int64_t active);
+    const struct listing_handlers *found;
+    void (*ended)(bool succeeded);
 } scan;
 
 static void finish_scan(bool is_complete) {
@@ -29,7 +28,7 @@ static void finish_scan(bool is_complete) {
     }
     free(scan.text);
     scan.text = NULL;
-    scan.ended(is_complete && status == 0, scan.active);
+    scan.ended(is_complete && status == 0);
 }
 
 static bool make_room(void) {
@@ -56,15 +55,14 @@ static void read_more(struct event_source *source) {
     char *from = scan.text + scan.length;
     char *const end = from + got;
     for (char *newline; (newline = memchr(from, '\n', (size_t)(end - from))) != NULL; from = line) {
-        scan.active += listing_parse(line, (size_t)(newline - line), scan.found);
+        listing_parse(line, (size_t)(newline - line), scan.found);
         line = newline + 1;
     }
     scan.length = (size_t)(end - line);
     memmove(scan.text, line, scan.length);
 }
 
-bool queue_scan_start(void (*found)(const struct deferral *deferral),
-                      void (*ended)(bool succeeded, int64_t active)) {
+bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded)) {
     scan = (struct scan){.source = {read_more}, .found = found, .ended = ended};
     scan.pid = child_start((const char *const[]){"postqueue", "-j", NULL}, &scan.output);
     if (scan.pid >= 0 && !events_add(scan.output, EPOLLIN, &scan.source)) {

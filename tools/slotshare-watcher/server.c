@@ -78,6 +78,9 @@ static bool handle_request(struct client *client, const struct request *request)
         return true;
     }
     end_job(client);
+    if (request->was_refused) { /* also for deleted mail, which can suspend its destination */
+        backlog_expect();
+    }
     if (request->verb == VERB_JOB) {
         client->job = job_begin(client->fd, request);
     }

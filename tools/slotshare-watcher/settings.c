@@ -54,12 +54,17 @@ static int64_t number_of(const char *text, int64_t fallback) {
     return *text >= '1' && *text <= '9' && number <= INT_MAX ? number : fallback;
 }
 
-static int64_t ms_of(const char *text, int64_t fallback_s) {
+/* default_unit: of a number without one, and of the fallback */
+static int64_t ms_of(const char *text, int64_t fallback, char default_unit) {
     static const char units[] = "mhdw";
     static const int64_t seconds[] = {60, 3600, 86400, 604800};
     const char letter = text[strspn(text, "0123456789")];
-    const char *unit = letter != '\0' ? strchr(units, letter) : NULL;
-    return 1000 * number_of(text, fallback_s) * (unit != NULL ? seconds[unit - units] : 1);
+    const char *unit = strchr(units, letter != '\0' && letter != '\n' ? letter : default_unit);
+    return 1000 * number_of(text, fallback) * (unit != NULL ? seconds[unit - units] : 1);
+}
+
+static int64_t lifetime_of(const char *text) {
+    return *text == '0' ? 0 : ms_of(text, 5, 'd') / 1000;
 }
 
 static void copy_line(char *out, size_t size, const char *text) {
@@ -96,14 +101,15 @@ static void read_main_cf(const char *lines, struct settings *out) {
     (void)key_value_parse(rows, out, out->text, ",");
     /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it.
      */
-    int64_t most_ms = ms_of(value_of(lines, "daemon_timeout"), 18000) / 2;
+    int64_t most_ms = ms_of(value_of(lines, "daemon_timeout"), 18000, 's') / 2;
     most_ms = most_ms < INT64_C(1000) * WAIT_MAX_S ? most_ms : INT64_C(1000) * WAIT_MAX_S;
-    out->gives_up = *value_of(lines, "maximal_queue_lifetime") == '0' ||
-                    *value_of(lines, "bounce_queue_lifetime") == '0';
-    out->wait_ms = out->wait_ms < most_ms && !out->gives_up ? out->wait_ms : most_ms;
+    out->longest_wait_ms = most_ms;
+    out->wait_ms = out->wait_ms < most_ms ? out->wait_ms : most_ms;
+    out->lifetime_s = lifetime_of(value_of(lines, "maximal_queue_lifetime"));
+    out->notice_lifetime_s = lifetime_of(value_of(lines, "bounce_queue_lifetime"));
     out->smtp_port = number_of(value_of(lines, "smtp_tcp_port"), PORT_SMTP);
-    out->kept_ms = ms_of(value_of(lines, "smtp_connection_cache_time_limit"), 2);
-    out->backoff_ms = ms_of(value_of(lines, "minimal_backoff_time"), 300);
+    out->kept_ms = ms_of(value_of(lines, "smtp_connection_cache_time_limit"), 2, 's');
+    out->backoff_ms = ms_of(value_of(lines, "minimal_backoff_time"), 300, 's');
     out->recipient_limit =
         number_of(value_of(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
     out->process_limit = number_of(value_of(lines, "default_process_limit"), INT_MAX);
