@@ -150,11 +150,11 @@ uint64_t next_send_time(const struct core *core, uint64_t next, uint64_t now) {
     return paid > burst ? paid - burst : 0;
 }
 
-void heartbeat_soon(struct core *core, uint64_t now) {
+void schedule_heartbeat_soon(struct core *core, uint64_t now) {
     uint64_t at = core_later(now, core->heartbeat_next);
     core->heartbeat_due = core_earlier(core->heartbeat_due, at);
 }
 
-void broadcast_at(struct core *core, uint64_t at) {
+void schedule_broadcast_at(struct core *core, uint64_t at) {
     core->publish_due = core_earlier(core->publish_due, at);
 }

@@ -37,7 +37,7 @@ static void fill_share_holders(struct share_holders *allocation,
                              rates ? membership->quarantined : 0);
 }
 
-static void fill_division(struct core *core, struct division *parts, bool rates) {
+static void fill_holders_of_both_configs(struct core *core, struct division *parts, bool rates) {
     fill_share_holders(&parts->committed, &core->committed, rates);
     fill_share_holders(&parts->pending,
                        core->pending.members != 0 ? &core->pending : &core->committed, rates);
@@ -97,8 +97,8 @@ static void add_peers(struct core *core, const struct core_membership *membershi
 
 /* Update everything that depends on the two configurations. Rule 21. */
 static void recompute_from_configs(struct core *core, uint64_t now) {
-    fill_division(core, &core->slots, false);
-    fill_division(core, &core->rates, true);
+    fill_holders_of_both_configs(core, &core->slots, false);
+    fill_holders_of_both_configs(core, &core->rates, true);
     for (int i = 0; i < core->peers; i++) {
         update_peer(core, &core->peer[i]);
     }
@@ -116,7 +116,7 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
     }
 }
 
-void config_start(struct core *core, const struct core_options *options, uint64_t now) {
+void config_init_from_options(struct core *core, const struct core_options *options, uint64_t now) {
     core->committed = options->committed;
     core->pending = options->pending;
     core->promised = options->promised;
@@ -165,7 +165,7 @@ static void fall_back_to_reserve(struct core *core, uint64_t now) {
     end_session(core, now);
 }
 
-bool config_removes(const struct core *core, uint64_t hash) {
+bool pending_config_removes(const struct core *core, uint64_t hash) {
     return core->pending.members != 0 && !core_has_member(&core->pending, hash);
 }
 
@@ -250,7 +250,7 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
         if (cap < counter->share) {
             /* Workers can use all of a stored share, also of a rate limit with unknown events
              * (42). */
-            core->held = local_usable(core, now, counter) == cap;
+            core->held = local_usable_slots(core, now, counter) == cap;
             if (core->held) {
                 local_set_share(core, counter, cap, local_last_grant(core, counter), 0);
             }
@@ -299,7 +299,7 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
     core->scan = SCAN_NEEDED; /* earlier readings may be too low */
     recompute_from_configs(core, now);
     reread_reported_counters(core);
-    heartbeat_soon(core, now);
+    schedule_heartbeat_soon(core, now);
     return result;
 }
 
@@ -317,7 +317,7 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
     }
 }
 
-void config_note_raised(struct core *core, uint64_t now, uint64_t digest) {
+void config_record_early_raise(struct core *core, uint64_t now, uint64_t digest) {
     core->raised_at = digest != 0 ? now : core->raised_at;
     core->persistent_dirty = core->persistent_dirty || core->persistent.raised != digest;
     core->persistent.raised = digest;
@@ -383,13 +383,13 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     core->committed.epoch = epoch;
     memset(&core->pending, 0, sizeof core->pending);
     core->fits = false;
-    config_note_raised(core, now, 0);
+    config_record_early_raise(core, now, 0);
     core->gone = core->gone_before = 0;
     for (uint32_t key = 0; key < core->keys; key++) {
         core->counter[key].limit = core->counter[key].pending;
     }
     recompute_from_configs(core, now);
-    heartbeat_soon(core, now);
+    schedule_heartbeat_soon(core, now);
     return true;
 }
 
@@ -397,8 +397,8 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
 
 /* Others have committed a configuration that is not loaded here. So this node cannot know its
  * share. Rule 25. */
-static void note_foreign_config(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
-                                uint64_t digest) {
+static void record_commit_of_unknown_config(struct core *core, uint64_t now, uint64_t from,
+                                            uint64_t epoch, uint64_t digest) {
     if (epoch < core->foreign.epoch ||
         (core->foreign.epoch == epoch && core->foreign.digest == digest)) {
         return;
@@ -422,8 +422,8 @@ static void adopt_epoch(struct core *core, uint64_t now, uint64_t epoch) {
 }
 
 /* Rules 25, 26. */
-void config_learn(struct core *core, uint64_t now, uint64_t from, uint64_t epoch, uint64_t digest,
-                  bool proven) {
+void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
+                               uint64_t digest, bool proven) {
     if (epoch <= core->committed.epoch || core->promising) {
         return;
     }
@@ -446,10 +446,10 @@ void config_learn(struct core *core, uint64_t now, uint64_t from, uint64_t epoch
          * member did not promise it, so it was never committed. Another file can be loaded. */
         if (core->promised && epoch >= core->pending.epoch) {
             core->promised = false;
-            note_foreign_config(core, now, from, epoch, digest);
+            record_commit_of_unknown_config(core, now, from, epoch, digest);
         }
     } else {
-        note_foreign_config(core, now, from, epoch, digest);
+        record_commit_of_unknown_config(core, now, from, epoch, digest);
     }
 }
 

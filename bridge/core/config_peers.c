@@ -99,13 +99,13 @@ void peers_count_links(struct core *core, uint64_t now) {
     }
     /* A promise needs the votes of another configuration, too. */
     bool leads = !core->leaving && !core->promised && core->foreign.epoch == 0 &&
-                 !config_removes(core, core->self);
+                 !pending_config_removes(core, core->self);
     core->heartbeat.reach = leads ? reach : 0;
 }
 
 /* A member that has just failed does not count for long, because an election waits for it.
  * Rule 49. */
-bool peers_reach_more(const struct core *core, uint64_t now) {
+bool has_better_connected_peer(const struct core *core, uint64_t now) {
     for (int i = 0; core->heartbeat.reach != 0 && i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->last.reach > core->heartbeat.reach && peer->last.epoch == core->committed.epoch &&
@@ -134,13 +134,15 @@ static bool holds_for_all_others(const struct core *core, uint64_t now,
     return all;
 }
 
-static bool peer_can_found(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool peer_is_ready_to_bootstrap(const struct core *core, uint64_t now,
+                                       const struct peer *peer) {
     return core_in_contact(core, now, peer) && peer->last.epoch == 0 &&
            peer->last.proposed == core->pending.digest;
 }
 
-bool peers_can_found(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && holds_for_all_others(core, now, peer_can_found);
+bool peers_are_ready_to_bootstrap(const struct core *core, uint64_t now) {
+    return core->pending.members != 0 &&
+           holds_for_all_others(core, now, peer_is_ready_to_bootstrap);
 }
 
 /* Return true if this member has the same proposal, and was in contact lately. This is also enough
@@ -158,7 +160,7 @@ bool peers_agree(const struct core *core, uint64_t now) {
 
 /* Return true if a member cannot propose what this node does, because its own file differs from
  * the committed one. Rule 45. */
-static bool has_other_file(const struct core *core, const struct peer *peer) {
+static bool peer_has_different_file(const struct core *core, const struct peer *peer) {
     return core->pending.same_file && peer->last.proposed != 0;
 }
 
@@ -168,7 +170,7 @@ static uint64_t proposal_of(const struct core *core, uint64_t now, const struct 
 }
 
 /* Rule 45. */
-bool peers_outvote(const struct core *core, uint64_t now) {
+bool peers_outvote_own_proposal(const struct core *core, uint64_t now) {
     uint64_t digest = 0;
     uint32_t votes = 0;
 
@@ -213,7 +215,9 @@ bool peers_allow_raise(const struct core *core, uint64_t now) {
             members++;
             have += contact && same ? 1 : 0;
             gone +=
-                (!contact && !drains) || (contact && !same && has_other_file(core, peer)) ? 1 : 0;
+                (!contact && !drains) || (contact && !same && peer_has_different_file(core, peer))
+                    ? 1
+                    : 0;
         }
     }
     bool most = 2 * have > members;
@@ -266,7 +270,7 @@ uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
 
 /* Return the digest that another member has promised. Members that this node does not know are
  * reported by others. @return 0: there is none. */
-static uint64_t promised_elsewhere(const struct core *core, uint64_t now) {
+static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
     const struct peer *other = find_promising_peer(core, now);
 
     for (int i = 0; other == NULL && i < core->peers; i++) {
@@ -282,18 +286,18 @@ static uint64_t promised_elsewhere(const struct core *core, uint64_t now) {
 
 bool core_peer_promised_our_proposal(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised &&
-           promised_elsewhere(core, now) == core->pending.digest;
+           digest_promised_by_peer(core, now) == core->pending.digest;
 }
 
 uint64_t core_other_promised_digest(const struct core *core, uint64_t now) {
     bool bound = core->promised || core->overtaken;
-    uint64_t digest = bound ? 0 : promised_elsewhere(core, now);
+    uint64_t digest = bound ? 0 : digest_promised_by_peer(core, now);
 
     return digest != core->pending.digest ? digest : 0;
 }
 
 /* Rule 22. */
-static bool has_not_committed(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool peer_has_not_committed(const struct core *core, uint64_t now, const struct peer *peer) {
     return core_in_contact(core, now, peer) && peer->last.epoch_digest != core->pending.digest;
 }
 
@@ -307,7 +311,7 @@ static bool peer_proposes_pending(const struct core *core, uint64_t now, const s
  * promised it without being ready. Then this node returns to it later. */
 bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised && !core->overtaken &&
-           promised_elsewhere(core, now) == 0 &&
-           holds_for_all_others(core, now, has_not_committed) &&
+           digest_promised_by_peer(core, now) == 0 &&
+           holds_for_all_others(core, now, peer_has_not_committed) &&
            !holds_for_all_others(core, now, peer_proposes_pending);
 }

@@ -18,7 +18,7 @@ bool coordinator_knows_all_members(const struct core *core) {
 
 /* ---- `unaccounted`: what unknown members can hold ---- */
 
-bool account_raises_early(const struct core *core, const struct counter *counter) {
+bool limit_rises_before_commit(const struct core *core, const struct counter *counter) {
     return core->persistent.raised != 0 && core->persistent.raised == core->pending.digest &&
            local_limit_rises(core, counter) && !local_limit_changes(core, counter);
 }
@@ -27,7 +27,7 @@ bool core_raises(const struct core *core) {
     bool raises = false;
 
     for (uint32_t key = 0; !raises && key < core->keys; key++) {
-        raises = core->counter[key].defined && account_raises_early(core, &core->counter[key]);
+        raises = core->counter[key].defined && limit_rises_before_commit(core, &core->counter[key]);
     }
     return raises;
 }
@@ -42,7 +42,7 @@ int32_t account_next_grant_limit(const struct core *core, const struct counter *
         const struct coordinator_view *lead = &core->peer[i].lead;
         lowers = lead->state != PEER_LIVE || lead->proposed == core->pending.digest;
     }
-    return lowers || account_raises_early(core, counter) ? counter->pending.slots : 0;
+    return lowers || limit_rises_before_commit(core, counter) ? counter->pending.slots : 0;
 }
 
 int32_t account_base_share(const struct core *core, const struct account *account,
@@ -60,7 +60,7 @@ int32_t account_base_share(const struct core *core, const struct account *accoun
 /* Members without a session count with their new reserves, and absent ones with nothing. Unknown
  * members count with their new base shares, and `unaccounted` covers what they have borrowed. Rule
  * 50. */
-int64_t account_lowered_free(const struct core *core, const struct account *account) {
+int64_t free_slots_under_lower_limit(const struct core *core, const struct account *account) {
     int64_t left = account->grant_limit;
 
     if (!account_has_lower_grant_limit(account)) {
@@ -82,7 +82,7 @@ int64_t account_lowered_free(const struct core *core, const struct account *acco
 }
 
 /* Rule 47. */
-void account_raise_bound(struct account *account, int32_t most) {
+void account_raise_grant_limit(struct account *account, int32_t most) {
     int32_t before = core_max(account->grant_limit, account->counter->limit.slots);
 
     if (most > before) {
@@ -114,8 +114,8 @@ static bool all_know_grant_limit(const struct core *core, uint64_t now,
     return true;
 }
 
-void account_number_grant(struct core *core, const struct account *account,
-                          struct account_entry *entry) {
+void account_assign_grant_number(struct core *core, const struct account *account,
+                                 struct account_entry *entry) {
     core->grant_sequence += GRANT_NUMBER_STEP;
     entry->grant = core->grant_sequence - (uint64_t)account->grant_limit;
     entry->pending_cap =
@@ -126,12 +126,12 @@ void account_number_grant(struct core *core, const struct account *account,
 }
 
 /* Rule 44. */
-bool account_division_changes(const struct core *core, const struct counter *counter) {
+bool rate_shares_will_change(const struct core *core, const struct counter *counter) {
     return local_window_ms(counter) != 0 && local_limit_changes(core, counter);
 }
 
-int32_t account_after_raise(const struct core *core, const struct account *account,
-                            const struct account_entry *entry) {
+int32_t min_share_after_raise(const struct core *core, const struct account *account,
+                              const struct account_entry *entry) {
     uint64_t member = entry->peer->hash;
     int32_t least = 0;
 
@@ -143,8 +143,8 @@ int32_t account_after_raise(const struct core *core, const struct account *accou
     return core_max(entry->outstanding, least);
 }
 
-int64_t account_unknown_reserves(const struct core *core, const struct counter *counter,
-                                 bool pending) {
+int64_t sum_reserves_of_unknown(const struct core *core, const struct counter *counter,
+                                bool pending) {
     int64_t sum = 0;
     for (int i = 0; i < core->peers; i++) {
         if (coordinator_is_unknown(&core->peer[i])) {
@@ -154,7 +154,7 @@ int64_t account_unknown_reserves(const struct core *core, const struct counter *
     return sum;
 }
 
-bool account_will_observe(const struct counter *counter, const struct peer *peer) {
+bool member_will_only_observe(const struct counter *counter, const struct peer *peer) {
     return counter->pending.observed && peer->pending_holds;
 }
 
@@ -166,7 +166,7 @@ int32_t account_reserve(const struct core *core, const struct account *account,
                     peer->lead.ready_digest == core->pending.digest;
 
     if (!promised || !local_limit_changes(core, account->counter) ||
-        account_will_observe(account->counter, peer)) {
+        member_will_only_observe(account->counter, peer)) {
         return reserve;
     }
     return core_min(reserve, member_reserve(core, account->counter, peer->hash, true));
@@ -178,7 +178,7 @@ void account_recall_reserve(struct core *core, struct account *account, const st
     int32_t reserve = account_reserve(core, account, peer);
     uint64_t due = peer->lead.contact + (uint64_t)LENT_SESSIONS * core->timers.session;
 
-    if (account_raises_early(core, account->counter)) {
+    if (limit_rises_before_commit(core, account->counter)) {
         reserve = core_max(reserve, member_reserve(core, account->counter, peer->hash, true));
     }
     if (entry->peer != NULL && entry->outstanding < reserve) {
@@ -194,8 +194,8 @@ void account_recall_reserve(struct core *core, struct account *account, const st
 /* ---- rate limits: events count even if no member reports them ---- */
 
 /* Rules 42, 57. */
-bool account_predates_segment(uint64_t now, const struct counter *counter,
-                              const struct peer *peer) {
+bool usage_may_predate_segment(uint64_t now, const struct counter *counter,
+                               const struct peer *peer) {
     uint32_t lingers = local_window_ms(counter);
     return lingers != 0 && now <= peer->lead.created + core_add_clock_drift(lingers) &&
            (!counter->usage_stored || peer->lead.lost_state);
@@ -223,10 +223,10 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
     if (local_window_ms(counter) == 0) {
         return false;
     }
-    if (quarantine_covers(core, now, counter)) {
+    if (quarantine_affects_counter(core, now, counter)) {
         return true;
     }
-    const bool raises = account_raises_early(core, counter);
+    const bool raises = limit_rises_before_commit(core, counter);
     if (raises ? !window_precedes_election(core, now, counter)
                : !account_may_miss_usage(core, now, counter)) {
         return false;
@@ -236,9 +236,9 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
     const bool trusts_note = !raises || offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        bool noted = trusts_note && counter->usage_stored && offline_covers(core, peer);
+        bool noted = trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);
         if (peer->lead.state != PEER_NONE && !noted &&
-            (peer->lead.joined == CORE_JOIN_NO || account_predates_segment(now, counter, peer))) {
+            (peer->lead.joined == CORE_JOIN_NO || usage_may_predate_segment(now, counter, peer))) {
             return true;
         }
     }
@@ -247,7 +247,7 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
 
 /* Return true if no unknown member can have a part of a higher limit, because all were gone.
  * Rule 48. */
-static bool only_gone_unknown(const struct core *core, const struct account *account) {
+static bool all_unknown_members_are_gone(const struct core *core, const struct account *account) {
     bool only = account->grant_limit > account->counter->limit.slots;
 
     for (int i = 0; only && i < core->peers; i++) {
@@ -258,11 +258,11 @@ static bool only_gone_unknown(const struct core *core, const struct account *acc
 
 /* Rule 13. */
 static void shrink_unaccounted(const struct core *core, uint64_t now, struct account *account) {
-    bool known = coordinator_knows_all_members(core) || only_gone_unknown(core, account);
+    bool known = coordinator_knows_all_members(core) || all_unknown_members_are_gone(core, account);
 
     if (known && !usage_may_be_unreported(core, now, account->counter)) {
-        int64_t most = account_unknown_reserves(core, account->counter, false);
-        int32_t noted = offline_bound(core, now, account);
+        int64_t most = sum_reserves_of_unknown(core, account->counter, false);
+        int32_t noted = offline_usage_bound(core, now, account);
         most = most > noted ? most : noted;
         account->unaccounted = account->unaccounted < most ? account->unaccounted : (int32_t)most;
         account->unaccounted_raised = 0;
@@ -300,7 +300,7 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
                                             : account_next_grant_limit(core, account->counter);
 
     if (next > core_max(account->grant_limit, limit)) {
-        account_raise_bound(account, next);
+        account_raise_grant_limit(account, next);
         shrink_unaccounted(core, now, account);
     } else if (fits || account->grant_limit <= limit) {
         account->grant_limit = next;
@@ -395,7 +395,7 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
                                 .calm_since = CORE_NEVER,
                                 .all_first = now,
                                 .recall = CORE_NEVER};
-    broadcast_at(core, 0); /* row->ask_due is 0: ask for records at once */
+    schedule_broadcast_at(core, 0); /* row->ask_due is 0: ask for records at once */
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         struct account_entry *entry = &account->entry[i];

@@ -45,7 +45,7 @@ static int sort_demands(struct table *table, uint64_t first,
 
 /* ---- max-min fairness ---- */
 
-static bool asks_less(const struct demand *a, const struct demand *b) {
+static bool has_smaller_demand(const struct demand *a, const struct demand *b) {
     return a->asks < b->asks;
 }
 
@@ -67,7 +67,7 @@ static int32_t fill_level_max_min(struct table *table, level asks) {
     if (all == 0 || table->left <= 0) {
         return 0;
     }
-    sort_demands(table, 0, asks_less, sorted);
+    sort_demands(table, 0, has_smaller_demand, sorted);
     for (int i = 0; i < table->count; i++) {
         int64_t part = table->left / (table->count - i);
         bool full = i > 0 && each < sorted[i - 1]->asks;
@@ -87,7 +87,7 @@ static int32_t fill_level_max_min(struct table *table, level asks) {
 /* Rank the members when a turn begins. A turn lasts at least TURN_DRAINS times as long as slots
  * took to move in it, so that few are unused. All turns end at multiples of their length. Rule 36.
  */
-static void begin_turn(const struct core *core, uint64_t now, struct account *account) {
+static void begin_rotation_turn(const struct core *core, uint64_t now, struct account *account) {
     uint64_t part = core->timers.rotation / TURN_PARTS;
     uint64_t turn = now / part, length = 1;
     bool always_long = core->accounts > SLICE_ACCOUNTS;
@@ -106,8 +106,8 @@ static void begin_turn(const struct core *core, uint64_t now, struct account *ac
 }
 
 /* Note when a member uses an odd slot, which is one above `even`. Rule 36. */
-static void note_served(const struct core *core, uint64_t now, struct account_entry *entry,
-                        int32_t even) {
+static void record_use_of_odd_slot(const struct core *core, uint64_t now,
+                                   struct account_entry *entry, int32_t even) {
     uint64_t drain = (uint64_t)core->timers.drain + core->timers.grace;
 
     if (entry->outstanding <= even) {
@@ -141,27 +141,27 @@ static void distribute_remainder(const struct account *account, struct table *ta
 
 /* ---- levels: the target of each member ---- */
 
-static int32_t level_priority(const struct demand *demand) {
+static int32_t priority_demand_of(const struct demand *demand) {
     return demand->entry->first;
 }
 
 /* Callers that go first have had their part. */
-static int32_t level_wanted(const struct demand *demand) {
+static int32_t total_demand_of(const struct demand *demand) {
     return demand->ends ? 0 : demand->first + demand->entry->wants - demand->entry->first;
 }
 
 /* A member in a burst gets as much again as it wants. Others keep as much of what they have. */
-static int32_t level_headroom(const struct demand *demand) {
+static int32_t burst_headroom_of(const struct demand *demand) {
     return core_min(2 * demand->target,
                     demand->bursts ? INT32_MAX : demand->entry->share - demand->entry->headroom);
 }
 
-static int32_t level_kept(const struct demand *demand) {
+static int32_t share_to_keep_of(const struct demand *demand) {
     const struct account_entry *entry = demand->entry;
     return core_max(entry->share - entry->headroom, core_min(entry->share, entry->reserve));
 }
 
-static int32_t level_reserve(const struct demand *demand) {
+static int32_t reserve_of(const struct demand *demand) {
     return demand->entry->reserve;
 }
 
@@ -220,7 +220,7 @@ static void fill_priority_level(const struct core *core, uint64_t now, struct ac
         large->target = large->entry->first;
         table->left = table->left > large->target ? table->left - large->target : 0;
     }
-    distribute_remainder(account, table, fill_level_max_min(table, level_priority));
+    distribute_remainder(account, table, fill_level_max_min(table, priority_demand_of));
     for (int i = 0; i < table->count; i++) {
         table->demand[i].first = table->demand[i].target;
     }
@@ -239,7 +239,7 @@ static int32_t fill_demand_level(struct table *table) {
             demand->target = demand->ends ? demand->first : 0;
             table->left -= demand->target;
         }
-        each = fill_level_max_min(table, level_wanted);
+        each = fill_level_max_min(table, total_demand_of);
         again = false;
         for (int i = 0; i < table->count; i++) {
             struct demand *demand = &table->demand[i];
@@ -252,19 +252,19 @@ static int32_t fill_demand_level(struct table *table) {
 }
 
 /* Set the targets level by level. Their sum is at most cap. Rule 18. */
-static void set_targets(const struct core *core, uint64_t now, struct account *account,
-                        struct table *table) {
+static void compute_target_shares(const struct core *core, uint64_t now, struct account *account,
+                                  struct table *table) {
     int64_t users = 0;
     bool reported = true;
 
-    begin_turn(core, now, account);
+    begin_rotation_turn(core, now, account);
     fill_priority_level(core, now, account, table);
     int32_t each = fill_demand_level(table);
     distribute_remainder(account, table, each);
     for (int i = 0; i < table->count; i++) {
         struct demand *demand = &table->demand[i];
         int32_t unwanted = demand->ends ? 0 : core_max(each - demand->asks, 0);
-        note_served(core, now, demand->entry, demand->target - demand->odd + unwanted);
+        record_use_of_odd_slot(core, now, demand->entry, demand->target - demand->odd + unwanted);
         note_burst(now, demand);
         if (demand->target > demand->first && demand->entry->in_use >= demand->target) {
             account->all_first = now;
@@ -275,10 +275,10 @@ static void set_targets(const struct core *core, uint64_t now, struct account *a
     /* Near the limit, slots would only move to and fro. Before all have reported, the first idle
      * member would give them all. */
     if (table->left >= HEADROOM_MIN * users && reported) {
-        fill_level_max_min(table, level_headroom);
+        fill_level_max_min(table, burst_headroom_of);
     }
-    fill_level_max_min(table, level_kept);
-    fill_level_max_min(table, level_reserve);
+    fill_level_max_min(table, share_to_keep_of);
+    fill_level_max_min(table, reserve_of);
 }
 
 /* ---- what is free ---- */
@@ -295,7 +295,7 @@ static int32_t limit_to_allocate(const struct core *core, const struct account *
             limit = theirs;
         }
     }
-    bool raised = limit == counter->limit.slots && account_raises_early(core, counter);
+    bool raised = limit == counter->limit.slots && limit_rises_before_commit(core, counter);
     return raised ? counter->pending.slots : limit;
 }
 
@@ -303,14 +303,15 @@ static int32_t limit_to_allocate(const struct core *core, const struct account *
  * what they have when they learn of that. Rule 45. */
 static int32_t slots_counted_for_member(const struct core *core, const struct account *account,
                                         const struct account_entry *entry) {
-    return account_raises_early(core, account->counter) ? account_after_raise(core, account, entry)
-                                                        : entry->outstanding;
+    return limit_rises_before_commit(core, account->counter)
+               ? min_share_after_raise(core, account, entry)
+               : entry->outstanding;
 }
 
 /* Rule 45. */
 int64_t account_free_slots(const struct core *core, const struct account *account) {
-    bool raises = account_raises_early(core, account->counter);
-    int64_t unaccounted = raises ? account_unknown_reserves(core, account->counter, true) : 0;
+    bool raises = limit_rises_before_commit(core, account->counter);
+    int64_t unaccounted = raises ? sum_reserves_of_unknown(core, account->counter, true) : 0;
     int64_t left = limit_to_allocate(core, account) -
                    (account->unaccounted > unaccounted ? account->unaccounted : unaccounted);
 
@@ -343,7 +344,7 @@ static void gather_demands(const struct core *core, const struct account *accoun
                            struct table *table) {
     int32_t limit = account->counter->limit.slots;
 
-    int64_t lowered = table->lowered = account_lowered_free(core, account);
+    int64_t lowered = table->lowered = free_slots_under_lower_limit(core, account);
 
     table->recalls = account_has_lower_grant_limit(account) &&
                      account_next_grant_limit(core, account->counter) != account->grant_limit;
@@ -444,10 +445,10 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
 static void queue_grant(struct core *core, struct account *account, struct account_entry *entry,
                         int32_t share) {
     entry->share = share;
-    account_number_grant(core, account, entry);
+    account_assign_grant_number(core, account, entry);
     entry->resend = 0;
     account->granting = true;
-    broadcast_at(core, 0);
+    schedule_broadcast_at(core, 0);
     core->stats.grants++;
 }
 
@@ -455,7 +456,7 @@ static int32_t slots_above_target(const struct demand *demand) {
     return demand->entry->share - demand->target;
 }
 
-static bool spares_more(const struct demand *a, const struct demand *b) {
+static bool has_more_spare_slots(const struct demand *a, const struct demand *b) {
     return slots_above_target(a) > slots_above_target(b);
 }
 
@@ -464,7 +465,7 @@ static void shrink_shares(struct core *core, struct account *account, struct tab
                           int64_t missing) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
-    sort_demands(table, 0, spares_more, sorted);
+    sort_demands(table, 0, has_more_spare_slots, sorted);
     for (int i = 0; i < table->count && missing > 0 && slots_above_target(sorted[i]) > 0; i++) {
         int32_t most = slots_above_target(sorted[i]);
         int32_t less = most < missing ? most : (int32_t)missing;
@@ -498,7 +499,7 @@ static bool reclaim_for_priority(struct table *table, int64_t left) {
     return true;
 }
 
-static bool grows_before(const struct demand *a, const struct demand *b) {
+static bool share_grows_before(const struct demand *a, const struct demand *b) {
     const struct account_entry *one = a->entry, *other = b->entry;
     if ((one->share < a->first) != (other->share < b->first)) {
         return one->share < a->first;
@@ -512,7 +513,7 @@ static void grow_shares(struct core *core, struct account *account, struct table
                         int64_t left) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
-    sort_demands(table, 0, grows_before, sorted);
+    sort_demands(table, 0, share_grows_before, sorted);
     for (int i = 0; i < table->count; i++) {
         struct account_entry *entry = sorted[i]->entry;
         /* If more is out than there is, some of `outstanding` may have drained already. No share
@@ -569,8 +570,8 @@ static void regrant_unstored_shares(struct core *core, struct account *account,
      * limit is allocated before its commit, if the parts of a rate limit change, or if too many of
      * its events count. */
     bool gives = rate && core->pending.members != 0 &&
-                 (left < 0 || account_division_changes(core, account->counter));
-    bool all = account_raises_early(core, account->counter) || gives;
+                 (left < 0 || rate_shares_will_change(core, account->counter));
+    bool all = limit_rises_before_commit(core, account->counter) || gives;
 
     for (int i = 0; i < table->count; i++) {
         struct account_entry *entry = table->demand[i].entry;
@@ -596,7 +597,7 @@ void account_allocate(struct core *core, uint64_t now, struct account *account) 
     gather_demands(core, account, left, &table);
     account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
     apply_throttle(core, account, &table);
-    set_targets(core, now, account, &table);
+    compute_target_shares(core, now, account, &table);
     if (return_to_base_shares(core, now, account, &table)) {
         return;
     }

@@ -49,14 +49,14 @@ static void fill_grants(struct core *core, uint64_t now, const struct peer *peer
 }
 
 /* Rule 39. */
-static bool fill_member_part(struct core *core, uint64_t now, struct peer *peer,
-                             struct core_part *part, uint32_t *used) {
+static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *peer,
+                                 struct core_part *part, uint32_t *used) {
     uint32_t before = *used;
 
     if (peer->lead.held_back && !peer->lead.admit) {
         peer->lead.ack = 0;
     }
-    peer->lead.held_back = false; /* until check_grants() finds that again */
+    peer->lead.held_back = false; /* until check_unconfirmed_grants() finds that again */
     *part = (struct core_part){.to = peer->hash,
                                .boot = peer->lead.boot,
                                .ack = peer->lead.ack,
@@ -90,15 +90,15 @@ static bool fill_member_part(struct core *core, uint64_t now, struct peer *peer,
 
 /* If the message is full, the next one begins with the next member. Otherwise members whose shares
  * change all the time could keep the last ones from getting any grant. Rule 15. */
-static void fill_member_parts(struct core *core, uint64_t now) {
+static void fill_replies_to_members(struct core *core, uint64_t now) {
     uint32_t used = 0;
     int first = core->part_first;
 
     for (int i = 0; i < core->peers; i++) {
         int at = (first + i) % core->peers;
         bool room = used < 2 * core->keys;
-        bool filled = fill_member_part(core, now, &core->peer[at],
-                                       &core->part[core->allocation.parts], &used);
+        bool filled = fill_reply_to_member(core, now, &core->peer[at],
+                                           &core->part[core->allocation.parts], &used);
         core->allocation.parts += filled ? 1 : 0;
         if (room && used == 2 * core->keys) {
             core->part_first = at + 1;
@@ -107,7 +107,7 @@ static void fill_member_parts(struct core *core, uint64_t now) {
 }
 
 /* Return true if a live member has not reported the counter since its account was made. */
-static bool is_unreported(const struct core *core, const struct account *account) {
+static bool some_member_has_not_reported(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct account_entry *entry = &account->entry[i];
         if (entry->peer != NULL && entry->peer->lead.state == PEER_LIVE && entry->limit < 0) {
@@ -121,18 +121,18 @@ static bool is_unreported(const struct core *core, const struct account *account
  * Rule 33. */
 static bool ask_for_records(struct core *core, uint64_t now, struct account *account) {
     bool due = account->ask_due <= now;
-    bool ask = due && account->asks < ASKS_MAX && is_unreported(core, account);
+    bool ask = due && account->asks < ASKS_MAX && some_member_has_not_reported(core, account);
 
     if (due) {
         account->ask_due = ask ? now + RESEND_MS : CORE_NEVER;
         account->asks++;
     }
-    broadcast_at(core, account->ask_due);
+    schedule_broadcast_at(core, account->ask_due);
     return ask;
 }
 
 /* Note whether members have to confirm grants of this account, and when to send these again. */
-static void check_grants(struct core *core, uint64_t now, struct account *account) {
+static void check_unconfirmed_grants(struct core *core, uint64_t now, struct account *account) {
     bool waiting = false;
 
     for (int i = 0; account->granting && i < core->peers; i++) {
@@ -141,7 +141,7 @@ static void check_grants(struct core *core, uint64_t now, struct account *accoun
         if (lead->state == PEER_LIVE && entry->peer != NULL && !entry->confirmed) {
             waiting = true;
             lead->held_back = lead->held_back || account->recall <= now;
-            broadcast_at(core, entry->resend > now ? entry->resend : now + RESEND_MS);
+            schedule_broadcast_at(core, entry->resend > now ? entry->resend : now + RESEND_MS);
         }
     }
     account->granting = waiting;
@@ -158,7 +158,7 @@ static void check_accounts(struct core *core, uint64_t now) {
                 notes ? offline_held(core, &core->account[i]) : 0;
             core->contended_key[core->allocation.contended++] = core->account[i].counter->key;
         }
-        check_grants(core, now, &core->account[i]);
+        check_unconfirmed_grants(core, now, &core->account[i]);
     }
     if (core->allocation.whole) {
         core->whole_due = now + WHOLE_MS;
@@ -176,7 +176,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (offline_covers(core, peer) && coordinator_knows_all_members(core)) {
+        if (offline_note_covers_member(core, peer) && coordinator_knows_all_members(core)) {
             continue; /* `unaccounted` has its events */
         }
         if (peer->lead.lost_state) {
@@ -227,7 +227,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
                                                 .epoch = core->committed.epoch,
                                                 .epoch_digest = core->committed.digest,
                                                 .gone = gone_members_mask(core, now),
-                                                .served = notes_served(core),
+                                                .served = members_that_held_shares(core),
                                                 .minority = core->minority,
                                                 .starts_known = !core->minority &&
                                                                 knows_all_quota_usage(core, now),
@@ -239,7 +239,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
     }
     offline_publish(core, now);
     check_accounts(core, now);
-    fill_member_parts(core, now);
+    fill_replies_to_members(core, now);
     core->publish_next = next_send_time(core, core->publish_next, now);
     if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
                                                      .allocation = &core->allocation})) {

@@ -22,8 +22,8 @@ static void refuse_join(struct core *core, const struct core_heartbeat *heartbea
 
 /* ---- reports in a session ---- */
 
-static void learn_record(struct core *core, struct account_entry *entry, const struct peer *peer,
-                         const struct core_record *record) {
+static void store_reported_demand(struct core *core, struct account_entry *entry,
+                                  const struct peer *peer, const struct core_record *record) {
     bool other = record->limit != core->counter[record->key].limit.slots;
 
     entry->wants = core_clamp(record->wants);
@@ -76,7 +76,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
         }
         struct account *account = account_find_or_create(core, now, record->key);
         struct account_entry *entry = account_entry(core, account, peer);
-        learn_record(core, entry, peer, record);
+        store_reported_demand(core, entry, peer, record);
         if (record->grant >= entry->grant) {
             entry->recorded = entry->grant > peer->lead.grant_proposed;
             /* Do not grant again what a pending file of that member refuses. An earlier file may
@@ -87,7 +87,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
                 entry->pending_cap = INT32_MAX;
             }
             int32_t floor = min_outstanding(core, heartbeat, account, peer);
-            if (account_predates_segment(now, counter, peer)) {
+            if (usage_may_predate_segment(now, counter, peer)) {
                 floor = entry->outstanding; /* all of it can be in use */
             }
             entry->outstanding = core_max(held, floor);
@@ -105,7 +105,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
 
 /* Return what a member in its session reports as its own. Of a rate limit, this is what it can
  * take: it can count events that were made under a higher limit, or never. Rule 42. */
-static int32_t reported_part(const struct account *account) {
+static int32_t slots_reported_by_member(const struct account *account) {
     bool rate = local_window_ms(account->counter) != 0;
     return core_clamp(rate ? account->joins->cap : account->joins->held);
 }
@@ -116,7 +116,7 @@ static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
                                    const struct account *account,
                                    const struct account_entry *entry) {
     int32_t held = entry->outstanding;
-    int32_t reported = account->joins != NULL ? reported_part(account) : 0;
+    int32_t reported = account->joins != NULL ? slots_reported_by_member(account) : 0;
     bool rate = local_window_ms(account->counter) != 0;
 
     /* Earlier, it may have reported less than its base share or reserve. Then unknown members may
@@ -132,14 +132,14 @@ static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
 static void subtract_from_unaccounted(struct core *core, const struct core_heartbeat *heartbeat,
                                       struct account *account, const struct account_entry *entry) {
     /* The other unknown members have at least their reserves. */
-    int64_t least_unaccounted = account_unknown_reserves(core, account->counter, false) -
+    int64_t least_unaccounted = sum_reserves_of_unknown(core, account->counter, false) -
                                 (coordinator_is_unknown(entry->peer) ? entry->reserve : 0);
     int32_t held = slots_now_accounted(heartbeat, account, entry);
 
     account->unaccounted -= account->unaccounted_raised;
     account->unaccounted_raised = 0;
     if (heartbeat->join == CORE_JOIN_VALID && account->joins != NULL) {
-        account_raise_bound(account, grant_limit_of(account->joins->grant));
+        account_raise_grant_limit(account, grant_limit_of(account->joins->grant));
     }
     /* Of a rate limit, what has begun under an earlier limit may exceed the present one. */
     bool more = account->counter->limit.observed || local_window_ms(account->counter) != 0;
@@ -154,8 +154,10 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
 }
 
 /* Rules 23, 29, 39. */
-static void count_held(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                       const struct peer *peer, bool new_boot, struct account *account) {
+static void account_for_joining_member(struct core *core, uint64_t now,
+                                       const struct core_heartbeat *heartbeat,
+                                       const struct peer *peer, bool new_boot,
+                                       struct account *account) {
     struct account_entry *entry = account_entry(core, account, peer);
     const struct core_record *record = account->joins;
     bool valid = heartbeat->join == CORE_JOIN_VALID;
@@ -185,7 +187,7 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
         bool over = new_boot || peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE ||
                     heartbeat->leaving;
         bool more =
-            held <= entry->outstanding && account_predates_segment(now, account->counter, peer);
+            held <= entry->outstanding && usage_may_predate_segment(now, account->counter, peer);
         entry->outstanding =
             (over && !more) || held > entry->outstanding ? held : entry->outstanding;
         entry->held = over ? has : core_max(entry->held, has);
@@ -194,7 +196,7 @@ static void count_held(struct core *core, uint64_t now, const struct core_heartb
     /* The join may report slots that have drained since, or a reserve that others still have. */
     account->too_much = account->too_much || account_free_slots(core, account) < 0;
     if (record != NULL) {
-        learn_record(core, entry, peer, record);
+        store_reported_demand(core, entry, peer, record);
     }
     account_mark_dirty(core, account);
 }
@@ -210,7 +212,7 @@ static void count_held_in_all_accounts(struct core *core, uint64_t now,
         account_find_or_create(core, now, heartbeat->record[i].key)->joins = &heartbeat->record[i];
     }
     for (uint32_t i = 0; i < core->accounts; i++) {
-        count_held(core, now, heartbeat, peer, new_boot, &core->account[i]);
+        account_for_joining_member(core, now, heartbeat, peer, new_boot, &core->account[i]);
     }
 }
 
@@ -218,7 +220,7 @@ static void count_held_in_all_accounts(struct core *core, uint64_t now,
  * Rule 39. */
 static int32_t unlent_reserve(const struct core_heartbeat *heartbeat, const struct account *account,
                               const struct account_entry *entry) {
-    int32_t held = account->joins != NULL ? reported_part(account) : entry->base_share;
+    int32_t held = account->joins != NULL ? slots_reported_by_member(account) : entry->base_share;
 
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
@@ -234,14 +236,14 @@ static int32_t admission_share_under_lower_limit(const struct core *core,
     int32_t held = account_entry(core, account, peer)->held,
             base_share = account_base_share(core, account, peer);
     int32_t own = peer->lead.reported ? core_min(held, base_share) : 0;
-    int64_t most = held + account_lowered_free(core, account);
+    int64_t most = held + free_slots_under_lower_limit(core, account);
 
     return core_max(own, core_min((int32_t)most, core_max(held, base_share)));
 }
 
 /* A member that has lost its state takes all that it may have used as its share, and counts that as
  * used. If it was unknown, that is all of `unaccounted`. Rule 57. */
-static void charge_lost_state(const struct account *account, struct account_entry *entry) {
+static void assume_usage_of_lost_state(const struct account *account, struct account_entry *entry) {
     if (entry->peer->lead.joined == CORE_JOIN_FRESH) {
         entry->outstanding = core_max(entry->outstanding, account->unaccounted);
     }
@@ -286,23 +288,25 @@ static void start_session(struct core *core, uint64_t now, const struct core_hea
              * Rule 20.
              */
             bool keeps = heartbeat->join == CORE_JOIN_VALID && core->account[i].joins != NULL;
-            entry->share = core_min(entry->share, keeps ? reported_part(&core->account[i]) : 0);
+            entry->share =
+                core_min(entry->share, keeps ? slots_reported_by_member(&core->account[i]) : 0);
         }
         if (peer->lead.lost_state && core->account[i].counter->usage_stored) {
-            charge_lost_state(&core->account[i], entry);
+            assume_usage_of_lost_state(&core->account[i], entry);
         }
-        account_number_grant(core, &core->account[i], entry);
+        account_assign_grant_number(core, &core->account[i], entry);
         entry->resend = CORE_NEVER; /* sent with the admission */
     }
     peer->lead.admit = true;
     peer->lead.ack = heartbeat->sequence;
-    broadcast_at(core, now);
+    schedule_broadcast_at(core, now);
     core->stats.admissions++;
 }
 
 /* Just after a take-over, return true if the member may have borrowed from others that have not
  * joined yet. Rule 40. */
-static bool waits_for_lenders(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool join_must_await_lenders(const struct core *core, uint64_t now,
+                                    const struct peer *peer) {
     if (coordinator_knows_all_members(core) || now >= core->since + core->timers.heartbeat) {
         return false;
     }
@@ -317,7 +321,7 @@ static bool waits_for_lenders(const struct core *core, uint64_t now, const struc
 }
 
 /* Note which members the coordinator before has named as gone. Rule 48. */
-static void learn_gone(struct core *core, const struct core_heartbeat *heartbeat) {
+static void learn_gone_members(struct core *core, const struct core_heartbeat *heartbeat) {
     if (heartbeat->join != CORE_JOIN_VALID || heartbeat->epoch != core->committed.epoch ||
         core->minority) {
         return;
@@ -347,7 +351,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
     bool valid = heartbeat->join == CORE_JOIN_VALID;
     enum peer_state was = peer->lead.state;
 
-    learn_gone(core, heartbeat);
+    learn_gone_members(core, heartbeat);
     count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
     offline_on_join(core, now, heartbeat);
     peer->lead.joined = peer->lead.joined != CORE_JOIN_NO ? peer->lead.joined : heartbeat->join;
@@ -366,7 +370,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
         peer->lead.ended = now;
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;
-        broadcast_at(core, now);
+        schedule_broadcast_at(core, now);
         return;
     }
     if (!valid && !coordinator_knows_all_members(core)) {
@@ -381,7 +385,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
         refuse_join(core, heartbeat, 48, "a member can still report it as gone");
         return;
     }
-    if (valid && waits_for_lenders(core, now, peer)) {
+    if (valid && join_must_await_lenders(core, now, peer)) {
         refuse_join(core, heartbeat, 40, "it may have borrowed from members that have not joined");
         return;
     }
@@ -402,8 +406,8 @@ static bool committed_may_be_outdated(const struct core *core, const struct peer
 }
 
 /* Note what a member reports about its configurations. */
-static void note_config(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                        struct peer *peer) {
+static void store_reported_configs(struct core *core, uint64_t now,
+                                   const struct core_heartbeat *heartbeat, struct peer *peer) {
     peer->lead.ready = heartbeat->ready;
     peer->lead.ready_digest = heartbeat->ready_digest;
     bool newest = peer->last.boot == heartbeat->boot && peer->last.sequence == heartbeat->sequence;
@@ -475,7 +479,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
                     "its heartbeat is old, or it does not receive the coordinator's messages");
         return;
     }
-    note_config(core, now, heartbeat, peer);
+    store_reported_configs(core, now, heartbeat, peer);
     if (offline_on_heartbeat(core, now, heartbeat, peer)) {
         accounts_shrink_unaccounted(core, now);
     }
@@ -521,6 +525,6 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         }
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;
-        broadcast_at(core, now + ACK_MS);
+        schedule_broadcast_at(core, now + ACK_MS);
     }
 }

@@ -9,20 +9,21 @@ struct counter *local_counter_find(const struct core *core, uint32_t key) {
 
 /* ---- base shares ---- */
 
-static const struct division *division_of(const struct core *core, const struct counter *counter) {
+static const struct division *share_holders_for(const struct core *core,
+                                                const struct counter *counter) {
     return local_window_ms(counter) != 0 ? &core->rates : &core->slots;
 }
 
 int32_t member_base_share(const struct core *core, const struct counter *counter, uint64_t member,
                           bool pending) {
-    const struct division *parts = division_of(core, counter);
+    const struct division *parts = share_holders_for(core, counter);
     return base_share_of(pending ? &parts->pending : &parts->committed, member, counter->hash,
                          pending ? counter->pending.slots : counter->limit.slots);
 }
 
 int32_t member_reserve(const struct core *core, const struct counter *counter, uint64_t member,
                        bool pending) {
-    const struct division *parts = division_of(core, counter);
+    const struct division *parts = share_holders_for(core, counter);
     return base_reserve_of(pending ? &parts->pending : &parts->committed, member,
                            pending ? counter->pending.slots : counter->limit.slots);
 }
@@ -30,20 +31,20 @@ int32_t member_reserve(const struct core *core, const struct counter *counter, u
 /* ---- what this node can take ---- */
 
 /* A node that holds no shares refuses everything, even where others only observe the limit. */
-static bool pending_refuses(const struct core *core, const struct counter *counter) {
+static bool pending_config_enforces(const struct core *core, const struct counter *counter) {
     return !counter->pending.observed || !core->pending_holds;
 }
 
 /* Return true if this node refuses nothing. Then at most its share is reported as in use: see
  * "Limits that are only observed" in protocol.md. */
-static bool refuses_nothing(const struct core *core, const struct counter *counter) {
-    bool refuses = core->pending.epoch != 0 && pending_refuses(core, counter);
+static bool counter_is_only_observed(const struct core *core, const struct counter *counter) {
+    bool refuses = core->pending.epoch != 0 && pending_config_enforces(core, counter);
     return counter->limit.observed && core->holds && !refuses && counter->lowered == 0;
 }
 
 /* Rule 34. */
 int32_t local_in_use(const struct core *core, uint64_t now, const struct counter *counter) {
-    if (!refuses_nothing(core, counter)) {
+    if (!counter_is_only_observed(core, counter)) {
         return counter->in_use;
     }
     return core_min(counter->in_use, local_cap(core, now, counter));
@@ -53,19 +54,19 @@ int32_t local_in_use(const struct core *core, uint64_t now, const struct counter
 bool local_limit_changes(const struct core *core, const struct counter *counter) {
     bool enforced = counter->limit.observed != counter->pending.observed;
     return core->pending.epoch != 0 &&
-           (division_of(core, counter)->change || enforced ||
+           (share_holders_for(core, counter)->change || enforced ||
             counter->limit.window_ms != counter->pending.window_ms ||
             (counter->limit.slots != counter->pending.slots && !local_limit_rises(core, counter)));
 }
 
 /* Rule 23. */
 bool local_limit_rises(const struct core *core, const struct counter *counter) {
-    const struct share_holders *members = &division_of(core, counter)->committed;
+    const struct share_holders *members = &share_holders_for(core, counter)->committed;
     return core->pending.epoch != 0 &&
            raise_keeps_shares(members, counter->limit.slots, counter->pending.slots);
 }
 
-bool core_lowers(const struct core *core) {
+bool core_pending_lowers_limit(const struct core *core) {
     bool lowers = false;
 
     for (uint32_t key = 0; !lowers && key < core->keys; key++) {
@@ -100,7 +101,7 @@ uint64_t local_drain_timeout_ms(const struct core *core, const struct counter *c
 
 /* Rule 46. */
 void local_compute_base_shares(struct core *core, struct counter *counter) {
-    const struct division *parts = division_of(core, counter);
+    const struct division *parts = share_holders_for(core, counter);
     const struct share_holders *next =
         local_limit_changes(core, counter) ? &parts->present : &parts->pending;
 
@@ -134,7 +135,7 @@ static int32_t cap_for_share(const struct core *core, uint64_t now, const struct
     int32_t cap = valid ? share : sessionless_share(core, now, counter, share);
 
     /* A pending limit that is only observed lowers nothing. */
-    if (local_limit_changes(core, counter) && pending_refuses(core, counter)) {
+    if (local_limit_changes(core, counter) && pending_config_enforces(core, counter)) {
         int32_t grant_limit = grant_limit_of(grant);
         bool part =
             grant_limit != 0 && grant_limit == counter->pending.slots && has_absent_members(core);
@@ -148,7 +149,7 @@ int32_t local_cap(const struct core *core, uint64_t now, const struct counter *c
     return cap_for_share(core, now, counter, counter->share, local_last_grant(core, counter));
 }
 
-int32_t local_usable(const struct core *core, uint64_t now, const struct counter *counter) {
+int32_t local_usable_slots(const struct core *core, uint64_t now, const struct counter *counter) {
     int32_t cap = local_cap(core, now, counter);
     uint32_t lingers = local_window_ms(counter);
     bool granted = counter->record == RECORD_STORED;
@@ -165,7 +166,7 @@ int32_t local_usable(const struct core *core, uint64_t now, const struct counter
 }
 
 /* Rule 4. */
-int32_t local_held(const struct core *core, uint64_t now, const struct counter *counter) {
+int32_t local_held_slots(const struct core *core, uint64_t now, const struct counter *counter) {
     int32_t held = local_cap(core, now, counter);
 
     if (counter->applying) {
@@ -183,7 +184,7 @@ uint64_t local_last_grant(const struct core *core, const struct counter *counter
 void local_update_watched(struct core *core, uint64_t now, struct counter *counter) {
     bool need = counter->record != RECORD_NONE || counter->applying || counter->contended ||
                 counter->offline != 0 || counter->in_use > counter->base_share ||
-                counter->wants > local_usable(core, now, counter) ||
+                counter->wants > local_usable_slots(core, now, counter) ||
                 (counter->in_use > counter->reserve && !core_in_session(core, now));
 
     if (need && counter->watch == 0) {
@@ -199,7 +200,7 @@ void local_update_watched(struct core *core, uint64_t now, struct counter *count
 }
 
 /* Demand can change often, but only regular heartbeats contain it. So this is seldom true. */
-bool local_wants_less(const struct core *core, uint64_t now, const struct counter *counter) {
+bool local_demand_has_fallen(const struct core *core, uint64_t now, const struct counter *counter) {
     int32_t wants = core_max(counter->wants, counter->in_use);
     return counter->sent_in != 0 && counter->contended && counter->last.wants > 0 &&
            wants < local_cap(core, now, counter) && 4 * wants <= 3 * counter->last.wants;
@@ -243,7 +244,7 @@ void local_request_reading(struct core *core, const struct counter *counter) {
 }
 
 /* Rule 4. */
-void local_abandon_unconfirmed(struct core *core, uint64_t now) {
+void local_time_out_share_changes(struct core *core, uint64_t now) {
     if (now < core->apply_due || !core_action_queue_is_empty(core)) {
         return;
     }
@@ -271,7 +272,7 @@ static void schedule_drain_reading(struct core *core, uint64_t now, const struct
     }
 }
 
-void local_read_draining(struct core *core, uint64_t now) {
+void local_poll_draining_counters(struct core *core, uint64_t now) {
     if (now < core->drain_due || !core_action_queue_is_empty(core)) {
         return;
     }
@@ -359,16 +360,16 @@ bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
     counter->scanned = core->scan == SCAN_RUNS;
     local_update_watched(core, now, counter);
     int32_t cap = local_cap(core, now, counter);
-    bool hungry = counter->wants > local_usable(core, now, counter) && !counter->sent_hungry;
+    bool hungry = counter->wants > local_usable_slots(core, now, counter) && !counter->sent_hungry;
     bool drained =
         counter->last.in_use > cap && counter->in_use < counter->last.in_use && counter->watch != 0;
     bool read = counter->unread && counter->contended;
     counter->unread = false;
     schedule_drain_reading(core, now, counter);
-    if (!hungry && !drained && !read && !local_wants_less(core, now, counter)) {
+    if (!hungry && !drained && !read && !local_demand_has_fallen(core, now, counter)) {
         return false;
     }
-    heartbeat_soon(core, now);
+    schedule_heartbeat_soon(core, now);
     return true;
 }
 
@@ -387,7 +388,7 @@ bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
     set_in_use(counter, in_use);
     schedule_drain_reading(core, now, counter);
     local_update_watched(core, now, counter);
-    heartbeat_soon(core, now);
+    schedule_heartbeat_soon(core, now);
     return true;
 }
 
@@ -422,7 +423,7 @@ void local_scan_done(struct core *core, uint64_t now, bool complete) {
         }
     }
     if (good) {
-        heartbeat_soon(core, now);
+        schedule_heartbeat_soon(core, now);
     }
 }
 

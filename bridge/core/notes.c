@@ -6,7 +6,7 @@
 
 /* A holder names itself, too. Otherwise a coordinator that has just begun to hold shares could
  * grant itself a quota and lose its disk before its next heartbeat. Rule 57. */
-uint64_t notes_served(const struct core *core) {
+uint64_t members_that_held_shares(const struct core *core) {
     uint64_t served = 0;
 
     for (int i = 0; i < core->peers; i++) {
@@ -17,7 +17,7 @@ uint64_t notes_served(const struct core *core) {
 }
 
 /* Rule 57. */
-void notes_learn_served(struct core *core, uint64_t epoch, uint64_t digest, uint64_t served) {
+void notes_learn_past_holders(struct core *core, uint64_t epoch, uint64_t digest, uint64_t served) {
     if (core->committed.epoch == 0 && epoch != 0 && digest == core->pending.digest) {
         const struct core_member *self = core_find_member(&core->pending, core->self);
         const ptrdiff_t at = self != NULL ? self - core->pending.member : 64;
@@ -33,11 +33,11 @@ void notes_learn_served(struct core *core, uint64_t epoch, uint64_t digest, uint
 
 void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                         struct peer *peer) {
-    notes_learn_served(core, heartbeat->epoch, heartbeat->epoch_digest,
-                       heartbeat->served | peer->bit);
+    notes_learn_past_holders(core, heartbeat->epoch, heartbeat->epoch_digest,
+                             heartbeat->served | peer->bit);
     if (heartbeat->epoch == core->committed.epoch &&
         heartbeat->quarantined == core->committed.quarantined) {
-        quarantine_learn(core, now, heartbeat->quarantine_age);
+        quarantine_merge_ages(core, now, heartbeat->quarantine_age);
     }
     /* What it has handed over was not all, if it can send again. */
     peer->inherited = peer->inherited && heartbeat->epoch != 0;
@@ -59,7 +59,7 @@ void notes_new_epoch(struct core *core) {
 
 void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
     *out = (struct core_notes){.epoch = core->committed.epoch,
-                               .served = notes_served(core),
+                               .served = members_that_held_shares(core),
                                .offline_id = core->offline.id,
                                .offline_members = core->offline.members,
                                .quarantined = core->committed.quarantined};
@@ -70,9 +70,9 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
     if (notes == NULL || notes->epoch == 0 || notes->epoch != core->committed.epoch) {
         return;
     }
-    notes_learn_served(core, notes->epoch, core->committed.digest, notes->served);
+    notes_learn_past_holders(core, notes->epoch, core->committed.digest, notes->served);
     if (notes->quarantined == core->committed.quarantined) {
-        quarantine_learn(core, now, notes->quarantine_age);
+        quarantine_merge_ages(core, now, notes->quarantine_age);
     }
     core->offline = (struct offline){.id = notes->offline_id, .members = notes->offline_members};
     core->notes_dirty = false;

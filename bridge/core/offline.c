@@ -17,7 +17,7 @@ static bool is_in_member_set(uint64_t members, const struct peer *peer) {
 
 /* ---- a member ---- */
 
-static void forget_bounds(struct core *core) {
+static void forget_offline_bounds(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         core->counter[core->watched[i]].offline = 0;
     }
@@ -25,7 +25,7 @@ static void forget_bounds(struct core *core) {
 }
 
 void offline_forget(struct core *core) {
-    forget_bounds(core);
+    forget_offline_bounds(core);
     core->notes_dirty = core->notes_dirty || core->offline.id != 0;
     core->offline = (struct offline){.id = 0};
 }
@@ -61,7 +61,7 @@ void offline_on_allocation(struct core *core, uint64_t now,
         if (answered == 0 || !silent_since(core, note->members, answered)) {
             return;
         }
-        forget_bounds(core);
+        forget_offline_bounds(core);
         core->offline = (struct offline){.id = note->id, .members = note->members};
         core->notes_dirty = true;
     }
@@ -69,7 +69,7 @@ void offline_on_allocation(struct core *core, uint64_t now,
         (allocation->contended != 0 && allocation->offline_held == NULL)) {
         return;
     }
-    forget_bounds(core);
+    forget_offline_bounds(core);
     for (uint32_t i = 0; i < allocation->contended; i++) {
         struct counter *counter = &core->counter[allocation->contended_key[i]];
         counter->offline = (int32_t)core_earlier(allocation->offline_held[i], CONF_LIMIT_MAX + 1);
@@ -136,7 +136,7 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
     }
 }
 
-bool offline_covers(const struct core *core, const struct peer *peer) {
+bool offline_note_covers_member(const struct core *core, const struct peer *peer) {
     return core->inherited.complete && is_in_member_set(core->inherited.members, peer) &&
            peer->lead.joined == CORE_JOIN_NO;
 }
@@ -147,7 +147,7 @@ bool offline_usage_has_expired(const struct core *core, uint64_t now,
 }
 
 /* Rule 56. */
-int32_t offline_bound(const struct core *core, uint64_t now, const struct account *account) {
+int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct account *account) {
     const struct counter *counter = account->counter;
     int32_t bound = 0;
     bool some = false;
@@ -157,7 +157,7 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct accoun
     }
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && offline_covers(core, peer)) {
+        if (peer->holds && offline_note_covers_member(core, peer)) {
             some = true;
             bound += is_in_member_set(core->inherited.at_base_share, peer)
                          ? account->entry[i].base_share
@@ -172,7 +172,7 @@ int32_t offline_bound(const struct core *core, uint64_t now, const struct accoun
 /* Return true if members that have not joined hold at most their base shares of counters without an
  * account. That is so if all others have joined in a session, and thus have kept their own base
  * shares. */
-static bool unknown_at_base_share(const struct core *core, uint64_t now) {
+static bool unknown_are_at_base_share(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds && peer->lead.joined != CORE_JOIN_VALID &&
@@ -191,8 +191,8 @@ static bool is_offline(const struct core *core, uint64_t now, const struct peer 
     if (lead->state == PEER_NONE) { /* it holds nothing, but it could not confirm the note */
         return peer->committed && peer->hash != core->self && !core_in_contact(core, now, peer);
     }
-    return offline_covers(core, peer) ||
-           (coordinator_is_unknown(peer) && unknown_at_base_share(core, now)) ||
+    return offline_note_covers_member(core, peer) ||
+           (coordinator_is_unknown(peer) && unknown_are_at_base_share(core, now)) ||
            ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
             lead->joined != CORE_JOIN_NO && !lead->lost_state &&
             (peer->last.leaving || !core_in_contact(core, now, peer)));
@@ -211,7 +211,7 @@ void offline_publish(struct core *core, uint64_t now) {
         }
         note.members |= peer->bit;
         if (peer->holds) {
-            const bool covered = offline_covers(core, peer);
+            const bool covered = offline_note_covers_member(core, peer);
             const bool base_share =
                 covered ? is_in_member_set(core->inherited.at_base_share, peer)
                         : coordinator_is_unknown(peer) || (!lead->left && lead->ended != 0);
@@ -228,7 +228,7 @@ void offline_publish(struct core *core, uint64_t now) {
         bool same = note.members == core->inherited.members;
         for (int i = 0; i < core->peers; i++) {
             same = same && (!is_in_member_set(note.members, &core->peer[i]) ||
-                            offline_covers(core, &core->peer[i]));
+                            offline_note_covers_member(core, &core->peer[i]));
         }
         note.id = same ? core->inherited.id : 1 + core_random(core, UINT64_MAX);
         core->whole_due = 0;
@@ -244,7 +244,8 @@ uint32_t offline_held(const struct core *core, const struct account *account) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds && is_in_member_set(core->published.members, peer)) {
             held += account->entry[i].outstanding;
-            unknown = unknown || account->entry[i].peer == NULL || offline_covers(core, peer);
+            unknown =
+                unknown || account->entry[i].peer == NULL || offline_note_covers_member(core, peer);
         }
     }
     held += unknown ? account->unaccounted : 0;

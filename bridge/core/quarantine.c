@@ -15,7 +15,7 @@
 
 static const uint64_t for_ever = UINT64_C(1) << 40;
 
-static uint64_t age_of(uint64_t now, int64_t since) {
+static uint64_t clamped_age_ms(uint64_t now, int64_t since) {
     return core_earlier((uint64_t)((int64_t)now - since), for_ever);
 }
 
@@ -39,14 +39,15 @@ void quarantine_start(struct core *core, uint64_t now) {
 
 void quarantine_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        out[i] = (struct core_quarantine_age){age_of(now, core->quarantine[i].changed),
-                                              age_of(now, core->quarantine[i].uncounted)};
+        out[i] = (struct core_quarantine_age){clamped_age_ms(now, core->quarantine[i].changed),
+                                              clamped_age_ms(now, core->quarantine[i].uncounted)};
     }
 }
 
 /* @return true: it is older by more than the delay of messages explains */
-static bool raise_age(const struct core *core, uint64_t now, int64_t *since, uint64_t age) {
-    const uint64_t known = age_of(now, *since);
+static bool merge_quarantine_age(const struct core *core, uint64_t now, int64_t *since,
+                                 uint64_t age) {
+    const uint64_t known = clamped_age_ms(now, *since);
 
     age = core_earlier(age, for_ever);
     *since = age > known ? (int64_t)now - (int64_t)age : *since;
@@ -54,11 +55,12 @@ static bool raise_age(const struct core *core, uint64_t now, int64_t *since, uin
 }
 
 /* Rule 53. */
-void quarantine_learn(struct core *core, uint64_t now, const struct core_quarantine_age *ages) {
+void quarantine_merge_ages(struct core *core, uint64_t now,
+                           const struct core_quarantine_age *ages) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         struct quarantine *part = &core->quarantine[i];
-        const bool changed = raise_age(core, now, &part->changed, ages[i].changed);
-        const bool uncounted = raise_age(core, now, &part->uncounted, ages[i].uncounted);
+        const bool changed = merge_quarantine_age(core, now, &part->changed, ages[i].changed);
+        const bool uncounted = merge_quarantine_age(core, now, &part->uncounted, ages[i].uncounted);
         core->notes_dirty = core->notes_dirty || changed || uncounted;
     }
 }
@@ -90,7 +92,7 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
 }
 
 /* Return true if the accounts contain all that the holders count. Rule 55. */
-static bool all_reported(const struct core *core) {
+static bool all_holders_have_reported(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->holds && peer->lead.rates_epoch != core->committed.epoch) {
@@ -101,13 +103,15 @@ static bool all_reported(const struct core *core) {
 }
 
 /* Rules 53, 55. */
-bool quarantine_covers(const struct core *core, uint64_t now, const struct counter *counter) {
+bool quarantine_affects_counter(const struct core *core, uint64_t now,
+                                const struct counter *counter) {
     const uint64_t counts = core_add_clock_drift(local_window_ms(counter));
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quarantine[i];
-        const bool counted = counter->usage_stored && age_of(now, part->uncounted) > counts;
-        if (age_of(now, part->changed) <= counts && !(counted && all_reported(core))) {
+        const bool counted = counter->usage_stored && clamped_age_ms(now, part->uncounted) > counts;
+        if (clamped_age_ms(now, part->changed) <= counts &&
+            !(counted && all_holders_have_reported(core))) {
             return true;
         }
     }
@@ -117,11 +121,11 @@ bool quarantine_covers(const struct core *core, uint64_t now, const struct count
 /* Rule 55. */
 bool quarantine_all_counted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        if (age_of(now, core->quarantine[i].uncounted) < for_ever) {
+        if (clamped_age_ms(now, core->quarantine[i].uncounted) < for_ever) {
             return false;
         }
     }
-    return core->committed.quarantined == 0 || all_reported(core);
+    return core->committed.quarantined == 0 || all_holders_have_reported(core);
 }
 
 /* ---- the hand-over ---- */
@@ -153,7 +157,7 @@ void core_rates_read(struct core *core) {
 
 /* A member of an earlier version ends all quarantines together, and cannot merge a list that ends
  * only some. */
-static bool all_know_ages(const struct core *core) {
+static bool all_support_quarantine_ages(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (peer->committed && peer->hash != core->self &&
@@ -165,16 +169,18 @@ static bool all_know_ages(const struct core *core) {
 }
 
 /* Rules 44, 55. */
-uint64_t core_quarantines_over(const struct core *core, uint64_t now, uint64_t longest,
-                               uint64_t unstored) {
-    const bool decides = core_leading(core, now) && !core->minority && all_know_ages(core);
-    const bool reported = decides && all_reported(core);
+uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t longest,
+                                uint64_t unstored) {
+    const bool decides =
+        core_leading(core, now) && !core->minority && all_support_quarantine_ages(core);
+    const bool reported = decides && all_holders_have_reported(core);
     uint64_t parts = 0;
     bool all = true;
 
     for (uint32_t i = 0; i < core->committed.quarantined && i < 64; i++) {
-        const uint64_t changed = age_of(now, core->quarantine[i].changed);
-        const bool counted = reported && age_of(now, core->quarantine[i].uncounted) >= longest;
+        const uint64_t changed = clamped_age_ms(now, core->quarantine[i].changed);
+        const bool counted =
+            reported && clamped_age_ms(now, core->quarantine[i].uncounted) >= longest;
         const bool ends = changed >= longest || (counted && changed >= unstored);
         parts |= ends ? UINT64_C(1) << i : 0;
         all = all && ends;

@@ -204,7 +204,7 @@ static bool set_up_tls(struct net_probe *probe, const struct net_tls_files *file
         return false;
     }
     mbedtls_ssl_set_bio(&probe->session, &probe->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
-    tls_keep_name(&probe->session, probe->name);
+    tls_capture_peer_name(&probe->session, probe->name);
     return mbedtls_ssl_setup(&probe->session, &probe->side->config) == 0 &&
            mbedtls_ssl_set_hostname(&probe->session, probe->member.name) == 0;
 }

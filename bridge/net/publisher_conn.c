@@ -53,7 +53,7 @@ struct connection *connection_open(int fd, const char *address, struct tls_side 
     c->member = CONNECTION_NO_MEMBER;
     c->refusal = REFUSALS;
     (void)snprintf(c->address, sizeof c->address, "%s", address);
-    c->tls = tls != NULL ? tls_side_share(tls) : NULL;
+    c->tls = tls != NULL ? tls_side_add_reference(tls) : NULL;
     return c;
 }
 
@@ -120,7 +120,7 @@ static void begin_session(struct connection *c) {
         return;
     }
     mbedtls_ssl_set_bio(&c->session, &c->socket, mbedtls_net_send, mbedtls_net_recv, NULL);
-    tls_keep_name(&c->session, c->name);
+    tls_capture_peer_name(&c->session, c->name);
 }
 
 bool connection_handshake(struct connection *c) {

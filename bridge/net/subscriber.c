@@ -82,7 +82,7 @@ static int open_socket(struct subscriber *subscriber) {
     return nng_socket_get_int(*socket, NNG_OPT_RECVFD, &subscriber->fd);
 }
 
-static void set_outdated(struct subscriber *subscriber, bool outdated) {
+static void mark_dialer_outdated(struct subscriber *subscriber, bool outdated) {
     atomic_store_explicit(&subscriber->outdated, outdated, memory_order_relaxed);
 }
 
@@ -104,7 +104,7 @@ static int dial(struct net *net, struct subscriber *subscriber, char *error, siz
     if (rc == 0) {
         drop_dialer(subscriber);
         subscriber->tls = tls;
-        set_outdated(subscriber, false);
+        mark_dialer_outdated(subscriber, false);
         nng_dialer *dialer = &subscriber->dialer;
         if ((rc = nng_dialer_create(dialer, subscriber->socket, url)) == 0 &&
             (tls == NULL || (rc = nng_dialer_set_ptr(*dialer, NNG_OPT_TLS_CONFIG, tls)) == 0) &&
@@ -113,7 +113,7 @@ static int dial(struct net *net, struct subscriber *subscriber, char *error, siz
             return 0;
         }
     }
-    set_outdated(subscriber, outdated);
+    mark_dialer_outdated(subscriber, outdated);
     return text_error(error, error_size, "cannot connect to member %s at %s: %s", member->name,
                       member->url, nng_strerror(rc));
 }
@@ -202,7 +202,7 @@ void net_remove(struct net *net, uint32_t index) {
     subscriber->used = false;
     subscriber->leaving = true; /* until the next net_maintain() finds no connection */
     publisher_dismiss(net, subscriber->member.name);
-    set_outdated(subscriber, true);
+    mark_dialer_outdated(subscriber, true);
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
     subscriber_drop_message(subscriber);

@@ -42,11 +42,11 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
     }
     struct waiter waiter = {
         .recipients = recipients, .patient = timeout_ms != 0, .claim = &self->claim};
-    result = take_try(handle, self, counters, &waiter, slot);
+    result = try_acquire_all(handle, self, counters, &waiter, slot);
     if (result != SLOTSHARE_FULL) {
         return result;
     }
-    take_note_refusal(handle, self, counters, &waiter, waiter.refused);
+    record_refusal(handle, self, counters, &waiter, waiter.refused);
     if (timeout_ms != 0) {
         return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
     }
@@ -54,8 +54,8 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
     return result;
 }
 
-/* Would take_try() refuse again? It looks at the clock and for dead processes in each tick. An
- * override may have ended, or the limits may have changed. In this order: if another caller has
+/* Would try_acquire_all() refuse again? It looks at the clock and for dead processes in each tick.
+ * An override may have ended, or the limits may have changed. In this order: if another caller has
  * loaded limits at the end of an override, they are visible with the next end. */
 static inline bool would_be_refused_again(const slotshare *handle, const struct thread *self,
                                           const slotshare_counters *counters) {
@@ -63,7 +63,7 @@ static inline bool would_be_refused_again(const slotshare *handle, const struct 
            limits_are_current(handle, counters);
 }
 
-/* The fast path of take_try(), for a connection with one counter. If it cannot succeed here,
+/* The fast path of try_acquire_all(), for a connection with one counter. If it cannot succeed here,
  * nothing has changed. */
 HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *counters,
                                    slotshare_slot *slot, int timeout_ms) {
@@ -108,7 +108,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
                would_be_refused_again(handle, self, counters)) {
         static const struct waiter once;
-        take_note_refusal(handle, self, counters, &once, 0);
+        record_refusal(handle, self, counters, &once, 0);
         return SLOTSHARE_FULL;
     }
     return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);

@@ -12,7 +12,7 @@
 #include "shm/wait/priority.h"
 #include "shm/wait/wait.h"
 
-uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *counters) {
+uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters) {
     uint32_t first = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
@@ -26,7 +26,7 @@ uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *c
 bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
                          struct waiter *waiter, uint32_t at) {
     if (!waiter->knows_first) {
-        waiter->first = take_find_priority(handle, counters);
+        waiter->first = find_priority_counters(handle, counters);
         waiter->knows_first = true;
     }
     return (waiter->first >> at & 1) != 0;
@@ -55,7 +55,7 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
     for (uint32_t i = 0; i < counters->count; i++) {
         struct counter *entry = entry_of(handle, counters, i);
         if (waiter->claim->counter == entry &&
-            waiter->claim->count <= take_weight(handle, counters, i, waiter->recipients)) {
+            waiter->claim->count <= rate_cost_of_message(handle, counters, i, waiter->recipients)) {
             rate_claim_end(waiter->claim);
         }
         if (priority_word(entry) == 0) {
@@ -79,14 +79,15 @@ static bool slot_is_claimed(const slotshare *handle, struct thread *self,
     /* relaxed: affects only the order of callers, not how many slots they take */
     return !waiter->woken && wait_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
-           (waiter->patient || !counter_may_admit(handle, entry) || !wait_pass(entry, &self->pass));
+           (waiter->patient || !counter_may_admit(handle, entry) ||
+            !wait_may_bypass_waiters(entry, &self->pass));
 }
 
 /* Try under the limits that are in the segment. */
 static int try_under_current_limits(slotshare *handle, struct thread *self,
                                     const slotshare_counters *counters, struct waiter *waiter,
                                     slotshare_slot *out) {
-    int result = take_stale_limits_result(handle, counters);
+    int result = result_for_stale_counters(handle, counters);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -109,12 +110,13 @@ static int try_under_current_limits(slotshare *handle, struct thread *self,
                : result;
 }
 
-static bool is_closed(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
-                      uint32_t recipients) {
+static bool limit_is_closed(const slotshare *handle, const slotshare_counters *counters,
+                            uint32_t at, uint32_t recipients) {
     const struct counter *entry = entry_of(handle, counters, at);
     /* relaxed: only avoids the search in the rule sets */
     const uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
-    return counter_enforced_share(entry, cap) < take_weight(handle, counters, at, recipients) &&
+    return counter_enforced_share(entry, cap) <
+               rate_cost_of_message(handle, counters, at, recipients) &&
            classify_shortage(handle, counters, at, recipients) == SHORT_CLOSED;
 }
 
@@ -122,7 +124,7 @@ static bool is_closed(const slotshare *handle, const slotshare_counters *counter
 static uint64_t expected_rate_delay(const slotshare *handle, const struct thread *self,
                                     const slotshare_counters *counters, const struct waiter *waiter,
                                     uint32_t at) {
-    const uint64_t pause = take_own_pause(handle, self, counters, waiter, at);
+    const uint64_t pause = ms_until_waiter_admitted(handle, self, counters, waiter, at);
     return pause > REAP_EVERY_MS && segment_is_clustered(&handle->segment) &&
                    classify_shortage(handle, counters, at, waiter->recipients) == SHORT_OF_SHARE
                ? 1
@@ -142,12 +144,12 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
         take_read_clock(self, clock_tick());
     }
     for (uint32_t i = waiter->acquired.count; i < counters->count; i++) {
-        if (is_closed(handle, counters, i, waiter->recipients)) {
+        if (limit_is_closed(handle, counters, i, waiter->recipients)) {
             return i;
         }
     }
     if (waiter->slept && waiter->at >= waiter->acquired.count &&
-        !take_counter_admits(handle, self, counters, waiter->at, waiter->recipients)) {
+        !counter_admits_now(handle, self, counters, waiter->at, waiter->recipients)) {
         return waiter->at;
     }
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
@@ -157,7 +159,7 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
     }
     for (uint32_t i = waiter->acquired.count; found == counters->count && i < slots_of(counters);
          i++) {
-        found = take_counter_admits(handle, self, counters, i, waiter->recipients) ? found : i;
+        found = counter_admits_now(handle, self, counters, i, waiter->recipients) ? found : i;
     }
     return found < counters->count ? found : waiter->refused;
 }
@@ -167,8 +169,8 @@ static void register_priority_demand(const slotshare *handle, const struct threa
                                      const slotshare_counters *counters, uint32_t at,
                                      uint32_t recipients, bool listed) {
     if (at < slots_of(counters) || recipients <= 1 ||
-        take_counter_admits(handle, self, counters, at, recipients) ||
-        !take_counter_admits(handle, self, counters, at, 1)) {
+        counter_admits_now(handle, self, counters, at, recipients) ||
+        !counter_admits_now(handle, self, counters, at, 1)) {
         priority_note_refused(entry_of(handle, counters, at), listed);
     } else {
         priority_withdraw(entry_of(handle, counters, at), listed, false);
@@ -187,7 +189,7 @@ static bool is_blocked_by_other_limit(const slotshare *handle, const struct thre
                                       const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; !waiter->patient && i < counters->count; i++) {
         if (i != waiter->refused && !waiter_has_priority(handle, counters, waiter, i) &&
-            !take_counter_admits(handle, self, counters, i, waiter->recipients)) {
+            !counter_admits_now(handle, self, counters, i, waiter->recipients)) {
             return true;
         }
     }
@@ -201,7 +203,7 @@ static uint64_t slot_turnover_count(const slotshare *handle, const struct thread
     uint64_t sum = 0;
     for (uint32_t i = 0; i < slots_of(counters); i++) {
         const struct counter *entry = entry_of(handle, counters, i);
-        if (!take_counter_admits(handle, self, counters, i, 1) &&
+        if (!counter_admits_now(handle, self, counters, i, 1) &&
             counter_in_use(&handle->segment, entry) > 0) {
             /* relaxed: affects only the order of callers */
             sum += 1 + atomic_load_explicit(&entry->takes, memory_order_relaxed);
@@ -220,13 +222,13 @@ static uint64_t window_ms(const slotshare *handle, const slotshare_counters *cou
 static void note_large_message(const slotshare *handle, const struct thread *self,
                                const slotshare_counters *counters, const struct waiter *waiter) {
     const uint32_t at = waiter->refused;
-    const uint32_t weight = take_weight(handle, counters, at, waiter->recipients);
+    const uint32_t weight = rate_cost_of_message(handle, counters, at, waiter->recipients);
     struct rate_claim *claim = waiter->claim;
     struct counter *entry = entry_of(handle, counters, at);
     const bool follows_other = !waiter->patient && claim->counter != NULL &&
                                self->known < claim->expires &&
                                (!rate_claim_includes(claim, entry) || claim->count > weight);
-    if (weight <= 1 || follows_other || is_closed(handle, counters, at, waiter->recipients)) {
+    if (weight <= 1 || follows_other || limit_is_closed(handle, counters, at, waiter->recipients)) {
         return;
     }
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
@@ -234,7 +236,7 @@ static void note_large_message(const slotshare *handle, const struct thread *sel
                        slot_turnover_count(handle, self, counters));
     /* Its other rate limits must have room at the same moment, which takes up to their window. */
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
-        if (i != at && take_weight(handle, counters, i, weight) > 1 &&
+        if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
             pause <= window_ms(handle, counters, i) + RATE_CLAIM_MS) {
             rate_claim_extra_counter(claim, entry_of(handle, counters, i));
         }
@@ -245,7 +247,7 @@ static void note_large_message(const slotshare *handle, const struct thread *sel
 static void note_refusal(const slotshare *handle, struct thread *self,
                          const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
-        const uint32_t weight = take_weight(handle, counters, i, waiter->recipients);
+        const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
         if (weight > 1) {
             throttle_raise_to_fit_message(&handle->segment, counters->counter[i].index, weight);
         }
@@ -255,7 +257,7 @@ static void note_refusal(const slotshare *handle, struct thread *self,
         waiter->refused = find_blocking_counter(handle, self, counters, waiter);
     }
     note_large_message(handle, self, counters, waiter);
-    take_note_demand(handle, counters, waiter);
+    record_demand(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
                : priority_word(entry_of(handle, counters, waiter->refused)) != 0) {
@@ -264,8 +266,8 @@ static void note_refusal(const slotshare *handle, struct thread *self,
     }
 }
 
-int take_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-             struct waiter *waiter, slotshare_slot *out) {
+int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    struct waiter *waiter, slotshare_slot *out) {
     const uint64_t tick = clock_tick();
     int result;
     if (tick != self->session_tick) {
@@ -283,10 +285,10 @@ int take_try(slotshare *handle, struct thread *self, const slotshare_counters *c
     }
     /* If limits were replaced during the try, the refusal is not valid. */
     if (result == SLOTSHARE_FULL && !limits_are_current(handle, counters)) {
-        result = take_stale_limits_result(handle, counters);
+        result = result_for_stale_counters(handle, counters);
     }
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
-        take_release(handle, self, &waiter->acquired, 0);
+        release_acquired_slots(handle, self, &waiter->acquired, 0);
     }
     return result == SLOTSHARE_OK && !limits_are_current(handle, counters) ? take_undo(handle, *out)
                                                                            : result;

@@ -14,12 +14,12 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
 /** Try to acquire, and try again if something has changed that can admit the caller.
  * @return as slotshare_counters_acquire(); on SLOTSHARE_FULL, waiter->refused is the counter that
  *         refused. */
-int take_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-             struct waiter *waiter, slotshare_slot *out);
+int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    struct waiter *waiter, slotshare_slot *out);
 
 /** Return the set of counters at which the binding of a connection has priority, as in
  * waiter.first. */
-uint32_t take_find_priority(const slotshare *handle, const slotshare_counters *counters);
+uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters);
 
 /** Announce that the waiter wants the next slot of the counter that it waits on (priority.h). */
 void waiter_note_priority(const slotshare *handle, const struct thread *self,

@@ -7,7 +7,7 @@
 #include "shm/table/rate_window.h"
 #include "shm/wait/wait.h"
 
-COLD void take_request_share(const struct segment *segment, uint32_t index) {
+COLD void request_larger_share(const struct segment *segment, uint32_t index) {
     counter_mark_wanted(segment, index);
     atomic_thread_fence(memory_order_seq_cst); /* see doorbell_sleep() */
     if (atomic_load_explicit(&segment->header->doorbell, memory_order_relaxed) == 0) {
@@ -26,7 +26,7 @@ enum shortage classify_shortage(const slotshare *handle, const slotshare_counter
         return SHORT_OF_SHARE;
     }
     const uint32_t limit = cap_number(caps_effective_limit(&setup));
-    const uint32_t weight = take_weight(handle, counters, at, recipients);
+    const uint32_t weight = rate_cost_of_message(handle, counters, at, recipients);
     const uint32_t in_use =
         (uint32_t)readonly_cluster_in_use(entry, counter_in_use(segment, entry));
     return weight > limit ? SHORT_CLOSED : in_use + weight > limit ? SHORT_FULL : SHORT_OF_SHARE;
@@ -58,17 +58,17 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
             continue;
         }
         if (i < refused) {
-            /* relaxed: take_request_share() publishes it */
+            /* relaxed: request_larger_share() publishes it */
             atomic_store_explicit(&entry->needed, now + (now == 0), memory_order_relaxed);
         }
-        take_request_share(&handle->segment, counters->counter[i].index);
+        request_larger_share(&handle->segment, counters->counter[i].index);
     }
 }
 
-void take_note_demand(const slotshare *handle, const slotshare_counters *counters,
-                      const struct waiter *waiter) {
+void record_demand(const slotshare *handle, const slotshare_counters *counters,
+                   const struct waiter *waiter) {
     for (uint32_t i = slots_of(counters); i <= waiter->refused; i++) {
-        const uint32_t weight = take_weight(handle, counters, i, waiter->recipients);
+        const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
         struct counter *entry = entry_of(handle, counters, i);
         if ((weight > 1 || rate_demand(entry) > 1) &&
             rate_claim_of_others(entry, waiter->claim) == 0) {
@@ -77,8 +77,8 @@ void take_note_demand(const slotshare *handle, const slotshare_counters *counter
     }
 }
 
-void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                       const struct waiter *waiter, uint32_t at) {
+void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    const struct waiter *waiter, uint32_t at) {
     self->full_recipients = waiter->recipients;
     self->full = counters->counter[at].index + 1;
     self->full_generation = counters->counter[at].generation;

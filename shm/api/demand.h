@@ -15,12 +15,12 @@ enum shortage classify_shortage(const slotshare *handle, const slotshare_counter
                                 uint32_t at, uint32_t recipients);
 
 /** Ask the bridge for a larger share of a counter. */
-void take_request_share(const struct segment *segment, uint32_t index);
+void request_larger_share(const struct segment *segment, uint32_t index);
 
 /** Record that counter number `at` has refused the caller, and ask the bridge for a larger
  * share. */
-void take_note_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                       const struct waiter *waiter, uint32_t at);
+void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    const struct waiter *waiter, uint32_t at);
 
 /** Request from the bridge what a connection needs that counter number `refused` has refused. When
  * this counter has a free slot, the connection also needs one of each counter before it, so this
@@ -31,5 +31,5 @@ void request_needed_shares(const slotshare *handle, const slotshare_counters *co
 
 /** Let the bridge know how many events a message needs at once, from each rate limit up to the one
  * that has refused it. */
-void take_note_demand(const slotshare *handle, const slotshare_counters *counters,
-                      const struct waiter *waiter);
+void record_demand(const slotshare *handle, const slotshare_counters *counters,
+                   const struct waiter *waiter);

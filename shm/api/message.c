@@ -10,7 +10,7 @@
 static void keep_only_recipient_limits(const slotshare *handle, slotshare_counters *counters) {
     uint32_t kept = 0;
     for (uint32_t i = 0; i < counters->count; i++) {
-        if (take_weight(handle, counters, i, 2) > 1) {
+        if (rate_cost_of_message(handle, counters, i, 2) > 1) {
             counters->counter[kept++] = counters->counter[i];
         }
     }
@@ -37,10 +37,10 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
         return result;
     }
     waiter.claim = &self->claim;
-    result = take_try(handle, self, &counters, &waiter, &none);
+    result = try_acquire_all(handle, self, &counters, &waiter, &none);
     if (result == SLOTSHARE_FULL) {
-        take_note_refusal(handle, self, &counters, &waiter, waiter.refused);
-        *retry_ms = take_own_pause(handle, self, &counters, &waiter, waiter.refused);
+        record_refusal(handle, self, &counters, &waiter, waiter.refused);
+        *retry_ms = ms_until_waiter_admitted(handle, self, &counters, &waiter, waiter.refused);
         if (self->claim.word != 0 && self->claim.count == recipients &&
             *retry_ms > RATE_CLAIM_MS / 2) {
             *retry_ms = RATE_CLAIM_MS / 2; /* to renew the claim */

@@ -51,7 +51,7 @@ __attribute__((noinline)) static int release_slow_path(slotshare *handle, slotsh
     if (result == SLOTSHARE_OK) {
         handle_slot_free(handle, self, (uint32_t)slot.record);
         wait_wake_one(&handle->segment, counter);
-        take_release(handle, self, &others, 0);
+        release_acquired_slots(handle, self, &others, 0);
     }
     return result;
 }

@@ -338,7 +338,7 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
  * machine do not share theirs. The nodes of a cluster need not. Only for monitors. */
 static bool is_split_across_containers(const struct segment *segment) {
     return segment->read_only && !segment_is_clustered(segment) &&
-           lock_is_marked(liveness_mark_location(segment), true);
+           lock_location_is_marked(liveness_mark_location(segment), true);
 }
 
 int slotshare_trouble(slotshare *handle, char *text, size_t size) {

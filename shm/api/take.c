@@ -15,8 +15,8 @@ COLD void take_read_clock(struct thread *self, uint64_t tick) {
 }
 
 /* If the entry gets another name meanwhile, the take fails because of its generation. */
-uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
-                     uint32_t recipients) {
+uint32_t rate_cost_of_message(const slotshare *handle, const slotshare_counters *counters,
+                              uint32_t at, uint32_t recipients) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct name_parts parts;
     if (recipients <= 1 || at < slots_of(counters)) {
@@ -46,12 +46,12 @@ COLD static void count_would_refuse(slotshare *handle, uint32_t index) {
     /* Request slots as if it had been refused. */
     if (segment_is_clustered(segment) &&
         !(atomic_load_explicit(&counter->cap, memory_order_relaxed) & CAP_NODE)) {
-        take_request_share(segment, index);
+        request_larger_share(segment, index);
     }
 }
 
-void take_release(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
-                  uint32_t keep) {
+void release_acquired_slots(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
+                            uint32_t keep) {
     while (acquired->count > keep) {
         uint32_t i = --acquired->count;
         struct counter *counter;
@@ -125,11 +125,11 @@ uint64_t ms_until_rate_admits(const slotshare *handle, const struct thread *self
                               const slotshare_counters *counters, uint32_t at,
                               uint32_t recipients) {
     return rate_wait_ms(&handle->segment, self->owner, counters->counter[at].index,
-                        take_weight(handle, counters, at, recipients), self->known);
+                        rate_cost_of_message(handle, counters, at, recipients), self->known);
 }
 
-bool take_counter_admits(const slotshare *handle, const struct thread *self,
-                         const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
+bool counter_admits_now(const slotshare *handle, const struct thread *self,
+                        const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
     return at < slots_of(counters)
                ? slot_is_available(&handle->segment, counters->counter[at].index,
                                    counters->counter[at].generation, self->known)
@@ -146,15 +146,15 @@ uint64_t ms_until_claim_admits(const slotshare *handle, const struct thread *sel
         return 0;
     }
     const uint64_t now = clock_boot();
-    const uint32_t weight = take_weight(handle, counters, at, waiter->recipients);
+    const uint32_t weight = rate_cost_of_message(handle, counters, at, waiter->recipients);
     const uint64_t theirs = rate_wait_ms(segment, self->owner, index, claimed, now);
     const uint64_t both = rate_wait_ms(segment, self->owner, index, claimed + weight, now);
     return theirs == UINT64_MAX ? 0 : both < theirs + REAP_EVERY_MS ? both : theirs + REAP_EVERY_MS;
 }
 
-uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
-                        const slotshare_counters *counters, const struct waiter *waiter,
-                        uint32_t at) {
+uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *self,
+                                  const slotshare_counters *counters, const struct waiter *waiter,
+                                  uint32_t at) {
     const uint64_t room = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
     const uint64_t claim = ms_until_claim_admits(handle, self, counters, waiter, at);
     return room > claim ? room : claim;
@@ -206,7 +206,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
     const uint64_t asked = self->known;
     /* Check all counters first, so that a refused caller rarely takes slots that others need. */
     for (uint32_t i = first; !keeps && i < counters->count; i++) {
-        if (!take_counter_admits(handle, self, counters, i, waiter->recipients)) {
+        if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
@@ -214,7 +214,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
     int result = SLOTSHARE_OK;
     uint32_t taken = first;
     while (result == SLOTSHARE_OK && taken < counters->count) {
-        const uint32_t weight = take_weight(handle, counters, taken, waiter->recipients);
+        const uint32_t weight = rate_cost_of_message(handle, counters, taken, waiter->recipients);
         result =
             acquire_one(segment, self, counters, taken, weight, asked, acquired, &start[taken]);
         taken += result == SLOTSHARE_OK;
@@ -251,14 +251,15 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
         taken--;
         rate_undo(segment, self->owner, counters->counter[taken].index, &start[taken]);
     }
-    if (result == SLOTSHARE_OK || result == SLOTSHARE_FULL) { /* take_try() undoes the rest */
-        take_release(handle, self, acquired, good < waiter->keeps ? good : waiter->keeps);
+    if (result == SLOTSHARE_OK ||
+        result == SLOTSHARE_FULL) { /* try_acquire_all() undoes the rest */
+        release_acquired_slots(handle, self, acquired, good < waiter->keeps ? good : waiter->keeps);
     }
     return result == SLOTSHARE_OK ? acquire_all_counters(handle, self, counters, waiter, out)
                                   : result;
 }
 
-int take_stale_limits_result(const slotshare *handle, const slotshare_counters *counters) {
+int result_for_stale_counters(const slotshare *handle, const slotshare_counters *counters) {
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }

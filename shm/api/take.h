@@ -88,16 +88,16 @@ static inline bool limits_are_current(const slotshare *handle, const slotshare_c
 
 /** Return how many events a message counts as in counter number `at`: 1, or its recipients.
  * @param recipients as in struct waiter */
-uint32_t take_weight(const slotshare *handle, const slotshare_counters *counters, uint32_t at,
-                     uint32_t recipients);
+uint32_t rate_cost_of_message(const slotshare *handle, const slotshare_counters *counters,
+                              uint32_t at, uint32_t recipients);
 
 /** Reclaim slots of dead processes, at most once per REAP_EVERY_MS on this host.
  * @return true: try again. */
 bool reap_dead_if_due(slotshare *handle);
 
 /** Release all but the first `keep` slots, the last one first. */
-void take_release(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
-                  uint32_t keep);
+void release_acquired_slots(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
+                            uint32_t keep);
 
 /** Return the milliseconds until a rate limit has room, as seen from the last try:
  * rate_wait_ms(). */
@@ -105,8 +105,8 @@ uint64_t ms_until_rate_admits(const slotshare *handle, const struct thread *self
                               const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
 /** Return whether the counter has room for one more connection or message. */
-bool take_counter_admits(const slotshare *handle, const struct thread *self,
-                         const slotshare_counters *counters, uint32_t at, uint32_t recipients);
+bool counter_admits_now(const slotshare *handle, const struct thread *self,
+                        const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
 /** Return the milliseconds for which the caller must leave the room of a rate limit to a message
  * that has claimed it. A claim above this node's share blocks nobody. */
@@ -115,9 +115,9 @@ uint64_t ms_until_claim_admits(const slotshare *handle, const struct thread *sel
                                uint32_t at);
 
 /** Return the milliseconds until rate limit number `at` admits the caller. */
-uint64_t take_own_pause(const slotshare *handle, const struct thread *self,
-                        const slotshare_counters *counters, const struct waiter *waiter,
-                        uint32_t at);
+uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *self,
+                                  const slotshare_counters *counters, const struct waiter *waiter,
+                                  uint32_t at);
 
 /** Return a reason to try again, not to take, so its reads are relaxed. No process releases the
  * slots of a rate limit. */
@@ -135,7 +135,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
                          struct waiter *waiter, slotshare_slot *out);
 
 /** Return why the limits are not current. */
-int take_stale_limits_result(const slotshare *handle, const slotshare_counters *counters);
+int result_for_stale_counters(const slotshare *handle, const slotshare_counters *counters);
 
 /** Undo a take, because the limits have changed since the check of the limits generation, and other
  * counters may count this connection now. */

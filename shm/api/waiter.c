@@ -30,7 +30,7 @@ static void leave_counter(slotshare *handle, const slotshare_counters *counters,
 void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                   struct waiter *waiter) {
     leave_counter(handle, counters, waiter);
-    take_release(handle, self, &waiter->acquired, 0);
+    release_acquired_slots(handle, self, &waiter->acquired, 0);
     if (waiter->patient && counters->rates > 0) {
         rate_claim_withdraw(waiter->claim);
     }
@@ -70,7 +70,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
         wait_wake_all(segment, entry); /* the others were passed over for this caller */
     }
     waiter->at = waiter->refused;
-    take_note_refusal(handle, self, counters, waiter, waiter->at);
+    record_refusal(handle, self, counters, waiter, waiter->at);
 }
 
 /* Decide what the waiter reserves from now on, and release the rest. */
@@ -88,19 +88,19 @@ static void update_reservation(slotshare *handle, struct thread *self,
     if (waiter->keeps_rate != 0) {
         const uint32_t rate = waiter->keeps_rate - 1;
         rate_claim_immediately(waiter->claim, entry_of(handle, counters, rate),
-                               take_weight(handle, counters, rate, waiter->recipients));
+                               rate_cost_of_message(handle, counters, rate, waiter->recipients));
     }
     const bool keeps =
         waiter->keeps_until != 0 && waiter->at > 0 && waiter->at < slots_of(counters) &&
         should_reserve_slots(&handle->segment, counters, waiter->at, waiter->acquired.count);
     waiter->keeps = keeps ? waiter->at : 0;
-    take_release(handle, self, &waiter->acquired, waiter->keeps);
+    release_acquired_slots(handle, self, &waiter->acquired, waiter->keeps);
 }
 
 int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                struct waiter *waiter, slotshare_slot *out, bool *moved) {
     *moved = false;
-    int result = take_try(handle, self, counters, waiter, out);
+    int result = try_acquire_all(handle, self, counters, waiter, out);
     if (result != SLOTSHARE_FULL) {
         return result;
     }
@@ -114,9 +114,10 @@ int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters 
 
 uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
                       const slotshare_counters *counters, const struct waiter *waiter) {
-    const uint64_t comes = waiter->at < slots_of(counters)
-                               ? REAP_EVERY_MS
-                               : take_own_pause(handle, self, counters, waiter, waiter->at);
+    const uint64_t comes =
+        waiter->at < slots_of(counters)
+            ? REAP_EVERY_MS
+            : ms_until_waiter_admitted(handle, self, counters, waiter, waiter->at);
     return comes == 0 ? 1 : comes < REAP_EVERY_MS ? comes : REAP_EVERY_MS;
 }
 

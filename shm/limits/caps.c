@@ -56,7 +56,7 @@ static void add_pending_counters(const struct ruleset *now, const struct ruleset
     }
 }
 
-static bool limits_gen_is(const struct segment *segment, uint64_t limits_gen) {
+static bool limits_gen_is_unchanged(const struct segment *segment, uint64_t limits_gen) {
     /* whatever was read before is older than any change after that of the limits generation: see
      * advance_limits_gen() */
     atomic_thread_fence(memory_order_acquire);
@@ -76,7 +76,7 @@ int caps_resolve(const struct segment *segment, const struct slotshare_connectio
             add_pending_counters(&set, &pending, connection, message, matches);
             add_pending_counters(&set, &ceiling, connection, message, matches);
         }
-        if (limits_gen_is(segment, limits_gen)) {
+        if (limits_gen_is_unchanged(segment, limits_gen)) {
             return result;
         }
     }
@@ -180,7 +180,7 @@ static bool change_keeps_shares(const struct computed *now, const struct compute
 
 /* Return true for a rate limit. It could take long until all events fit another limit, so shares
  * stay, but are at most the new base shares. */
-static bool keeps_rate(const struct computed *now, const struct computed *next) {
+static bool change_keeps_rate_shares(const struct computed *now, const struct computed *next) {
     return now->part.seconds != 0 && next->part.seconds != 0 && next->part.limit >= 0;
 }
 
@@ -272,7 +272,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         return SLOTSHARE_OK;
     }
     setup->changes = !change_keeps_shares(&now, &next);
-    setup->keeps = setup->changes && keeps_rate(&now, &next);
+    setup->keeps = setup->changes && change_keeps_rate_shares(&now, &next);
     if (setup->changes) { /* divide it among the members that are not absent */
         const uint32_t members = next.members.count;
         ruleset_leave_out_absent(&pending, &next.members);
@@ -301,8 +301,8 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
  * observe. So a file that enforces acts at once, and one that only observes acts after its commit.
  * grant limit: of the grant. While members are absent, a share that is a part of the pending limit
  * can exceed the base share there. Rule 50. */
-static uint64_t cap_under_pending(const struct counter_setup *setup, uint32_t share,
-                                  uint32_t reserve, int32_t grant_limit) {
+static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, uint32_t share,
+                                           uint32_t reserve, int32_t grant_limit) {
     const bool changes = setup->changes && !setup->next.observed;
     const bool observed = setup->now.observed && !changes && setup->lowered == 0;
     if (changes) {
@@ -315,8 +315,8 @@ static uint64_t cap_under_pending(const struct counter_setup *setup, uint32_t sh
 }
 
 uint64_t caps_initial(const struct counter_setup *setup) {
-    return cap_under_pending(setup, cap_number(setup->now.base_share),
-                             cap_number(setup->now.reserve), 0);
+    return lower_cap_to_pending_limit(setup, cap_number(setup->now.base_share),
+                                      cap_number(setup->now.reserve), 0);
 }
 
 bool caps_setup_and_match(const struct segment *segment, const char *name,
@@ -353,8 +353,9 @@ static uint32_t share_kept_after_change(const struct segment *segment,
         return CAP_UNLIMITED;
     }
     return change_keeps_shares(&before, &now) ? share
-           : keeps_rate(&before, &now)        ? cap_lower(share, cap_number(now.part.base_share))
-                                              : (uint32_t)CAP_UNLIMITED;
+           : change_keeps_rate_shares(&before, &now)
+               ? cap_lower(share, cap_number(now.part.base_share))
+               : (uint32_t)CAP_UNLIMITED;
 }
 
 /* Return the cap under the current rule sets. It depends only on them, on the old cap and on its
@@ -372,12 +373,13 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
             return opening;
         }
         uint32_t reserve = commits ? cap_number(setup->now.reserve) : cap_reserve(cap);
-        return CAP_GRANTED | cap_under_pending(setup, share, reserve, grant_limit_of(grant));
+        return CAP_GRANTED |
+               lower_cap_to_pending_limit(setup, share, reserve, grant_limit_of(grant));
     }
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
-        return cap_under_pending(setup, cap_lower(cap_share(cap), cap_share(opening)),
-                                 cap_lower(cap_reserve(cap), cap_reserve(opening)), 0);
+        return lower_cap_to_pending_limit(setup, cap_lower(cap_share(cap), cap_share(opening)),
+                                          cap_lower(cap_reserve(cap), cap_reserve(opening)), 0);
     }
     return opening;
 }
@@ -449,7 +451,7 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
          * cap */
         uint64_t grant = atomic_load_explicit(&counter->grant, memory_order_relaxed);
         uint64_t next = recompute_cap(segment, &setup, name, from.cap, grant);
-        bool same = limits_gen_is(segment, from.limits_gen);
+        bool same = limits_gen_is_unchanged(segment, from.limits_gen);
         if (same && store_cap(segment, index, &from, &setup, next)) {
             return;
         }
@@ -465,7 +467,7 @@ uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t
         (void)caps_setup_by_name(segment, name, &setup);
     }
     return CAP_GRANTED | cap_generation |
-           cap_under_pending(&setup, share, cap_reserve(before), grant_limit_of(grant));
+           lower_cap_to_pending_limit(&setup, share, cap_reserve(before), grant_limit_of(grant));
 }
 
 /* ---- publishing and committing --------------------------------------------------------------- */
@@ -541,10 +543,10 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
     }
     atomic_store_explicit(&header->published, next, memory_order_relaxed);
     /* release: a reader of the bytes that follow also sees that the limits generation has advanced
-     * since they were in use (limits_gen_is()) */
+     * since they were in use (limits_gen_is_unchanged()) */
     atomic_thread_fence(memory_order_release);
     /* A reader of the set before the last may still use these bytes. At its end, it notices that
-     * the limits generation has advanced (limits_gen_is()). */
+     * the limits generation has advanced (limits_gen_is_unchanged()). */
     memcpy(segment->rules[next & 1], rules, size);
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);

@@ -9,7 +9,7 @@
 #include "shm/util/text.h"
 
 static json_t *name_json(const char *name) {
-    return name != NULL ? text_json_given(name) : NULL;
+    return name != NULL ? text_json_if_nonempty(name) : NULL;
 }
 
 static json_t *names_json(const char *limit, struct slotshare_connection names) {

@@ -95,7 +95,9 @@ static uint64_t family_lock_offset(uint64_t family) {
 }
 
 int liveness_join_family(const struct segment *segment, int fd, struct lock_held *held) {
-    return lock_share(fd, family_lock_offset(segment->family)) == 0 ? lock_hold(fd, held) : -1;
+    return lock_take_shared(fd, family_lock_offset(segment->family)) == 0
+               ? lock_hold_by_mapping(fd, held)
+               : -1;
 }
 
 /* Is a process alive that may not be visible from here? It has no lock of its own any more. */

@@ -3,9 +3,9 @@
 /**
  * Failure detection: which owners of slots are still alive? Timeouts cannot tell a dead process
  * from a slow one, so slotshare asks the kernel. Each process holds a lock on the byte of NAME.lock
- * that belongs to its owner record (lock_hold()). If the byte is unlocked, the process is dead and
- * its connections are closed. Other processes can share the lock, to keep the slots beyond its
- * death (slotshare_keep_fd()).
+ * that belongs to its owner record (lock_hold_by_mapping()). If the byte is unlocked, the process
+ * is dead and its connections are closed. Other processes can share the lock, to keep the slots
+ * beyond its death (slotshare_keep_fd()).
  *
  * A process cannot always open the lock file, for example after its parent has changed its root
  * directory or its user. Others then check its pid instead: whether a process with this pid exists
@@ -30,7 +30,7 @@ static inline uint64_t liveness_byte(const struct segment *segment, uint32_t own
     return segment->header->liveness_offset + owner;
 }
 
-/** Return where the marks of a segment are: see lock_mark(). */
+/** Return where the marks of a segment are: see lock_mark_location(). */
 static inline struct lock_place liveness_mark_location(const struct segment *segment) {
     return (struct lock_place){segment->header->liveness_offset, segment->device};
 }

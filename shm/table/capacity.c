@@ -56,7 +56,7 @@ static bool is_idle(const struct segment *segment, struct counter *counter) {
            !throttle_exists(segment, (uint32_t)(counter - segment->counters));
 }
 
-static bool retire_one(const struct segment *segment, uint32_t me, uint32_t index) {
+static bool retire_idle_counter(const struct segment *segment, uint32_t me, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     /* seq_cst: the word before `pinned`. If the bridge pins the counter later, it replaces the
      * word. */
@@ -89,7 +89,7 @@ uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits) {
         count = count ? count : 1; /* damaged: avoid a division by 0 */
         uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
         for (uint32_t i = 0; i < visits; i++) {
-            retired += retire_one(segment, me, (at + i) % count);
+            retired += retire_idle_counter(segment, me, (at + i) % count);
         }
         atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
         liveness_unlock(&segment->header->resizing);
@@ -155,7 +155,7 @@ static uint32_t next_size(uint32_t now, uint32_t max) {
 }
 
 /* There is room up to `next`. If this fails, another process has made at least as much room. */
-static void raise_count(_Atomic uint32_t *now, uint32_t before, uint32_t next) {
+static void raise_table_size(_Atomic uint32_t *now, uint32_t before, uint32_t next) {
     /* release: see table_count() */
     (void)atomic_compare_exchange_strong_explicit(now, &before, next, memory_order_acq_rel,
                                                   memory_order_relaxed);
@@ -165,7 +165,7 @@ bool capacity_add_counters(const struct segment *segment, uint32_t before) {
     uint32_t next = next_size(before, segment->counter_max);
     if (counter_count(segment) == before && next > before &&
         capacity_allocate(segment, &segment->counters[before], &segment->counters[next])) {
-        raise_count(&segment->header->counters_now, before, next);
+        raise_table_size(&segment->header->counters_now, before, next);
     }
     return counter_count(segment) > before;
 }
@@ -174,7 +174,7 @@ bool capacity_add_owners(const struct segment *segment, uint32_t before) {
     uint32_t next = next_size(before, segment->owner_max);
     if (owner_count(segment) == before && next > before &&
         capacity_allocate(segment, &segment->owners[before], &segment->owners[next])) {
-        raise_count(&segment->header->owners_now, before, next);
+        raise_table_size(&segment->header->owners_now, before, next);
     }
     return owner_count(segment) > before;
 }
@@ -187,7 +187,7 @@ bool capacity_add_chunks(const struct segment *segment, uint32_t before) {
                           &segment->slots[(size_t)next * SLOTS_PER_CHUNK]) &&
         capacity_allocate(segment, &segment->names[(size_t)before * SLOTS_PER_CHUNK],
                           &segment->names[(size_t)next * SLOTS_PER_CHUNK])) {
-        raise_count(&segment->header->chunks_now, before, next);
+        raise_table_size(&segment->header->chunks_now, before, next);
     }
     return chunk_count(segment) > before;
 }

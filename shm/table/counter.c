@@ -132,7 +132,7 @@ static _Atomic uint32_t *name_word_at(const struct segment *segment, struct coun
     }
 }
 
-/* relaxed: names are read between two reads of the generation, see generation_is() */
+/* relaxed: names are read between two reads of the generation, see generation_is_unchanged() */
 static bool name_equal(const struct segment *segment, struct counter *counter,
                        const struct words *name) {
     for (uint32_t i = 0; i < name->count; i++) {
@@ -145,7 +145,7 @@ static bool name_equal(const struct segment *segment, struct counter *counter,
 }
 
 /* The second read of a sequence lock: the fence keeps the reads of the name before it. */
-static bool generation_is(const struct counter *counter, uint32_t generation) {
+static bool generation_is_unchanged(const struct counter *counter, uint32_t generation) {
     atomic_thread_fence(memory_order_acquire);
     return atomic_load_explicit(&counter->generation, memory_order_relaxed) == generation;
 }
@@ -161,7 +161,7 @@ static bool entry_has_name(const struct segment *segment, struct counter *counte
                 (atomic_load_explicit(&counter->length, memory_order_relaxed) & 0xffff) ==
                     name->length &&
                 name_equal(segment, counter, name);
-    } while (!generation_is(counter, *generation));
+    } while (!generation_is_unchanged(counter, *generation));
     return equal;
 }
 
@@ -385,7 +385,7 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     }
     memcpy(out, words, length);
     out[length] = '\0';
-    return generation_is(counter, generation) && strlen(out) == length ? (int)length : -1;
+    return generation_is_unchanged(counter, generation) && strlen(out) == length ? (int)length : -1;
 }
 
 void counter_mark_wanted(const struct segment *segment, uint32_t index) {

@@ -37,7 +37,7 @@ static void announce_end(struct owner *self, uint32_t seq) {
 }
 
 /* Rule 1: set ack for the owner of `tag`, unless it has started another operation. */
-static void acknowledge(const struct segment *segment, uint64_t tag) {
+static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
     struct owner *other = owner_at(segment, word_owner(tag));
     if (other == NULL) {
         return; /* no owner, or damaged */
@@ -58,9 +58,9 @@ static struct proof *proof_entry_for(struct owner *self, uint64_t word) {
 
 /* Replace a proof of another owner or counter. It names its counter only while that is certain, so
  * that recovery after a death in here does not rely on it. */
-COLD static void change_proof(const struct segment *segment, struct proof *proof, uint64_t word,
-                              uint32_t index) {
-    acknowledge(segment, atomic_load_explicit(&proof->tag, memory_order_relaxed));
+COLD static void replace_operation_proof(const struct segment *segment, struct proof *proof,
+                                         uint64_t word, uint32_t index) {
+    acknowledge_operation(segment, atomic_load_explicit(&proof->tag, memory_order_relaxed));
     atomic_store_explicit(&proof->counter, NONE, memory_order_relaxed);
     /* release, in this order: a thread that sees that the old proof is gone also sees the ack */
     atomic_store_explicit(&proof->tag, word_tag(word), memory_order_release);
@@ -69,8 +69,8 @@ COLD static void change_proof(const struct segment *segment, struct proof *proof
 
 /* Rule 1: before the tag in the word of counter `index` is overwritten, keep it as a proof.
  * relaxed: only this thread, or its recovery, writes here; the next CAS releases it. */
-static inline void keep_proof(const struct segment *segment, uint32_t me, uint64_t word,
-                              uint32_t index) {
+static inline void save_operation_proof(const struct segment *segment, uint32_t me, uint64_t word,
+                                        uint32_t index) {
     uint32_t other = word_owner(word);
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
@@ -78,7 +78,7 @@ static inline void keep_proof(const struct segment *segment, uint32_t me, uint64
     struct proof *proof = proof_entry_for(&segment->owners[me], word);
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) != other)) {
-        change_proof(segment, proof, word, index);
+        replace_operation_proof(segment, proof, word, index);
     } else {
         atomic_store_explicit(&proof->tag, word_tag(word), memory_order_relaxed);
     }
@@ -150,7 +150,7 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
                         &out->cover)) {
             return refusal_result(word);
         }
-        keep_proof(segment, me, word, index);
+        save_operation_proof(segment, me, word, index);
         atomic_store_explicit(&record->counter, index, memory_order_relaxed);
         uint32_t seq = announce_start(self, slot, ANNOUNCE_ACQUIRE);
         uint64_t held = slot_make(me, seq, SLOT_HELD);
@@ -193,7 +193,7 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
     uint64_t word =
         counter != NULL ? atomic_load_explicit(&counter->word, memory_order_acquire) : 0;
     while (result != SLOTSHARE_OK && word_count(word) != 0 && word_count(word) != COUNT_RETIRED) {
-        keep_proof(segment, me, word, (uint32_t)(counter - segment->counters));
+        save_operation_proof(segment, me, word, (uint32_t)(counter - segment->counters));
         if (LIKELY(atomic_compare_exchange_strong_explicit(
                 &counter->word, &word, word_make(word_count(word) - 1, me, seq),
                 memory_order_seq_cst, memory_order_acquire))) {
@@ -228,7 +228,7 @@ uint64_t slot_replace(const struct segment *segment, uint32_t me, struct counter
                       uint64_t word, uint32_t count) {
     /* Nothing to recover: an IDLE announcement, only a fresh tag. */
     uint32_t seq = announce_start(&segment->owners[me], 0, ANNOUNCE_IDLE);
-    keep_proof(segment, me, word, (uint32_t)(counter - segment->counters));
+    save_operation_proof(segment, me, word, (uint32_t)(counter - segment->counters));
     const uint64_t after = word_make(count, me, seq);
     return atomic_compare_exchange_strong_explicit(&counter->word, &word, after,
                                                    memory_order_seq_cst, memory_order_relaxed)
@@ -246,7 +246,7 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 }
 
 /* Does a proof or an ack show this operation? Rule 4: read the proofs before the ack. */
-static bool has_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
+static bool operation_has_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
     uint64_t tag = word_make(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         if (atomic_load_explicit(&proof_entry_for(&segment->owners[i], tag)->tag,
@@ -265,7 +265,7 @@ static bool operation_took_effect(const struct segment *segment, uint32_t victim
     if (word_owner(word) == victim && word_seq(word) == seq) {
         return true;
     }
-    return has_proof(segment, victim, seq);
+    return operation_has_proof(segment, victim, seq);
 }
 
 static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,

@@ -173,7 +173,7 @@ json_t *text_json(const char *in) {
     return text;
 }
 
-json_t *text_json_given(const char *in) {
+json_t *text_json_if_nonempty(const char *in) {
     return *in != '\0' ? text_json(in) : NULL;
 }
 

@@ -98,7 +98,7 @@ void text_escape(char *out, size_t size, const char *in);
 json_t *text_json(const char *in);
 
 /** As text_json(), but return NULL for "", so that json_pack("s:o*") omits the field. */
-json_t *text_json_given(const char *in);
+json_t *text_json_if_nonempty(const char *in);
 
 /** Return the absolute path of a configuration file, as the segment stores it. It is valid until
  * the next call. NULL: there is none */

@@ -31,7 +31,7 @@ uint32_t rate_claimed(const struct counter *counter) {
 }
 
 /* Return the index of a further claim; RATE_CLAIMS_ALSO: there is none on this counter. */
-static uint32_t find_also(const struct rate_claim *own, const struct counter *counter) {
+static uint32_t find_extra_claim(const struct rate_claim *own, const struct counter *counter) {
     uint32_t i = 0;
     while (i < RATE_CLAIMS_ALSO && (own->also[i].word == 0 || own->also[i].counter != counter)) {
         i++;
@@ -40,7 +40,7 @@ static uint32_t find_also(const struct rate_claim *own, const struct counter *co
 }
 
 bool rate_claim_includes(const struct rate_claim *own, const struct counter *counter) {
-    return own->counter == counter || find_also(own, counter) < RATE_CLAIMS_ALSO;
+    return own->counter == counter || find_extra_claim(own, counter) < RATE_CLAIMS_ALSO;
 }
 
 uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *own) {
@@ -48,7 +48,7 @@ uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *
     if (word == 0 || (own->counter == counter && own->word == word)) {
         return 0;
     }
-    const uint32_t also = find_also(own, counter);
+    const uint32_t also = find_extra_claim(own, counter);
     if (also < RATE_CLAIMS_ALSO && own->also[also].word == word) {
         return 0;
     }
@@ -80,7 +80,7 @@ void rate_claim_end(struct rate_claim *own) {
 /* Make `own` describe this message. @return true: it is a new one */
 static bool track_message(struct rate_claim *own, struct counter *counter, uint32_t count,
                           uint64_t now) {
-    const uint32_t also = find_also(own, counter);
+    const uint32_t also = find_extra_claim(own, counter);
     if (also < RATE_CLAIMS_ALSO) { /* it keeps its claims, and waits for another one of them */
         const uint32_t word = own->also[also].word;
         own->also[also] = (struct rate_claim_word){own->counter, own->word};
@@ -97,23 +97,23 @@ static bool track_message(struct rate_claim *own, struct counter *counter, uint3
 }
 
 /* Make or renew a claim. @return its word; 0: another caller has one */
-static uint32_t renew(struct counter *counter, uint32_t before, uint32_t count) {
+static uint32_t make_or_renew_claim(struct counter *counter, uint32_t before, uint32_t count) {
     const uint32_t word = make_claim_word(count);
     return swap_claim_word(counter, before, word) || swap_claim_word(counter, 0, word) ? word : 0;
 }
 
 static void store_claim(struct rate_claim *own) {
-    own->word = renew(own->counter, own->word, own->count);
+    own->word = make_or_renew_claim(own->counter, own->word, own->count);
 }
 
 void rate_claim_extra_counter(struct rate_claim *own, struct counter *counter) {
-    uint32_t at = find_also(own, counter);
+    uint32_t at = find_extra_claim(own, counter);
     for (uint32_t i = 0; at == RATE_CLAIMS_ALSO && i < RATE_CLAIMS_ALSO; i++) {
         at = own->also[i].word == 0 ? i : at;
     }
     if (own->word != 0 && at < RATE_CLAIMS_ALSO && rate_claim_of_others(counter, own) == 0) {
-        own->also[at] =
-            (struct rate_claim_word){counter, renew(counter, own->also[at].word, own->count)};
+        own->also[at] = (struct rate_claim_word){
+            counter, make_or_renew_claim(counter, own->also[at].word, own->count)};
     }
 }
 

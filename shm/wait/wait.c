@@ -34,7 +34,7 @@ static long futex(_Atomic uint32_t *word, int operation, uint32_t value,
     return syscall(FUTEX_CALL, word, operation, value, timeout, NULL, bits);
 }
 
-static uint32_t round_of(uint32_t value) {
+static uint32_t round_number(uint32_t value) {
     return value / ROUND % ROUNDS;
 }
 
@@ -44,13 +44,13 @@ bool wait_saw_release(uint32_t before, uint32_t now) {
 
 /* Return the bit of waiters that have their turn so many rounds after this one. */
 static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
-    return UINT32_C(1) << (round_of(value) + rounds) % 32;
+    return UINT32_C(1) << (round_number(value) + rounds) % 32;
 }
 
 /* Was the thread served here, but not in this round? */
 static bool was_served_in_earlier_round(const struct counter *counter, uint32_t value,
                                         const struct wait_pass *last) {
-    return last->counter == counter && last->round != round_of(value);
+    return last->counter == counter && last->round != round_number(value);
 }
 
 /* Return the CLOCK_MONOTONIC in QUARTERS of a millisecond. */
@@ -290,7 +290,7 @@ COLD bool wait_is_claimed(struct counter *counter) {
 }
 
 uint32_t wait_round(const struct counter *counter) {
-    return round_of(atomic_load_explicit(&counter->wait, memory_order_relaxed));
+    return round_number(atomic_load_explicit(&counter->wait, memory_order_relaxed));
 }
 
 void wait_served(const struct counter *counter, struct wait_pass *last) {
@@ -299,7 +299,7 @@ void wait_served(const struct counter *counter, struct wait_pass *last) {
     last->tried = 0;
 }
 
-bool wait_pass(const struct counter *counter, struct wait_pass *last) {
+bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *last) {
     if (last->counter == counter && last->round == wait_round(counter)) {
         return false;
     }
@@ -358,7 +358,7 @@ bool doorbell_sleep(struct header *header, int timeout_ms) {
         (void)futex(&header->doorbell, FUTEX_WAIT, 0, timeout_ms < 0 ? NULL : &timeout, 0);
     }
     const bool rang = atomic_exchange_explicit(&header->doorbell, 0, memory_order_acq_rel) == 1;
-    /* With the fence in take_request_share(): either the bridge sees the bit of a counter that is
+    /* With the fence in request_larger_share(): either the bridge sees the bit of a counter that is
      * wanted, or the worker sees that it must ring again. */
     atomic_thread_fence(memory_order_seq_cst);
     return rang;

@@ -22,7 +22,7 @@
  *  - A release that wakes a waiter claims the free slot for it (`yield`). Other callers do not take
  *    that slot. The claim times out after CLAIM_MS, in case the waiter is stopped or killed.
  *  - A caller that only tries, without waiting, would then never find a free slot. So it can take a
- *    claimed one, once in each round (wait_pass()).
+ *    claimed one, once in each round (wait_may_bypass_waiters()).
  *  - Such a caller rarely tries at the moment when a slot is free. So it announces when it will try
  *    again (wait_announce_retry()). A waiter that is woken shortly before leaves the slot free
  *    until then, unless another release is expected earlier.
@@ -117,7 +117,7 @@ bool wait_is_claimed(struct counter *counter);
 
 /** Return whether a non-blocking caller may take a slot that is claimed for a waiter. If so, this
  * uses up its turn in this round. */
-bool wait_pass(const struct counter *counter, struct wait_pass *last);
+bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *last);
 
 /** After a non-blocking caller was refused while others wait, announce when it will probably try
  * again. */

@@ -115,20 +115,20 @@ int lock_take(int fd, uint64_t byte) {
     return 0;
 }
 
-void lock_drop(int fd, uint64_t byte) {
+void lock_unlock_byte(int fd, uint64_t byte) {
     (void)fd, (void)byte;
 }
 
-int lock_share(int fd, uint64_t byte) {
+int lock_take_shared(int fd, uint64_t byte) {
     return lock_take(fd, byte);
 }
 
-int lock_hold(int fd, struct lock_held *held) {
+int lock_hold_by_mapping(int fd, struct lock_held *held) {
     (void)fd, (void)held;
     return 0;
 }
 
-void lock_mark(struct lock_place place, struct lock_descriptor *timestamp) {
+void lock_mark_location(struct lock_place place, struct lock_descriptor *timestamp) {
     (void)place, (void)timestamp;
 }
 

@@ -63,7 +63,7 @@ static bool seen;
 
 static void request(uint32_t me) {
     (void)me;
-    take_request_share(SEGMENT, 0);
+    request_larger_share(SEGMENT, 0);
 }
 
 static int see(const struct control_counter *counter, void *unused) {

@@ -356,7 +356,7 @@ PLACE_TEST(a_mark_is_no_owner, limits) {
     slotshare *handle = place_open(place);
     const int fd = open("/proc/self/ns/time", O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
-        assert_true(lock_is_marked(liveness_mark_location(&handle->segment), false));
+        assert_true(lock_location_is_marked(liveness_mark_location(&handle->segment), false));
         assert_int_equal(lock_probe(fd, liveness_byte(&handle->segment, 0), OWNERS_MAX), 0);
         (void)close(fd);
     }

@@ -38,7 +38,7 @@ static uint64_t fillable(struct sim *sim, const struct day *day) {
         const struct sim_node *n = &sim->node[i];
         const uint64_t parts =
             n->bridge && !n->earlier && n->epoch == sim->epoch
-                ? core_quarantines_over(n->core, sim_local(sim, i), longest, day->fills_after)
+                ? core_ended_quarantines(n->core, sim_local(sim, i), longest, day->fills_after)
                 : 0;
         if (parts != 0) {
             return parts;

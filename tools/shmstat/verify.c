@@ -64,7 +64,7 @@ static void keep_persistent_differences(json_t *suspects, const json_t *now) {
     }
 }
 
-static int report(const struct snapshot *snapshot, json_t *suspects) {
+static int report_differences(const struct snapshot *snapshot, json_t *suspects) {
     const char *line;
     json_t *changes;
     if (json_object_size(suspects) == 0 && !snapshot->damaged) {
@@ -81,7 +81,7 @@ static int report(const struct snapshot *snapshot, json_t *suspects) {
     return DIFFERENT;
 }
 
-static int run(struct segment_reader *source) {
+static int run_verify(struct segment_reader *source) {
     static const struct snapshot_choice all = {.idle = true};
     struct snapshot snapshot = {0};
     json_t *suspects = NULL;
@@ -100,7 +100,7 @@ static int run(struct segment_reader *source) {
         }
         (void)poll(NULL, 0, PAUSE_MS);
     }
-    const int status = result == SLOTSHARE_OK ? report(&snapshot, suspects)
+    const int status = result == SLOTSHARE_OK ? report_differences(&snapshot, suspects)
                                               : command_fail(program, result, source->error);
     json_decref(suspects);
     snapshot_free(&snapshot);
@@ -111,7 +111,7 @@ static int run(struct segment_reader *source) {
 static int run_command(const struct command *self, int argc, char **argv) {
     struct segment_reader source = {0};
     const int status = command_parse(self, argc, argv, &source, NULL);
-    return status >= 0 ? status : command_flush(program, run(&source));
+    return status >= 0 ? status : command_flush(program, run_verify(&source));
 }
 
 const struct command command_verify = {

@@ -38,7 +38,7 @@ static void release_connection(struct connection *connection) {
 }
 
 /* The other end of the copy has closed. If that is tlsproxy, the receiver may not have yet. */
-static void copy_has_ended(struct event_source *source) {
+static void on_socket_copy_closed(struct event_source *source) {
     struct connection *connection = (struct connection *)source;
     if (connection->alias == 0) {
         release_connection(connection);
@@ -59,7 +59,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
         (void)slotshare_release(segment.handle, slot);
         return NULL;
     }
-    *connection = (struct connection){.source = {copy_has_ended},
+    *connection = (struct connection){.source = {on_socket_copy_closed},
                                       .route = *route,
                                       .slot = slot,
                                       .cookie = connect->cookie,
@@ -160,7 +160,7 @@ struct search {
 };
 
 /* If the connection does not exist, the kernel may return a listening socket instead. */
-static bool note_state(const struct inet_diag_msg *found, void *arg) {
+static bool store_tcp_state(const struct inet_diag_msg *found, void *arg) {
     struct search *search = arg;
     if (found->id.idiag_sport == search->id->idiag_sport &&
         found->id.idiag_dport == search->id->idiag_dport) {
@@ -173,7 +173,7 @@ static int tcp_state(const struct connection_ends *ends) {
     struct search search = {&ends->id, STATE_GONE};
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    return ends->family == AF_UNSPEC || sock_diag_query(&wanted, false, note_state, &search) ||
+    return ends->family == AF_UNSPEC || sock_diag_query(&wanted, false, store_tcp_state, &search) ||
                    errno == ENOENT
                ? search.state
                : STATE_UNKNOWN;

@@ -6,7 +6,7 @@
 #include "tools/slotshare-watcher/watcher.h"
 
 /* The scheduler fetches the results in each pass. */
-static void wake(struct event_source *source) {
+static void on_queue_ready(struct event_source *source) {
     (void)source;
 }
 

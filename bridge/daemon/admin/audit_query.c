@@ -67,14 +67,14 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
             problem != NULL ? make_change_status("without effect", problem, "")
             : changes_contain_override(&committed->changes, one)
                 ? make_change_status(CHANGE_IN_FORCE, "", "")
-                : uncommitted_status(listing, daemon_limit_applied(daemon, one) == one->limit));
+                : uncommitted_status(listing, daemon_committed_limit(daemon, one) == one->limit));
     }
     /* The end of a lower limit is a raise, which can wait for long. */
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
         const struct conf_override *one = &committed->changes.override[i];
         const struct conf_override *next = conf_override_find(now, one);
         if (!one->over && !changes_contain_override(now, one) &&
-            daemon_limit_applied(daemon, one) == one->limit &&
+            daemon_committed_limit(daemon, one) == one->limit &&
             (next == NULL || next->over || next->limit != one->limit) && *listing->waits != '\0') {
             add_change_in_force(
                 listing, audit_override_entry(daemon, one),
@@ -265,9 +265,10 @@ static json_t *make_output_row(const json_t *entry, const struct standing *stand
                             (json_int_t)(field_number(entry, "at_ms") / 1000), "kind",
                             field_text(entry, "kind"), "what", describe_entry(entry), "nodes",
                             field_text(entry, "node"), "state", standing->state, "note",
-                            text_json_given(standing->note));
+                            text_json_if_nonempty(standing->note));
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
-        (void)json_object_set_new(row, texts[i], text_json_given(field_text(entry, texts[i])));
+        (void)json_object_set_new(row, texts[i],
+                                  text_json_if_nonempty(field_text(entry, texts[i])));
     }
     for (size_t i = 0; i < sizeof numbers / sizeof *numbers; i++) {
         json_t *number = json_object_get(entry, numbers[i]);

@@ -112,7 +112,7 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     set_field(reply, "node", text_json(daemon->conf->node));
     set_field(reply, "cluster", text_json(daemon->conf->cluster));
     daemon_state_error(daemon, error, sizeof error);
-    set_field(reply, "state_error", text_json_given(error));
+    set_field(reply, "state_error", text_json_if_nonempty(error));
     set_field(reply, "segment", json_boolean(daemon->serving));
     set_field(reply, "epoch", json_integer((json_int_t)state.committed));
     set_field(reply, "digest", hex_json(state.committed_digest));
@@ -131,7 +131,7 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     set_field(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
     set_field(reply, "coordinator",
               coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
-    set_field(reply, "minority", json_boolean(core_minority(daemon->core, daemon->now)));
+    set_field(reply, "minority", json_boolean(core_has_minority_leader(daemon->core, daemon->now)));
     set_field(reply, "session", json_boolean(daemon_in_session(daemon)));
     set_field(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));
     set_field(reply, "refused", refusals_json(daemon));

@@ -73,7 +73,7 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
                    conf_override_section(override, of), node,
                    version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
     format_counter_name(override, counter);
-    set_field(entry, "counter", text_json_given(counter));
+    set_field(entry, "counter", text_json_if_nonempty(counter));
     set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
     set_note(entry, &override->note);
     if (!override->over) {
@@ -173,7 +173,7 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
                : LIMIT_UNKNOWN;
 }
 
-int32_t daemon_limit_applied(const struct daemon *daemon, const struct conf_override *of) {
+int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *of) {
     const struct configs *configs = &daemon->configs;
     if (!daemon->serving || configs->committed.conf == NULL) {
         return LIMIT_UNKNOWN;
@@ -279,7 +279,7 @@ static bool record_limit(struct daemon *daemon, struct loaded *loaded, const str
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
     name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
-    set_field(fields, "counter", text_json_given(counter));
+    set_field(fields, "counter", text_json_if_nonempty(counter));
     set_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
     set_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
     if (conf_is_local(limit->option)) {
@@ -321,7 +321,7 @@ static void use_limits_as_written(struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
         limit->limit = conf_warms_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
-                       : limit->hours != 0            ? hours_open_limit(conf, limit)
+                       : limit->hours != 0            ? hours_limit_while_open(conf, limit)
                                                       : limit->limit;
     }
 }
@@ -380,7 +380,7 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
     if (daemon->auditor == NULL) {
         return;
     }
-    json_t *fields = json_pack("{s:o*}", "how", text_json_given(how));
+    json_t *fields = json_pack("{s:o*}", "how", text_json_if_nonempty(how));
     set_note(fields, note);
     if (configs->queued.conf != NULL) { /* after the commit of another one */
         set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
@@ -467,8 +467,8 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     format_counter_name(old, counter);
-    json_t *fields =
-        json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter", text_json_given(counter));
+    json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
+                               text_json_if_nonempty(counter));
     set_note(fields, find_attribution(attribution, "clear", conf_override_section(old, of)));
     add_unstamped_entry(daemon, "clear", of, fields);
 }

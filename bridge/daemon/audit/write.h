@@ -39,11 +39,11 @@ json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *no
                          const char *kind);
 
 /** Return the limit that the section of an override has now; -1: none; or LIMIT_UNKNOWN. */
-int32_t daemon_limit_applied(const struct daemon *daemon, const struct conf_override *of);
+int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_override *of);
 
 /** Record an operator's changes in a cluster.
  * @param before  the list without them
- * @param from    daemon_limit_applied() of the first override, before the change */
+ * @param from    daemon_committed_limit() of the first override, before the change */
 void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
                           const struct conf_changes *before, int32_t from);
 

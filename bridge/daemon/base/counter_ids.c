@@ -77,8 +77,8 @@ static struct core_limit look_up_limit(const struct ruleset *rules, const char *
 /* Define a counter in the core with its current and its pending limit.
  * @param said  limit as the sender of the name states it; used if the current rule set has none
  * @return false: no limit is known, or the core refuses it. */
-static bool define_in_core(struct counter_ids *keys, uint32_t key, const char *name, uint64_t hash,
-                           int32_t said) {
+static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const char *name,
+                                   uint64_t hash, int32_t said) {
     struct ruleset rules = {0};
     struct ruleset pending_rules = {0};
     if (keys->control != NULL) {
@@ -109,7 +109,7 @@ static struct key *add_key(struct counter_ids *keys, const char *name, uint64_t 
     const uint32_t next = entry->next;
     *entry = (struct key){.name = strdup(name), .hash = hash};
     if (entry->name == NULL || tsearch(entry, &keys->tree, compare_by_hash) == NULL ||
-        !define_in_core(keys, key, name, hash, limit)) {
+        !define_counter_in_core(keys, key, name, hash, limit)) {
         (void)tdelete(entry, &keys->tree, compare_by_hash);
         free(entry->name);
         *entry = (struct key){.next = next};
@@ -203,7 +203,7 @@ void counter_ids_redefine(struct counter_ids *keys) {
     for (uint32_t key = 0; key < keys->fresh; key++) {
         const struct key *entry = &keys->entry[key];
         if (entry->name != NULL) {
-            (void)define_in_core(keys, key, entry->name, entry->hash, entry->limit);
+            (void)define_counter_in_core(keys, key, entry->name, entry->hash, entry->limit);
         }
     }
 }

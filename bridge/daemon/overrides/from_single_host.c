@@ -12,7 +12,7 @@ static bool override_lowers_limit(const struct daemon *daemon,
                                   const struct conf_override *override) {
     const struct conf_override *known = conf_override_find(&daemon->changes.now, override);
     const int32_t now =
-        known != NULL && !known->over ? known->limit : daemon_limit_applied(daemon, override);
+        known != NULL && !known->over ? known->limit : daemon_committed_limit(daemon, override);
     /* as unsigned, "unlimited" and "unknown" are the highest limits */
     return override->limit >= 0 && (uint32_t) override->limit < (uint32_t)now;
 }

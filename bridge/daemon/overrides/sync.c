@@ -180,13 +180,13 @@ struct conf_stamp daemon_changes_stamp(const struct daemon *daemon) {
 }
 
 /* Make changes of this node. outcome: as of daemon_reload(); RELOAD_REFUSED: nothing has changed
- * @return daemon_limit_applied() of the first override, before the change */
+ * @return daemon_committed_limit() of the first override, before the change */
 static int32_t apply_local_changes(struct daemon *daemon, const struct conf_changes *new,
                                    const char *why, struct reload_outcome *outcome) {
     struct changes *changes = &daemon->changes;
     struct conf_changes before;
     const int32_t from =
-        new->overrides > 0 ? daemon_limit_applied(daemon, new->override) : LIMIT_UNKNOWN;
+        new->overrides > 0 ? daemon_committed_limit(daemon, new->override) : LIMIT_UNKNOWN;
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
     if (merge_into_list(changes, new, &before) < 0 ||
         (new->nodes > 0 && conf_node_find(&changes->now, new->node[0].name) == NULL)) {
@@ -324,8 +324,8 @@ static bool end_quarantines(struct daemon *daemon) {
     const uint64_t unstored = conf_rate_ms(windows.unstored);
     const uint64_t wait = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
     const uint64_t parts =
-        core_quarantines_over(daemon->core, daemon->now, conf_rate_ms(windows.longest),
-                              unstored > wait ? unstored : wait);
+        core_ended_quarantines(daemon->core, daemon->now, conf_rate_ms(windows.longest),
+                               unstored > wait ? unstored : wait);
     conf_changes_note_rate_holders(&changes->now, committed, daemon->configs.epoch, parts);
     return parts != 0;
 }

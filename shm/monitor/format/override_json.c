@@ -25,12 +25,13 @@ json_t *override_json(const struct conf_override *override) {
     return json_pack("{s:o, s:s, s:i, s:I, s:o*, s:o*, s:o*, s:o*}", "of",
                      text_json(conf_override_section(override, section)), "scope",
                      slotshare_scope_name(override->scope), "limit", (int) override->limit, "until",
-                     (json_int_t) override->until, "user", text_json_given(override->note.user),
-                     "reason", text_json_given(override->note.reason), "lowered",
-                     throttle_cause_json(override), "counter", text_json_given(counter));
+                     (json_int_t) override->until, "user",
+                     text_json_if_nonempty(override->note.user), "reason",
+                     text_json_if_nonempty(override->note.reason), "lowered",
+                     throttle_cause_json(override), "counter", text_json_if_nonempty(counter));
 }
 
 json_t *override_note_json(const struct conf_note *note) {
-    return json_pack("{s:o*, s:o*}", "user", text_json_given(note->user), "reason",
-                     text_json_given(note->reason));
+    return json_pack("{s:o*, s:o*}", "user", text_json_if_nonempty(note->user), "reason",
+                     text_json_if_nonempty(note->reason));
 }

@@ -87,7 +87,7 @@ static void print_change(const json_t *change) {
     print_line(stdout, "  %s%s%s", field_text(change, "state"), *note != '\0' ? ": " : "", note);
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_changes(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = 0};
     json_t *answer = NULL;
     const int first = command_begin(self, argc, argv, &settings);
@@ -157,5 +157,5 @@ const struct command command_changes = {
              "  69     no bridge answers\n"
              "  71     an error of the operating system\n"
              "  78     refused: the bridge is of an earlier version",
-    .run = run,
+    .run = run_changes,
 };

@@ -114,7 +114,7 @@ static void warn_of_files(const struct conf *conf, const char *path) {
     }
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_check(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct conf_errors errors = {0};
     struct conf *conf = NULL;
@@ -158,5 +158,5 @@ const struct command command_check = {
              "  4      with --cluster: the file is good, and is that of a single host\n"
              "  64     wrong usage\n"
              "  71     an error of the operating system",
-    .run = run,
+    .run = run_check,
 };

@@ -97,7 +97,7 @@ static int ask_history(const struct command *self, const struct ask *ask, int64_
     return status;
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_history(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = HOURS};
     json_t *answer = NULL;
     const int first = command_begin(self, argc, argv, &settings);
@@ -153,5 +153,5 @@ const struct command command_history = {
              "  69     no bridge answers\n"
              "  71     an error of the operating system\n"
              "  78     refused: the bridge is of an earlier version",
-    .run = run,
+    .run = run_history,
 };

@@ -277,7 +277,7 @@ static int change_members(const struct command *self, const struct settings *set
     return status;
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_member(const struct command *self, int argc, char **argv) {
     struct settings settings = {.ask.wait_ms = 2000};
     const int first = command_begin(self, argc, argv, &settings);
     char **operand = argv + first;
@@ -325,5 +325,5 @@ const struct command command_member = {
              "         printed\n"
              "  77     with --config: no permission to change the file\n"
              "  78     refused, or the file has errors or would have: nothing is changed",
-    .run = run,
+    .run = run_member,
 };

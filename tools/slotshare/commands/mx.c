@@ -85,8 +85,8 @@ static void print_table(const struct mx_list *list, const char *domain, const js
     }
 }
 
-static int show(const char *program, const struct settings *settings, const char *domain,
-                const struct mx_list *list, const struct limits *limits) {
+static int show_mx_hosts(const char *program, const struct settings *settings, const char *domain,
+                         const struct mx_list *list, const struct limits *limits) {
     json_t *hosts = json_array();
     for (size_t i = 0; i < list->count; i++) {
         const struct slotshare_connection connection = {
@@ -110,7 +110,7 @@ static int show(const char *program, const struct settings *settings, const char
     return command_flush(program, EX_OK);
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_mx(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct limits limits;
     struct mx_list list = {0};
@@ -124,7 +124,7 @@ static int run(const struct command *self, int argc, char **argv) {
         fputs(list.error, stderr);
     }
     if (status == EX_OK) {
-        status = show(self->program, &settings, argv[first], &list, &limits);
+        status = show_mx_hosts(self->program, &settings, argv[first], &list, &limits);
     }
     free(list.host);
     limits_close(&limits);
@@ -159,5 +159,5 @@ const struct command command_mx = {
              "  71     an error of the operating system\n"
              "  75     no name server has answered\n"
              "  78     the configuration file has errors",
-    .run = run,
+    .run = run_mx,
 };

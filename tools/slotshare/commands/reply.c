@@ -65,7 +65,7 @@ static void print_stdin(const struct ruleset *rules) {
     free(line);
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_reply(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct ruleset rules = {0};
     struct reply_rule rule;
@@ -110,5 +110,5 @@ const struct command command_reply = {
              "  64     wrong usage\n"
              "  71     an error of the operating system\n"
              "  78     the configuration file has errors, or cannot be read",
-    .run = run,
+    .run = run_reply,
 };
