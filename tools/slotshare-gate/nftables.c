@@ -197,9 +197,7 @@ static void write_uplinks(FILE *out) {
 /* The chains that choose connections run after other NAT, which thus has precedence. */
 enum { AFTER_NAT = -90, AFTER_GATE = -80 };
 
-/* The last test leaves out connections between containers of one network. */
-#define FROM_CONTAINER                                                                             \
-    "meta iifkind " CONTAINERS " fib daddr type unicast fib daddr . iif oif missing "
+#define FROM_CONTAINER "meta iifkind " CONTAINERS " fib daddr type unicast "
 
 /* Write the chains `ports` and `mail`, which go to the chain `lead` for a chosen connection. */
 static bool write_match_chains(FILE *out) {
@@ -228,7 +226,8 @@ static bool write_relay_choice(FILE *out, const char *type, int priority) {
                   "chain containers { type %s hook prerouting priority %d; ",
                   type, priority, GATE_MARK, type, priority);
     write_uplinks(out);
-    (void)fputs(SYN FROM_CONTAINER "goto ports; }; ", out);
+    /* The last test leaves out connections between containers of one network. */
+    (void)fputs(SYN FROM_CONTAINER "fib daddr . iif oif missing goto ports; }; ", out);
     return good;
 }
 
@@ -245,7 +244,8 @@ static bool write_relay_hold(FILE *out) {
     return !settings.holds || write_relay_choice(out, "filter", AFTER_GATE);
 }
 
-/* With br_netfilter, the forward hook also sees frames that a bridge only switches. */
+/* With br_netfilter, the forward hook also sees frames that a bridge only switches. The rules name
+ * each bridge, because Linux before 5.19 refuses `fib ... oif` in this hook. */
 static bool write_direct_choice(FILE *out, int priority) {
     const bool good = write_match_chains(out);
     (void)fputs("chain guests { ", out);
