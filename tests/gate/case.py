@@ -76,7 +76,7 @@ class Case(unittest.TestCase):
     def begin(self, to: str = "", network: Network | None = None) -> socket.socket:
         """Send a SYN, and do not wait for the answer. The first recv() does."""
         with (network or self.host).inside():
-            client = self.stack.enter_context(socket.socket())
+            client = self.stack.enter_context(socket.socket(socket.AF_INET6 if ":" in to else socket.AF_INET))
         client.setblocking(False)
         client.connect_ex((to or self.address, 25))
         client.settimeout(PATIENCE)

@@ -25,7 +25,7 @@ def finish(client: socket.socket) -> bytes:
     """End the message of Case.greeted(), and the connection. Return the reply."""
     with client:
         client.sendall(b"\r\n.\r\n")
-        return client.recv(3)
+        return client.recv(100)[:3]  # with unread data, close() would reset the connection
 
 
 class Path(Case):

@@ -77,6 +77,25 @@ def dual_stack(t):
     send_with_all(t, 4, except_for="nodemailer")  # which chooses an address at random
 
 
+@site(*BOTH)
+def dual_stack_by_binding(t):
+    """The same with a limit for each sending address, so that IPv4 has free slots while programs wait for IPv6."""
+    t.receiver(RELAY, ipv6=True, message_s=1)
+    t.limit(host=RELAY, scope=False, per="binding", connections=2)
+    t.start(ipv6=True)
+    send_with_all(t, 4, except_for="nodemailer")
+
+
+@site(*BOTH)
+def ipv6_dropped(t):
+    """SYNs over IPv6 get no answer. Thirty programs with happy eyeballs all get through within the default --wait."""
+    relay(t)
+    t.drop_syns(t.address(RELAY, ipv6=True))
+    t.start(ipv6=True, gate=("--wait", "25"))
+    t.send(to("far.example", 30), host=RELAY, client="go" if "go" in t.server_class.clients else "curl")
+    finish(t)
+
+
 @site(*GATE)
 def quota_without_ipv6(t):
     """The relay refuses IPv6. Those attempts use up none of a quota that just fits the mail."""

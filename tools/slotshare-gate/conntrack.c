@@ -156,6 +156,7 @@ static bool read_entry(const struct nlmsghdr *answer, struct tracked *out) {
     out->state = (enum tcp_conntrack)state;
     out->labels = bits.word[LABEL_CHOSEN / WORD_BITS] >> LABEL_CHOSEN % WORD_BITS & ALL_LABELS;
     out->server_closed_first = (flags & IP_CT_TCP_FLAG_CLOSE_INIT) != 0;
+    out->is_assured = (netlink_get32(netlink_find(answer, CTA_STATUS)) & IPS_ASSURED) != 0;
     return true;
 }
 

@@ -28,6 +28,7 @@ struct tracked {
     enum tcp_conntrack state;
     unsigned labels;
     bool server_closed_first;
+    bool is_assured; /**< the client has completed the handshake */
 };
 
 /** Is it past the SYN, and has at most one side closed it? */

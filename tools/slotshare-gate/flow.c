@@ -170,9 +170,9 @@ static bool note_socket(const struct inet_diag_msg *found, void *arg) {
     struct sock_diag_traffic use = {0};
     if (found->idiag_state != TCP_LISTEN) { /* the kernel offers a listener if there is no other */
         (void)sock_diag_traffic(found, &use);
-        *(struct local_socket *)arg =
-            (struct local_socket){found->idiag_state,  found->idiag_expires, found->idiag_retrans,
-                                  found->idiag_wqueue, use.sent_ms,          use.heard_ms};
+        *(struct local_socket *)arg = (struct local_socket){
+            found->idiag_state, found->idiag_expires, found->idiag_retrans, found->idiag_wqueue,
+            use.sent_ms,        use.heard_ms,         found->idiag_inode,   found->idiag_uid};
     }
     return true;
 }
@@ -193,6 +193,13 @@ bool flow_socket(const struct flow_state *state, struct local_socket *out) {
     *out = (struct local_socket){0};
     return sees_sockets && state->is_local &&
            (sock_diag_query(&wanted, false, note_socket, out) || errno == ENOENT);
+}
+
+bool flow_is_abandoned(const struct flow *flow) {
+    enum { FRESH_MS = 20 }; /* most SYNs pass at once, and the question takes time */
+    struct local_socket socket;
+    return clock_ms() - flow->attempt.began_at > FRESH_MS && flow_socket(&flow->state, &socket) &&
+           socket.state != TCP_SYN_SENT;
 }
 
 bool flow_is_alive(const struct flow_state *state) {

@@ -15,6 +15,7 @@
  *   flow.c            the table of flows, and what the kernel says about one
  *   flow_ending.c     refusing, closing and cutting a connection
  *   flow_messages.c   limits for messages and recipients
+ *   flow_fallback.c   programs that try several addresses of a receiver
  *   flow_admission.c  from the SYN to a slot
  *   flow_watch.c      following an admitted connection to its end
  *   flow_eviction.c   which connections must give up their slots
@@ -85,6 +86,15 @@ struct booking {
     uint16_t bucket[SLOTSHARE_COUNTERS_MAX];
 };
 
+/** A flow as one of its program's attempts to reach a receiver. All zero after a restart. */
+struct attempt {
+    int64_t began_at, passed_at; /**< when its first SYN came, and when one passed; 0: none has */
+    uint64_t guest;              /**< as in struct queued */
+    uint32_t inode;              /**< of its local socket; 0: not known */
+    bool has_fallback, is_fallback;
+    struct tuple first; /**< of the attempt whose fallback it is */
+};
+
 struct flow {
     struct flow_state state;
     struct cds_list_head place;
@@ -117,6 +127,7 @@ struct flow {
     bool has_receiver_fin; /**< the gate has seen it */
     bool has_got_421;      /**< when it was cut */
     struct booking booking;
+    struct attempt attempt;
     struct inspection *inspection; /**< while the gate counts its messages */
 };
 
@@ -206,10 +217,15 @@ struct local_socket {
     uint32_t retransmissions;   /**< timeouts in a row */
     uint32_t unacked;           /**< bytes that the program has written */
     uint32_t sent_ms, heard_ms; /**< since the last data in each direction; both 0: unknown */
+    uint32_t inode;
+    uid_t user;
 };
 
 /** @return false: the socket is not local, or the kernel cannot be asked */
 bool flow_socket(const struct flow_state *state, struct local_socket *out);
+
+/** Has the local program of a waiting flow closed its socket? */
+bool flow_is_abandoned(const struct flow *flow);
 
 /** Can the receiver still have this connection? */
 bool flow_is_alive(const struct flow_state *state);
@@ -255,6 +271,25 @@ void messages_sweep(struct flow *flow);
 
 /** Tell `status` that the limits of a flow cannot count its messages. */
 void messages_note_opaque(const struct flow *flow, bool is_likely_over);
+
+/* ---- flow_fallback.c ---- */
+
+/** Find out whether a new flow, which has its names, is the fallback of an earlier one. */
+void fallback_pair(struct flow *flow);
+
+/** Is it a fallback whose first attempt has not had its head start yet? */
+bool fallback_must_wait(const struct flow *flow);
+
+/** Call these when a connecting flow ends without an answer to its SYN, or gets one. */
+void fallback_note_unanswered(const struct flow *flow);
+void fallback_note_answer(const struct flow *flow);
+
+/** Has its address left a SYN unanswered lately, and answered none since? */
+bool fallback_is_silent(const struct flow *flow);
+
+/** Refuse a waiting flow, unless a 421 could keep its program from an address that works. Then the
+ * flow goes on waiting, or ends without an answer. */
+void fallback_refuse(struct flow *flow, const char *reason);
 
 /* ---- flow_admission.c ---- */
 

@@ -40,6 +40,7 @@ static void pass_syn(struct flow *flow) {
         packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
     }
     flow_accept_held(flow, is_renewed);
+    flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();
     if (flow->inspection == NULL) {
         flow_label(flow);
     }
@@ -48,6 +49,10 @@ static void pass_syn(struct flow *flow) {
 static void admit_flow(struct flow *flow, enum flow_claim claim) {
     const bool is_new = flow->state.stage == FLOW_WAITING;
     flow->state.claim = (uint8_t)claim;
+    if (is_new && flow_is_abandoned(flow)) {
+        flow_end(flow);
+        return;
+    }
     if (is_new) {
         flow_set_stage(flow, FLOW_CONNECTING);
         flow->state.active_at = flow->since;
@@ -234,6 +239,15 @@ static void take_counted(struct flow *flow, int result) {
     apply_acquire_result(flow, result);
 }
 
+static bool has_waiters(const struct slotshare_explanation *limits) {
+    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
+        if (limits->counter[i].waiting > 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 /* A limit for recipients counts a message at DATA, because only then are they known. */
 static void acquire_for_flow(struct flow *flow) {
     const struct slotshare_connection to = flow_connection(flow);
@@ -247,7 +261,11 @@ static void acquire_for_flow(struct flow *flow) {
     }
     if (is_new && flow->has_recipient_limit && limits != NULL &&
         find_rate_beyond_timeout(limits, settings.wait_ms) != NULL) {
-        flow_refuse(flow, no_slot);
+        fallback_refuse(flow, no_slot);
+        return;
+    }
+    const bool stands_back = is_new && fallback_is_silent(flow);
+    if (stands_back && has_waiters(limits)) {
         return;
     }
     flow->counts_first = is_new && !flow->has_recipient_limit;
@@ -259,7 +277,7 @@ static void acquire_for_flow(struct flow *flow) {
     take_counted(flow, flow->counts_first
                            ? slotshare_acquire_for(gate_segment.handle, &to, 1, slot, 0, -1)
                            : slotshare_acquire(gate_segment.handle, &to, slot));
-    if (flow->result == SLOTSHARE_FULL &&
+    if (flow->result == SLOTSHARE_FULL && !stands_back &&
         (flow->counts_first
              ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
              : slotshare_queue_add(gate_segment.queue, &to, flow, -1)) == SLOTSHARE_OK) {
@@ -275,6 +293,9 @@ static bool choose_names(struct flow *flow) {
         memcpy(flow->state.domain, names.domain, NAME_BYTES);
         memcpy(flow->state.host, names.host, NAME_BYTES);
         flow->is_named = true;
+        if (flow->state.stage == FLOW_WAITING) {
+            fallback_pair(flow);
+        }
     }
     return flow->is_named;
 }
@@ -284,7 +305,7 @@ static void request_slot(struct flow *flow) {
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
     } else if (gate_segment.result == SLOTSHARE_OK && choose_names(flow) &&
-               !borrow_program_slot(flow)) {
+               !fallback_must_wait(flow) && !borrow_program_slot(flow)) {
         acquire_for_flow(flow);
     }
 }
@@ -338,6 +359,7 @@ static void begin_flow(const struct tuple *tuple, struct queued *queued) {
                     "too many connections wait at the gate, try again later");
         return;
     }
+    flow->attempt = (struct attempt){.began_at = flow->since, .guest = queued->guest};
     flow->has_fast_clock = queued->is_local;
     flow->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
     flow_hold(flow, queued);
@@ -442,7 +464,9 @@ void admission_sweep(struct flow *flow, int64_t now) {
     if (state->stage == FLOW_WAITING && now >= flow->check_at) {
         check_waiting(flow, now);
     }
-    if (state->claim == CLAIM_QUEUED && gate_segment.result != SLOTSHARE_OK) {
+    if (state->claim == CLAIM_QUEUED &&
+        (gate_segment.result != SLOTSHARE_OK ||
+         (state->stage == FLOW_WAITING && fallback_is_silent(flow)))) {
         flow_release(flow, CLAIM_MISSING);
     }
     if (state->claim == CLAIM_QUEUED && flow->counts_first) {
@@ -457,11 +481,15 @@ void admission_sweep(struct flow *flow, int64_t now) {
     } else if (state->claim == CLAIM_BORROWED) {
         check_borrowed(flow, now);
     }
+    if (fallback_must_wait(flow)) {
+        flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
+    }
     const int64_t left_ms = flow->since + settings.syn_wait_ms - now;
     if (state->stage == FLOW_WAITING &&
         (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms))) {
-        flow_refuse(flow, flow->result >= SLOTSHARE_OK          ? no_slot
-                          : flow->result == gate_segment.result ? gate_segment.reason
-                                                                : slotshare_strerror(flow->result));
+        fallback_refuse(flow, flow->result >= SLOTSHARE_OK ? no_slot
+                              : flow->result == gate_segment.result
+                                  ? gate_segment.reason
+                                  : slotshare_strerror(flow->result));
     }
 }

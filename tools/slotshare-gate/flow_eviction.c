@@ -148,6 +148,15 @@ static int add_waiters(const struct slotshare_counter_stat *counter, void *arg) 
     return 0;
 }
 
+/* No connection ends for a waiter that has gone, for a program's second attempt, or for one that is
+ * unlikely to succeed. A guest that still waits repeats its SYN within 3 s (RFC 6298). */
+static bool is_urgent(const struct flow *flow, int64_t now) {
+    enum { REPEAT_MS = 3500 };
+    return flow->state.stage == FLOW_WAITING && now - flow->since >= urgent_ms() &&
+           (flow->state.is_local || flow->syn_gap_ms != 0 || now - flow->held.since < REPEAT_MS) &&
+           !fallback_must_wait(flow) && !fallback_is_silent(flow) && !flow_is_abandoned(flow);
+}
+
 /* @return false: nobody is urgent */
 static bool count_demand(int64_t now) {
     enum { MOST = 1000 }; /* the oldest come first, and each costs time */
@@ -156,8 +165,7 @@ static bool count_demand(int64_t now) {
     memset(demand, 0, sizeof demand);
     total_demand = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->state.stage == FLOW_WAITING && now - flow->since >= urgent_ms() &&
-            total_demand < MOST) {
+        if (total_demand < MOST && is_urgent(flow, now)) {
             add_demand(flow, 1);
         }
     }

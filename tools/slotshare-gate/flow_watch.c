@@ -2,7 +2,8 @@
 /* Follow an admitted connection, and release its slot when the receiver no longer has it.
  *
  *   both sides have closed, or the receiver has reset     at once
- *   the program has reset, or only the receiver closed    after CLOSE_MS
+ *   the program has answered the SYN-ACK with a reset     at once
+ *   it has reset later, or only the receiver has closed   after CLOSE_MS
  *   only the program has closed                           never: it may wait for a reply
  *   no answer to the SYN, and the limit is full           after CLOSE_MS; its next SYN asks again
  *
@@ -57,10 +58,14 @@ static void check_connecting(struct flow *flow, const struct tracked *entry, int
     const int64_t waited_ms = now - flow->since;
     if ((entry != NULL && conntrack_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
         flow_set_stage(flow, FLOW_OPEN);
+        fallback_note_answer(flow);
     } else if (is_reset || (entry != NULL && entry->state != TCP_CONNTRACK_SYN_SENT) ||
                (is_known ? socket.state != TCP_SYN_SENT : waited_ms >= CONNECT_MS) ||
                (waited_ms >= CLOSE_MS && !flow->awaits_syn && flow->state.claim != CLAIM_NEEDLESS &&
                 is_limit_full(flow))) {
+        if (!is_reset && entry != NULL && entry->state == TCP_CONNTRACK_SYN_SENT) {
+            fallback_note_unanswered(flow);
+        }
         revoke_admission(flow);
     } else {
         flow->check_at = now + (waited_ms < CLOSE_MS ? CHECK_MS / 4 : CHECK_MS);
@@ -120,7 +125,10 @@ static void check_open(struct flow *flow, const struct tracked *entry, int64_t n
         check_second_fin(flow, entry, now);
         return;
     }
-    if (entry->state == TCP_CONNTRACK_CLOSE && (is_reset || flow->has_receiver_fin)) {
+    /* A guest that has given up while it waited resets before the receiver has accepted it. */
+    const bool is_unaccepted = !entry->is_assured && flow->state.sent == flow->state.isn + 1;
+    if (entry->state == TCP_CONNTRACK_CLOSE &&
+        (is_reset || flow->has_receiver_fin || is_unaccepted)) {
         flow_end(flow);
         return;
     }
@@ -258,6 +266,7 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
 void watch_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
     const bool is_reset = (packet->flags & FLAG_RST) != 0;
     if (flow->state.stage == FLOW_CONNECTING && is_reply && !is_reset) {
+        fallback_note_answer(flow);
         flow_set_stage(flow, FLOW_OPEN);
         flow->check_at = flow->since + CHECK_MS;
     }

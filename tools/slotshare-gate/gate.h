@@ -218,6 +218,13 @@ bool slot_owner_start(void);
  * @return 0: there is none */
 pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device);
 
+enum { SIBLINGS_MAX = 64 };
+
+/** Find the first of some sockets that is in the same process as this one, with slots or not.
+ * @param others  inodes; 0: none
+ * @return its index; -1: there is none, or the search would take too long */
+int slot_owner_find_sibling(uint32_t inode, uid_t user, const uint32_t others[SIBLINGS_MAX]);
+
 /** Return how many connections of a process have slots. */
 uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid);
 

@@ -251,6 +251,10 @@ static void on_queue_message(const struct nlmsghdr *message, void *arg) {
         .route = {netlink_get32(netlink_find(message, NFQA_IFINDEX_OUTDEV)),
                   netlink_get32(netlink_find(message, NFQA_MARK))},
         .is_local = netlink_find(message, NFQA_UID) != NULL};
+    struct nfqnl_msg_packet_hw sender;
+    if (netlink_copy(&sender, netlink_find(message, NFQA_HWADDR), sizeof sender)) {
+        memcpy(&queued.guest, sender.hw_addr, sizeof queued.guest);
+    }
     if (bytes != NULL && packet_parse(mnl_attr_get_payload(bytes), mnl_attr_get_payload_len(bytes),
                                       &queued.packet)) {
         ((const struct reader *)arg)->take(&queued);

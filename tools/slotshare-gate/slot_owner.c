@@ -3,7 +3,8 @@
  * would wait for slots that they hold themselves.
  *
  * Only /proc says which process has a socket. Reading it needs rights that allow much more, so a
- * child process has them. It gets a few numbers, and answers yes or no. */
+ * child process has them. It gets a few numbers, and answers with one. It also tells which
+ * sockets are in one process, for flow_fallback.c. */
 #include <dirent.h>
 #include <errno.h>
 #include <glob.h>
@@ -15,6 +16,7 @@
 #include <sys/stat.h>
 #include <unistd.h>
 
+#include "shm/system/clock.h"
 #include "shm/system/sock_diag.h"
 #include "shm/system/syscalls.h"
 #include "shm/util/text.h"
@@ -23,10 +25,11 @@
 enum { PATH_BYTES = 64 };
 
 struct question {
-    pid_t pid;       /* that holds slots */
+    pid_t pid;       /* that holds slots; 0: the question is for a sibling */
     uint32_t serves; /* nonzero: it is slotshare-socket, and holds them for its clients */
     uint32_t inode;  /* of the socket */
     uid_t user;      /* the same */
+    uint32_t others[SIBLINGS_MAX];
 };
 
 /* Only root can have a child of another user. This saves looking into a busy mail server. */
@@ -114,18 +117,70 @@ static size_t add_children(pid_t pid, pid_t *all, size_t count, size_t room) {
     return count;
 }
 
-static void answer_questions(void) {
+static bool is_in_family(const struct question *question) {
     enum { FAMILY = 256 };
+    pid_t family[FAMILY] = {question->pid};
+    bool found = false;
+    size_t count = question->serves ? list_clients(question, family, FAMILY) : 1;
+    for (size_t i = 0; i < count && !found; i++) {
+        found = has_socket(family[i], question->inode);
+        count = found ? count : add_children(family[i], family, count, FAMILY);
+    }
+    return found;
+}
+
+struct sibling_search {
+    int sockets_left; /* so that a host with a million of them does not stall the gate */
+    int first;        /* index into `others`; SIBLINGS_MAX: none */
+};
+
+/* @return whether this process has the socket */
+static bool search_process(pid_t pid, const struct question *question,
+                           struct sibling_search *search) {
+    DIR *files = open_files(pid);
+    struct stat process;
+    uint32_t inode;
+    bool found = false;
+    search->first = SIBLINGS_MAX;
+    if (files == NULL) {
+        return false;
+    }
+    const bool may_own =
+        fstat(dirfd(files), &process) == 0 && may_own_socket(process.st_uid, question);
+    while (may_own && search->sockets_left-- > 0 && next_socket(files, &inode) >= 0) {
+        found = found || inode == question->inode;
+        for (int i = 0; i < search->first; i++) {
+            search->first = question->others[i] == inode ? i : search->first;
+        }
+    }
+    (void)closedir(files);
+    return found;
+}
+
+/* The process is most likely the last one that was found, or else a young one. */
+static int find_sibling(const struct question *question) {
+    enum { SOCKETS = 50000 };
+    static pid_t last;
+    struct sibling_search search = {.sockets_left = SOCKETS};
+    struct dirent **names = NULL;
+    bool found = search_process(last, question, &search);
+    for (int i = found ? 0 : scandir("/proc", &names, NULL, versionsort); i-- > 0;) {
+        const pid_t pid = (pid_t)strtol(names[i]->d_name, NULL, 10);
+        if (!found && pid > 0 && search_process(pid, question, &search)) {
+            found = true;
+            last = pid;
+        }
+        free(names[i]);
+    }
+    free((void *)names);
+    return found && search.first < SIBLINGS_MAX ? search.first : -1;
+}
+
+static void answer_questions(void) {
     struct question question;
     while (read(STDIN_FILENO, &question, sizeof question) == sizeof question) {
-        pid_t family[FAMILY] = {question.pid};
-        bool found = false;
-        size_t count = question.serves ? list_clients(&question, family, FAMILY) : 1;
-        for (size_t i = 0; i < count && !found; i++) {
-            found = has_socket(family[i], question.inode);
-            count = found ? count : add_children(family[i], family, count, FAMILY);
-        }
-        (void)send(STDOUT_FILENO, &found, sizeof found, MSG_NOSIGNAL);
+        const int answer = question.pid != 0 ? is_in_family(&question) : find_sibling(&question);
+        (void)send(STDOUT_FILENO, &answer, sizeof answer, MSG_NOSIGNAL);
     }
 }
 
@@ -166,6 +221,30 @@ bool slot_owner_start(void) {
     return syscall(SYS_capset, &self, caps) == 0;
 }
 
+/* @return -1: the child has ended */
+static int ask_child(const struct question *question) {
+    int answer = -1;
+    return send(line, question, sizeof *question, MSG_NOSIGNAL) > 0 &&
+                   recv(line, &answer, sizeof answer, 0) == sizeof answer
+               ? answer
+               : -1;
+}
+
+/* The gate waits for each answer, so a leaky bucket gives these searches a fifth of its time. */
+int slot_owner_find_sibling(uint32_t inode, uid_t user, const uint32_t others[SIBLINGS_MAX]) {
+    enum { SHARE = 5, BURST_MS = 2000 };
+    static int64_t empty_at;
+    struct question question = {.inode = inode, .user = user};
+    const int64_t now = clock_ms();
+    if (empty_at - now > (int64_t)SHARE * BURST_MS) {
+        return -1;
+    }
+    memcpy(question.others, others, sizeof question.others);
+    const int answer = ask_child(&question);
+    empty_at = (empty_at > now ? empty_at : now) + SHARE * (clock_ms() - now);
+    return answer;
+}
+
 struct search {
     const struct tuple *tuple;
     uint32_t device;
@@ -199,8 +278,7 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
     struct search *search = arg;
     char path[PATH_BYTES];
     struct stat process;
-    bool found = false;
-    if (owner->held == 0 || owner->pid == getpid()) {
+    if (owner->held == 0 || owner->pid == 0 || owner->pid == getpid()) {
         return 0;
     }
     if (!search->is_asked) {
@@ -214,8 +292,7 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
         return 0;
     }
     search->question.pid = owner->pid;
-    if (send(line, &search->question, sizeof search->question, MSG_NOSIGNAL) < 0 ||
-        recv(line, &found, sizeof found, 0) <= 0 || !found) {
+    if (ask_child(&search->question) != 1) {
         search->question.pid = 0;
     }
     return search->question.pid != 0;
