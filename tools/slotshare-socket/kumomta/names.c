@@ -1,0 +1,54 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare-socket/kumomta/names.h"
+
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+enum { NAMES_MAX = 100000 };
+
+struct limited **find_name(struct service *service, const char *name) {
+    struct limited **link = &service->limited[XXH3_64bits(name, strlen(name)) % NAME_HASHES];
+    while (*link != NULL && strcmp((*link)->name, name) != 0) {
+        link = &(*link)->next;
+    }
+    return link;
+}
+
+struct limited *find_or_add_name(struct service *service, const char *name) {
+    struct limited **link = find_name(service, name);
+    const size_t length = strlen(name);
+    if (*link == NULL && service->limited_count < NAMES_MAX && length <= NAME_LENGTH_MAX &&
+        (*link = calloc(1, sizeof **link + length + 1)) != NULL) {
+        memcpy((*link)->name, name, length);
+        service->limited_count++;
+    }
+    return *link;
+}
+
+void log_reason(struct service *service, const char *name, const char *reason) {
+    enum { QUIET_MS = 60000 };
+    struct limited *limited = find_or_add_name(service, name);
+    if (limited != NULL && service_clock() >= limited->quiet_until) {
+        limited->quiet_until = service_clock() + QUIET_MS;
+        service_log("mail of KumoMTA waits for \"%.300s\": %s", name, reason);
+    }
+}
+
+enum name_kind read_name(struct lease_name *out, char *text, const char *name) {
+    (void)snprintf(text, NAME_LENGTH_MAX + 1, "%s", name);
+    return kumomta_read_name(out, text);
+}
+
+const char *explain_refusal(struct service *service, int result,
+                            struct slotshare_explanation *why) {
+    if (result == SLOTSHARE_FULL && service->segment.handle != NULL &&
+        slotshare_refused(service->segment.handle, why) == SLOTSHARE_OK && !why->would_admit) {
+        return why->reason;
+    }
+    return result == SLOTSHARE_EINVAL ? "too many hosts or limits for one site"
+                                      : service_reason(service, result);
+}

@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The hash table of the names that KumoMTA asks about, and the log of why their mail waits. */
+#include "tools/slotshare-socket/kumomta/lease_name.h"
+#include "tools/slotshare-socket/service.h"
+
+/** Something that KumoMTA limits by this name: leases, or a rate limit. Or a site, or a queue. */
+struct limited {
+    struct limited *next; /* with the same hash */
+    struct lease *leases;
+    double whole_at;             /* when the rate limit's whole burst is available again, in ms */
+    int64_t quiet_until;         /* earliest time to log about it again, in ms */
+    int64_t refused_at;          /* since when its messages are refused, in ms; 0: they are not */
+    int64_t shared_until;        /* its slots move between nodes, until then, in ms */
+    struct site_domain *domains; /* of a site */
+    uint64_t added;              /* changes when a domain is added to them */
+    int64_t slow_until;          /* a queue gets connections slowly until then, in ms */
+    double most;                 /* connections that it can have just after its last refusal */
+    bool was_refused;            /* since `most` was last compared with its leases */
+    char name[];
+};
+
+/** Return the link to this name; it leads to NULL if there is none. */
+struct limited **find_name(struct service *service, const char *name);
+
+/** @return NULL: out of memory, too many names, or the name is too long. */
+struct limited *find_or_add_name(struct service *service, const char *name);
+
+/** Log why mail waits, because KumoMTA does not. Each name is logged once a minute at most. */
+void log_reason(struct service *service, const char *name, const char *reason);
+
+/** Read a name into `text`, which has NAME_LENGTH_MAX + 1 bytes. */
+enum name_kind read_name(struct lease_name *out, char *text, const char *name);
+
+/** Describe why there is no slot, or no room for a message. The text can be in *why. */
+const char *explain_refusal(struct service *service, int result, struct slotshare_explanation *why);

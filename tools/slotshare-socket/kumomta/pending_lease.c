@@ -1,0 +1,271 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare-socket/kumomta/pending_lease.h"
+
+#include <limits.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/slotshare-socket/kumomta/ready_queue.h"
+#include "tools/slotshare-socket/kumomta/resp.h"
+#include "tools/slotshare-socket/kumomta/slow_start.h"
+
+enum { TURN_MS = 5000 };
+
+static int acquire_for_site(struct service *service, const char *text, int wanted,
+                            struct site_slots *slots) {
+    char line[NAME_LENGTH_MAX + 1];
+    struct lease_name name;
+    int result = SLOTSHARE_EGONE;
+    (void)read_name(&name, line, text);
+    if (queue_is_limited(service, text, &name)) {
+        return SLOTSHARE_FULL;
+    }
+    struct limited *site = find_site(service, name.site, false);
+    if (site != NULL) {
+        warn_of_domains(site, &name);
+    }
+    for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
+        result = service_segment(service);
+        if (result == SLOTSHARE_OK) {
+            result = site_acquire(service->segment.handle, &name.to,
+                                  site != NULL ? site->domains : NULL, wanted, slots);
+        }
+        service_handle_error(service, result);
+    }
+    slots->domains = site != NULL ? site->added : 0;
+    return result;
+}
+
+void give_lease(struct service *service, struct client *client, const char *name, const char *id,
+                int64_t lasts, struct site_slots *slots) {
+    struct limited *limited = find_or_add_name(service, name);
+    struct lease *lease =
+        limited != NULL ? lease_add(service, &limited->leases, client, true) : NULL;
+    if (lease == NULL) {
+        append_error(client,
+                     "too many names, out of memory, or the client's process is not visible here");
+        return;
+    }
+    if (slots->count > 0) {
+        lease_fill(service, lease, slots);
+        slots->count = 0;
+    }
+    memcpy(lease->id, id, sizeof lease->id);
+    lease->used_at = service_clock();
+    lease->until = lease->used_at + lasts;
+    lease->turn_until = lease->since < limited->shared_until ? lease->since + TURN_MS : 0;
+    client_append(client, "+OK\r\n");
+}
+
+enum {
+    WAIT_MS = 30000,    /* longest time until the answer */
+    IMPATIENT_MS = 200, /* the same, if KumoMTA does not wait */
+    AGAIN_MS = 4000,    /* after a refusal, KumoMTA asks again within this time */
+    TRY_MS = 50,        /* slots can come from other processes and nodes, too */
+    HOUR_MS = 60 * 60000
+};
+
+/* A request for a slot. */
+struct pending_lease {
+    struct pending_lease *next;
+    struct client *client; /* gets the answer; NULL: it was refused, and will ask again */
+    pid_t pid;
+    int64_t since; /* when the client has asked */
+    int64_t until; /* then the client is refused, or the pending lease is over */
+    int64_t lasts; /* the lease, in ms */
+    char id[sizeof((struct lease *)0)->id];
+    uint64_t segment;        /* of the slots */
+    struct site_slots slots; /* for the next request */
+    char name[];
+};
+
+/* Can another client of this process wait? KumoMTA has few connections to this service, 4 on two
+ * CPUs, and each carries one request at a time. So half of them stay free. */
+static bool may_wait(const struct service *service, pid_t pid) {
+    unsigned open = 0, waiting = 0;
+    for (const struct client *client = service->clients; client != NULL; client = client->next) {
+        const bool own = client->reader != NULL && client->pid == pid;
+        open += own;
+        waiting += own && client->waits;
+    }
+    return waiting == 0 || 2 * (waiting + 1) <= open;
+}
+
+/* Return the link to the pending lease of a client that was refused, or to NULL at the end. */
+static struct pending_lease **find_pending_lease(struct service *service, const char *name,
+                                                 pid_t pid) {
+    struct pending_lease **link = &service->pending_leases;
+    while (*link != NULL &&
+           ((*link)->client != NULL || (*link)->pid != pid || strcmp((*link)->name, name) != 0)) {
+        link = &(*link)->next;
+    }
+    return link;
+}
+
+static void forget_pending_lease(struct service *service, struct pending_lease **link) {
+    struct pending_lease *pending_lease = *link;
+    *link = pending_lease->next;
+    if (pending_lease->segment == service->segment.generation && service->segment.handle != NULL) {
+        site_release(service->segment.handle, &pending_lease->slots);
+    }
+    free(pending_lease);
+}
+
+static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
+                                     int wanted) {
+    if (service->end_at != 0) {
+        return SLOTSHARE_FULL;
+    }
+    if (pending_lease->slots.count > 0 && pending_lease->segment == service->segment.generation &&
+        service->segment.handle != NULL) {
+        return SLOTSHARE_OK;
+    }
+    pending_lease->slots.count = 0;
+    const int result =
+        acquire_for_site(service, pending_lease->name, wanted, &pending_lease->slots);
+    pending_lease->segment = service->segment.generation;
+    return result;
+}
+
+/* KumoMTA leaves a queue alone for a minute after an error, but only for 3 s after a refusal. So
+ * refuse if the problem can be over soon, such as a segment that does not exist yet. */
+static bool is_refusal(int result) {
+    return result == SLOTSHARE_FULL ||
+           (result < SLOTSHARE_OK && result != SLOTSHARE_EINVAL && !slotshare_is_full(result));
+}
+
+/* Answer the client of a pending lease. */
+static void answer_pending_lease(struct service *service, struct pending_lease *pending_lease,
+                                 int result) {
+    /* KumoMTA extends a lease before it connects. If it does not, it did not wait for the answer.
+     */
+    enum { USED_MS = 10000 };
+    struct client *client = pending_lease->client;
+    const bool late = client->waits;
+    pending_lease->client = NULL;
+    client->waits = false;
+    if (result == SLOTSHARE_OK) {
+        const int64_t lasts =
+            late && pending_lease->lasts > USED_MS ? USED_MS : pending_lease->lasts;
+        give_lease(service, client, pending_lease->name, pending_lease->id, lasts,
+                   &pending_lease->slots);
+    } else if (is_refusal(result)) {
+        append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
+    } else {
+        struct slotshare_explanation why;
+        client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
+    }
+    if (late) {
+        client_watch(service, client);
+    }
+}
+
+/* Return how many leases have this name, but at most MOST. */
+static int count_leases(struct service *service, const char *name) {
+    enum { MOST = 32 };
+    const struct limited *limited = *find_name(service, name);
+    const struct lease *lease = limited != NULL ? limited->leases : NULL;
+    int count = 0;
+    for (; lease != NULL && count < MOST; lease = lease->next) {
+        count++;
+    }
+    return count;
+}
+
+/* Try to get the slots of a pending lease. KumoMTA usually wants more than the one that it has
+ * asked for, so ask the cluster for as many as it has.
+ * @return false: it is over */
+static bool try_pending_lease(struct service *service, struct pending_lease *pending_lease) {
+    const int result = acquire_for_pending_lease(service, pending_lease,
+                                                 1 + count_leases(service, pending_lease->name));
+    const int64_t now = service_clock();
+    if (pending_lease->client != NULL &&
+        (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
+        struct slotshare_explanation why;
+        if (result != SLOTSHARE_OK && service->end_at == 0) {
+            log_reason(service, pending_lease->name, explain_refusal(service, result, &why));
+        }
+        answer_pending_lease(service, pending_lease, result);
+        pending_lease->until = now + (result == SLOTSHARE_FULL ? AGAIN_MS : 0);
+    }
+    return now < pending_lease->until;
+}
+
+int redis_try(struct service *service) {
+    const int64_t now = service_clock();
+    if (service->pending_leases == NULL) {
+        return INT_MAX;
+    }
+    if (now >= service->try_at) {
+        for (struct pending_lease **link = &service->pending_leases; *link != NULL;) {
+            if (try_pending_lease(service, *link)) {
+                link = &(*link)->next;
+            } else {
+                forget_pending_lease(service, link);
+            }
+        }
+        service->try_at = now + TRY_MS;
+    }
+    return (int)(service->try_at - now);
+}
+
+void redis_forget(struct service *service, struct client *client, bool impatient) {
+    const int64_t now = service_clock();
+    struct pending_lease **link = &service->pending_leases;
+    while ((*link)->client != client) {
+        link = &(*link)->next;
+    }
+    if (impatient) { /* response_timeout, which is an error for KumoMTA, so answer earlier */
+        const int64_t half = (now - (*link)->since) / 2;
+        service->wait_ms = half > IMPATIENT_MS ? half : IMPATIENT_MS;
+        service->patient_at = now + HOUR_MS;
+    }
+    answer_pending_lease(service, *link, SLOTSHARE_FULL);
+    forget_pending_lease(service, link);
+}
+
+bool redis_end(struct service *service) {
+    enum { END_MS = 10000 };
+    bool found = false;
+    const int64_t now = service_clock();
+    if (service->end_at == 0) {
+        service->end_at = now + END_MS;
+        service->try_at = 0;
+        for (struct pending_lease *pending_lease = service->pending_leases; pending_lease != NULL;
+             pending_lease = pending_lease->next) {
+            pending_lease->until = now;
+        }
+    }
+    for (size_t i = 0; i < NAME_HASHES && !found; i++) {
+        for (const struct limited *at = service->limited[i]; at != NULL && !found; at = at->next) {
+            found = at->leases != NULL && at->leases->segment != 0;
+        }
+    }
+    return found && now < service->end_at;
+}
+
+void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,
+                   int64_t lasts) {
+    struct pending_lease **link = find_pending_lease(service, name, client->pid);
+    if (*link == NULL && (*link = calloc(1, sizeof **link + strlen(name) + 1)) != NULL) {
+        memcpy((*link)->name, name, strlen(name));
+    }
+    struct pending_lease *pending_lease = *link;
+    if (pending_lease == NULL) {
+        append_error(client, "out of memory");
+        return;
+    }
+    pending_lease->client = client;
+    pending_lease->pid = client->pid;
+    pending_lease->since = service_clock();
+    service->wait_ms = pending_lease->since < service->patient_at ? service->wait_ms : WAIT_MS;
+    pending_lease->until =
+        pending_lease->since + (may_wait(service, client->pid) ? service->wait_ms : 0);
+    pending_lease->lasts = lasts;
+    memcpy(pending_lease->id, id, sizeof pending_lease->id);
+    if (!try_pending_lease(service, pending_lease)) {
+        forget_pending_lease(service, link);
+    } else {
+        client->waits = pending_lease->client != NULL;
+    }
+}

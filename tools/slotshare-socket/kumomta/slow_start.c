@@ -1,0 +1,50 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare-socket/kumomta/slow_start.h"
+
+#include <math.h>
+#include <stdio.h>
+
+enum { SLOW_MS = 20000 };
+
+struct limited *find_queue(struct service *service, const char *binding, const char *site,
+                           bool add) {
+    char name[NAME_LENGTH_MAX + 1];
+    (void)snprintf(name, sizeof name, "\nqueue %s %s", binding != NULL ? binding : "",
+                   site != NULL ? site : "");
+    return add ? find_or_add_name(service, name) : *find_name(service, name);
+}
+
+/* Return how many connections a queue can have now. */
+static double count_allowed(const struct limited *queue) {
+    const int64_t left_ms = queue->slow_until - service_clock();
+    return left_ms > 0 ? queue->most + floor(exp2((double)(SLOW_MS - left_ms) / 1000)) - 1
+                       : INFINITY;
+}
+
+void limit_queue_leases(struct limited *queue) {
+    if (queue != NULL) {
+        queue->most = fmax(count_allowed(queue) - 1, 0);
+        queue->slow_until = service_clock() + SLOW_MS;
+        queue->was_refused = true;
+    }
+}
+
+bool queue_is_limited(struct service *service, const char *text, const struct lease_name *name) {
+    struct limited *queue = find_queue(service, name->to.binding, name->site, false);
+    if (queue == NULL || queue->slow_until <= service_clock()) {
+        return false;
+    }
+    const struct limited *limited = *find_name(service, text);
+    double open = 0;
+    for (const struct lease *at = limited != NULL ? limited->leases : NULL; at != NULL;
+         at = at->next) {
+        open += !at->over;
+    }
+    queue->most = queue->was_refused ? fmin(queue->most, open) : queue->most;
+    queue->was_refused = false;
+    if (open < count_allowed(queue)) {
+        return false;
+    }
+    log_reason(service, text, "the receiver refuses connections, so further ones begin slowly");
+    return true;
+}

@@ -1,0 +1,122 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare-socket/kumomta/throttle.h"
+
+#include <math.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "tools/lib/key_value.h"
+#include "tools/slotshare-socket/kumomta/names.h"
+#include "tools/slotshare-socket/kumomta/resp.h"
+
+static double now(void) {
+    return (double)service_clock();
+}
+
+static void append_throttle(struct client *client, bool throttled, double most, double left,
+                            double retry_s, double whole_s) {
+    client_append(client, "*5\r\n:%d\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n", throttled, most,
+                  left, retry_s, whole_s);
+}
+
+/* Return the seconds after which KumoMTA should ask again for a message, at least 1, because it
+ * takes 0 as permission. It puts off the whole queue for this time, unless that is less than its
+ * idle_timeout. retry_ms is when this host's own messages make room. Other hosts can give room
+ * earlier, and limits can change. */
+static double choose_delay(const struct limited *limited, const struct slotshare_limit *limit,
+                           uint64_t retry_ms) {
+    enum { SOON_S = 1, LATER_S = 5, LATEST_S = 60 };
+    const bool room = limit == NULL || limit->cluster_in_use < limit->limit;
+    const bool recent = service_clock() - limited->refused_at < INT64_C(1000) * LATER_S;
+    return fmin(fmax(ceil((double)retry_ms / 1000), 1), !room    ? LATEST_S
+                                                        : recent ? SOON_S
+                                                                 : LATER_S);
+}
+
+/* KumoMTA asks this before each message, if the name is that of a slot. It appends the rate limit
+ * to the name. All slots of this name have the same limits for messages.
+ * @return false: it is another name */
+static bool count_messages(struct service *service, struct client *client, const char *asked,
+                           double quantity) {
+    enum { AWAY_S = 5, QUANTITY_MAX = 1000 /* each is one call, and KumoMTA asks for 1 */ };
+    char name[NAME_LENGTH_MAX + 1], line[NAME_LENGTH_MAX + 1];
+    struct slotshare_explanation why = {0};
+    struct lease_name parts;
+    uint64_t retry_ms = UINT64_MAX;
+    (void)snprintf(name, sizeof name, "%s", asked);
+    for (int i = 0; i < 3 && strrchr(name, ':') != NULL; i++) {
+        *strrchr(name, ':') = '\0';
+    }
+    if (read_name(&parts, line, name) == NAME_OWN) {
+        return false;
+    }
+    if (quantity > QUANTITY_MAX) {
+        append_error(client, "at most 1000 messages can be counted in one request");
+        return true;
+    }
+    struct limited *limited = *find_name(service, name);
+    const struct lease *lease = limited != NULL ? limited->leases : NULL;
+    while (lease != NULL && lease->segment != service->segment.generation) {
+        lease = lease->next;
+    }
+    /* Answer no errors from here on, because KumoMTA would count a failed delivery. */
+    if (service->segment.handle == NULL) {
+        append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
+        return true;
+    }
+    int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
+    for (double i = 0; i < quantity && result == SLOTSHARE_OK; i++) {
+        result = slotshare_message(service->segment.handle, lease->slots.slot[0], &retry_ms);
+    }
+    if (result == SLOTSHARE_OK) {
+        limited->refused_at = 0;
+        append_throttle(client, false, 1, 0, -1, 0);
+        return true;
+    }
+    service_handle_error(service, result);
+    const char *reason = lease != NULL ? explain_refusal(service, result, &why)
+                                       : "no slot has this name: unless this service has just "
+                                         "started, use it in additional_connection_limits, too";
+    log_reason(service, name, reason);
+    if (result != SLOTSHARE_FULL) {
+        append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
+        return true;
+    }
+    limited->refused_at = limited->refused_at != 0 ? limited->refused_at : service_clock();
+    const double wait_s = choose_delay(limited, why.count > 0 ? why.counter : NULL, retry_ms);
+    append_throttle(client, true, 1, 0, wait_s, wait_s);
+    return true;
+}
+
+void answer_cl_throttle(struct service *service, struct client *client, char **word) {
+    double burst = 0, count = 0, seconds = 0, quantity = 0;
+    if (!number_read(word[2], 0, 1e9, &burst) || !number_read(word[3], 1, 1e9, &count) ||
+        !number_read(word[4], 1, 1e9, &seconds) || !number_read(word[5], 0, 1e9, &quantity)) {
+        append_error(client, "not a rate");
+        return;
+    }
+    if (count_messages(service, client, word[1], quantity)) {
+        return;
+    }
+    const double each = seconds * 1000 / count;
+    if ((burst + 1) * each > 1e15) {
+        append_error(client, "not a rate: too slow");
+        return;
+    }
+    struct limited *limited = find_or_add_name(service, word[1]);
+    if (limited == NULL) {
+        append_error(client, "too many names, or out of memory");
+        return;
+    }
+    const double used = fmax(limited->whole_at - now(), 0) / each;
+    const double left = burst + 1 - used - quantity;
+    /* Allow for rounding errors. */
+    const bool throttled = left < -1e-6;
+    if (!throttled) {
+        limited->whole_at = now() + (used + quantity) * each;
+    }
+    append_throttle(client, throttled, burst + 1,
+                    floor(fmax(throttled ? left + quantity : left, 0) + 1e-6),
+                    throttled ? ceil(-left * each / 1000) : -1.0,
+                    ceil(fmax(limited->whole_at - now(), 0) / 1000));
+}

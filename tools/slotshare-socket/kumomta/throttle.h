@@ -1,0 +1,9 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Rate limits: those of slotshare for messages, and KumoMTA's own. */
+#include "tools/slotshare-socket/service.h"
+
+/** Answer CL.THROTTLE NAME BURST COUNT SECONDS QUANTITY: allow COUNT in SECONDS, and BURST + 1 at
+ * once. This is the generic cell rate limit algorithm: each unit delays the time when the whole
+ * burst is available again. */
+void answer_cl_throttle(struct service *service, struct client *client, char **word);
