@@ -373,6 +373,65 @@ class LimitTest(KumoCase):
             self.assertEqual(self.pool.ask("REPORT", f"s->{HOST}@{site}", "c:t@d.example!r.example:25", HOST, response), replies)
 
 
+class ReadyQueueTest(KumoCase):
+    """The requests of the Lua module, one by one, for a ready queue with the mail of several domains."""
+
+    NAME = f"slotshare binding=b domain=a.example host={HOST} idle=2 ready=1024"
+
+    def announce(self, domain: str) -> bool:
+        """Return whether a message may enter the queue."""
+        name = f"lua-user-throttle-slotshare-mail domain={domain} host={HOST}:100000:100000:1"
+        return bool(self.pool.ask("CL.THROTTLE", name, 100000, 100000, 1, 1)[0] == 0)
+
+    def connect(self, name: str = NAME) -> str:
+        lease = str(uuid.uuid4())
+        eventually("a lease", lambda: self.pool.ask("EVALSHA", self.pool.script, 1, name, 0, 1200, 1000, lease) == "OK")
+        return lease
+
+    def delay(self) -> int:
+        """Return the seconds for which the next message is put off; -1: it is sent."""
+        return int(self.pool.ask("CL.THROTTLE", f"{self.NAME}:100000:100000:1", 100000, 100000, 1, 1)[3])
+
+    def test_a_closed_domain_is_flushed_and_stays_outside(self) -> None:
+        self.serve(limit(5) + limit(5, 'limit "b"') + "domains = b.example\n")
+        self.pool.ask("START")
+        self.assertTrue(self.announce("a.example") and self.announce("b.example"))
+        self.pool.ask("ZREM", self.NAME, self.connect())
+        closed = self.config(limit(5) + limit(0, 'limit "b"') + "domains = b.example\n")
+        self.assertEqual(self.call(SLOTSHARE, "reload", closed)[0], 0)
+        self.connect()
+        self.assertEqual(self.delay(), 2)
+        self.assertEqual((self.announce("a.example"), self.announce("b.example")), (True, False))
+
+    def test_a_queue_that_is_older_than_the_service_is_flushed(self) -> None:
+        self.serve(limit(5))
+        lease = self.connect()
+        self.assertEqual(self.delay(), 2)
+        self.pool.ask("ZREM", self.NAME, lease)
+        self.connect()
+        self.assertEqual(self.delay(), -1)
+
+    def test_the_stricter_of_two_limits_for_messages(self) -> None:
+        rate = "outbound_throttle_messages"
+        self.serve(limit("100/60", 'limit "all"', rate) + f"hosts = {HOST}\n" +
+                   limit("2/60", 'limit "b"', rate) + "domains = b.example\n")
+        self.pool.ask("START")
+        self.announce("b.example")
+        self.connect()
+        self.assertLessEqual([self.delay() for _ in range(5)].count(-1), 2)
+
+    def test_a_closed_host_is_skipped(self) -> None:
+        site, hosts = "(mx|other).one.example", f"{HOST}.,other.one.example."
+        self.serve(limit(0))
+        self.assertEqual(self.pool.ask("BLOCKED"), 0)
+        with self.pool.connect() as waiting:
+            sender.send_request(waiting, "EVALSHA", "0", 1, f"slotshare binding=b host={site}", 0, 9, 9, "0" * 36)
+            eventually("the request counts as blocked", lambda: self.pool.ask("BLOCKED"))
+        self.assertEqual(self.pool.ask("CLOSED", "b", site, f"{HOST}.", hosts), "", "the other host is only a backup")
+        self.assertEqual(self.pool.ask("CLOSED", "b", site, hosts, hosts), HOST)
+        self.connect(f"slotshare binding=b host={site} skip={HOST}")
+
+
 class ClusterTest(KumoCase):
     """Three nodes with bridges."""
 
@@ -544,7 +603,13 @@ function kumo.configure_redis_throttles(server)
 end
 kumo.dns = { lookup_mx = function() return { site_name = '(a|b).(c|d)', hosts = { 'b.d.', 'a.c.' } } end }
 package.loaded.kumo = kumo
-package.loaded.redis = { open = function() return { query = function(_, ...) print(...) end } end }
+local function query(_, verb, ...)
+  if verb == 'COMMAND' then return { RECENT and { 'closed' } or nil } end -- the service is as old as KumoMTA
+  print(verb, ...)
+end
+package.loaded.redis = { open = function() return { query = query } end }
+function kumo.invoke_get_queue_config() return { protocol = { smtp = { mx_list = {} } } } end
+function kumo.make_throttle(name) return { delay_message_if_throttled = function() print(name) end } end
 kumo.configure_log_disposition_hook = RECENT and same or nil
 kumo.on('init', same)
 local function shape(_, _, _, as_table) return as_table and { connection_limit = 7 } end
@@ -586,9 +651,11 @@ class StartTest(Case):
             status, out, errors = self.call("lua5.4", "-e", mock)
             self.assertEqual((status, errors), (0, ""))
             self.assertRegex(out, r"\Awaiting for slotshare-socket at unix:///run/slotshare/redis.*group slotshare")
+            path = f"{own}\t2s\tslotshare binding=s domain=d.example host=(a|b).(c|d) mx=a.c.,b.d."
+            first = (["START", f"{path} idle=2 ready=1024", "slotshare-mail domain=e.example host=(a|b).(c|d)"]
+                     if recent == "true" else [path, "DOMAIN\t(a|b).(c|d)\te.example"])
             self.assertEqual(out.splitlines()[1:], [
-                f"{own}\t2s\tslotshare binding=s domain=d.example host=(a|b).(c|d) mx=a.c.,b.d.",
-                "DOMAIN\t(a|b).(c|d)\te.example", "REPORT\tS\tQ\tP\t421 4.7.0 later",
+                *first, "REPORT\tS\tQ\tP\t421 4.7.0 later",
                 "REPORT\tS\tQ\tP\t421 4.7.0 KumoMTA internal: Response {"])
 
     def test_the_drop_in(self) -> None:

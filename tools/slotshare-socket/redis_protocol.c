@@ -2,6 +2,7 @@
 /* Answer the requests that KumoMTA sends to a Redis server (docs/mta/kumomta.md). KumoMTA acquires
  * a lease before it connects, and chooses the lease's name and id. */
 #include <hiredis.h>
+#include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>
 #include <strings.h>
@@ -24,16 +25,10 @@ void redis_sweep(struct service *service) {
     for (struct limited **hash = service->limited; hash < service->limited + NAME_HASHES; hash++) {
         for (struct limited **link = hash; *link != NULL;) {
             struct limited *limited = *link;
-            for (struct site_domain **at = &limited->domains; *at != NULL;) {
-                if ((*at)->until > service_clock()) {
-                    at = &(*at)->next;
-                } else {
-                    forget_domain(at);
-                }
-            }
+            ready_sweep(service, limited);
             if (lease_sweep(service, &limited->leases) > 0 ||
                 limited->whole_at > (double)service_clock() ||
-                limited->shared_until > service_clock() || limited->domains != NULL ||
+                limited->shared_until > service_clock() || limited->site != NULL ||
                 limited->quiet_until > service_clock() || limited->slow_until > service_clock()) {
                 link = &limited->next;
                 continue;
@@ -71,7 +66,6 @@ static void answer_acquire(struct service *service, struct client *client, char 
                (kind == NAME_SLOT && service->end_at != 0)) {
         append_number(client, 1);
     } else if (kind == NAME_SLOT) {
-        note_domain(service, parts.site, parts.to.domain);
         acquire_slots(service, client, name, id, lasts);
     } else {
         give_lease(service, client, name, id, lasts, &(struct site_slots){0});
@@ -117,6 +111,17 @@ static bool is_in_excess(const struct service *service, struct limited *limited,
     return excess;
 }
 
+/* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
+static const struct ready_queue *update_queue(struct service *service, const struct client *client,
+                                              const char *text) {
+    char line[NAME_LENGTH_MAX + 1];
+    struct lease_name name;
+    return read_name(&name, line, text) == NAME_SLOT
+               ? ready_queue_update(service, client->pid, &name,
+                                    (*find_name(service, text))->leases, SILENT_MS)
+               : NULL;
+}
+
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
  * before each message. If it cannot, it ends the connection. */
 static void answer_extend(struct service *service, struct client *client, char **word) {
@@ -139,8 +144,9 @@ static void answer_extend(struct service *service, struct client *client, char *
                         : lease->same_netns && lease->slots.limited ? CANDIDATES_LATER
                                                                     : CANDIDATES_FOUND;
     }
-    append_number(client, lease != NULL && !is_in_excess(service, limited, lease) &&
-                              !lacks_domain(service, word[1], &lease->slots));
+    append_number(
+        client, lease != NULL && !is_in_excess(service, limited, lease) &&
+                    ready_queue_is_covered(update_queue(service, client, word[1]), &lease->slots));
 }
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
@@ -148,6 +154,7 @@ static void answer_extend(struct service *service, struct client *client, char *
 static void answer_release(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[2]);
     if (lease != NULL) {
+        (void)update_queue(service, client, word[1]);
         lease_end(lease);
         service->outgoing_table.at = 0; /* read them again, even in the same millisecond */
         (void)lease_sweep(service, &(*find_name(service, word[1]))->leases);
@@ -157,8 +164,35 @@ static void answer_release(struct service *service, struct client *client, char 
 
 /* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
 static void add_domain(struct service *service, struct client *client, char **word) {
-    note_domain(service, word[1], kumomta_read_domain(word[2]));
+    ready_note_domain(service, word[1], kumomta_read_domain(word[2]));
     client_append(client, "+OK\r\n");
+}
+
+/* Answer START: this kumod has no mail in its ready queues yet. */
+static void answer_start(struct service *service, struct client *client, char **word) {
+    (void)word;
+    ready_note_start(service, client->pid);
+    client_append(client, "+OK\r\n");
+}
+
+/* Answer CLOSED SOURCE SITE BEST ALL with those of ALL hosts that are closed, or with none if the
+ * BEST ones all are, because their mail must not go to a backup. */
+static void answer_closed(struct service *service, struct client *client, char **word) {
+    struct slotshare_connection to = {.binding = kumomta_read_source(word[1]), .host = word[3]};
+    char closed[LINE_BYTES / 4] = "";
+    if (service->segment.handle != NULL && !site_is_closed(service->segment.handle, &to, -1)) {
+        to.host = word[4];
+        site_list_closed(service->segment.handle, &to, NULL, closed, sizeof closed);
+    }
+    if (closed[0] != '\0') {
+        note_skipped_hosts(service, to.binding, word[2]);
+    }
+    client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
+}
+
+static void answer_blocked(struct service *service, struct client *client, char **word) {
+    (void)word;
+    client_append(client, ":%" PRIu32 "\r\n", hash_blocked_requests(service, client->pid));
 }
 
 /* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
@@ -221,12 +255,14 @@ static void answer_hello(struct service *service, struct client *client, char **
                   strlen(slotshare_version()), slotshare_version(), version);
 }
 
-/* Answer COMMAND INFO CL.THROTTLE. Without an answer KumoMTA would send a script for it. */
+/* Answer COMMAND INFO NAME. If CL.THROTTLE were missing, KumoMTA would send a script for it. CLOSED
+ * tells the Lua module that this service knows all its requests. */
 static void answer_command_info(struct service *service, struct client *client, char **word) {
     (void)service;
     client_append(client, strcasecmp(word[2], "CL.THROTTLE") == 0
                               ? "*1\r\n*1\r\n$11\r\ncl.throttle\r\n"
-                              : "*1\r\n*-1\r\n");
+                          : strcasecmp(word[2], "CLOSED") == 0 ? "*1\r\n*1\r\n$6\r\nclosed\r\n"
+                                                               : "*1\r\n*-1\r\n");
 }
 
 /* AUTH, SELECT and CLIENT come first if the URL has a password or a database. The permissions of
@@ -247,6 +283,9 @@ static const struct {
                 {"SELECT", 2, 2, NULL, "+OK\r\n"},
                 {"CLIENT", 2, 4, NULL, "+OK\r\n"},
                 {"DOMAIN", 3, 3, add_domain, NULL},
+                {"START", 1, 1, answer_start, NULL},
+                {"CLOSED", 5, 5, answer_closed, NULL},
+                {"BLOCKED", 1, 1, answer_blocked, NULL},
                 {"REPORT", 5, 5, answer_report, NULL}};
 
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {

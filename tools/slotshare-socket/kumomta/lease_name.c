@@ -4,6 +4,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "tools/lib/key_value.h"
 #include "tools/slotshare-socket/kumomta/site.h"
 
 /* ---- names ---- */
@@ -19,7 +20,7 @@ static char *cut_at_separator(char *text, const char *separator) {
 }
 
 /* A source can have any name, but a binding cannot. */
-static const char *read_source(char *text) {
+const char *kumomta_read_source(char *text) {
     if (text == NULL) {
         return NULL;
     }
@@ -53,10 +54,19 @@ static bool is_internal(const struct lease_name *name) {
 }
 
 enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
-    enum { BINDING, DOMAIN, HOST, MX, KEYS };
-    static const char *const keys[KEYS] = {" binding=", " domain=", " host=", " mx="};
-    static const char first[] = "slotshare";
+    enum { BINDING, DOMAIN, HOST, MX, IDLE, READY, SKIP, KEYS };
+    enum { USUAL_CAPACITY = 1024 };
+    static const char *const keys[KEYS] = {
+        " binding=", " domain=", " host=", " mx=", " idle=", " ready=", " skip="};
+    static const char slot[] = "slotshare", mail[] = "slotshare-mail";
+    /* kumo.make_throttle() puts a prefix of its own before the name. */
+    const size_t word = strcspn(text, " ");
+    const bool is_mail =
+        word >= strlen(mail) && strncmp(text + word - strlen(mail), mail, strlen(mail)) == 0;
+    text += is_mail ? word - strlen(mail) : 0;
+    const char *first = is_mail ? mail : slot;
     char *value[KEYS];
+    double idle_s = 0, capacity = USUAL_CAPACITY;
     *out = (struct lease_name){0};
     if (strcspn(text, " ") != strlen(first) || strncmp(text, first, strlen(first)) != 0) {
         return NAME_OWN;
@@ -75,7 +85,7 @@ enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
     if (is_internal(out)) {
         return NAME_OWN;
     }
-    out->to = (struct slotshare_connection){read_source(value[BINDING]),
+    out->to = (struct slotshare_connection){kumomta_read_source(value[BINDING]),
                                             kumomta_read_domain(value[DOMAIN]),
                                             value[MX] != NULL ? value[MX] : value[HOST]};
     /* A misspelt key must not pass as a part of a name, because then limits would not apply. */
@@ -84,7 +94,15 @@ enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
             return NAME_INVALID;
         }
     }
-    return strcmp(text, first) == 0 ? NAME_SLOT : NAME_INVALID;
+    if ((value[IDLE] != NULL && !number_read(value[IDLE], 1, 1e9, &idle_s)) ||
+        (value[READY] != NULL && !number_read(value[READY], 0, 1e15, &capacity)) ||
+        strcmp(text, first) != 0) {
+        return NAME_INVALID;
+    }
+    out->skip = value[SKIP];
+    out->idle_s = (int64_t)idle_s;
+    out->capacity = (int64_t)capacity;
+    return is_mail ? NAME_MAIL : NAME_SLOT;
 }
 
 /* ---- log records ---- */
@@ -101,7 +119,7 @@ bool kumomta_read_record(struct slotshare_connection *out, char *site, char *que
     domain = domain != NULL ? domain + 1 : queue;
     /* Leases have the routing domain, too. */
     *out = (struct slotshare_connection){
-        read_source(site), kumomta_read_domain(routing != NULL ? routing : domain), hosts};
+        kumomta_read_source(site), kumomta_read_domain(routing != NULL ? routing : domain), hosts};
     return protocol != NULL && strcmp(protocol, "smtp_client") == 0;
 }
 

@@ -9,16 +9,24 @@
 struct lease_name {
     struct slotshare_connection to; /**< its host as site_acquire() takes it */
     const char *site;               /**< KumoMTA's name for these hosts */
+    const char *skip; /**< closed hosts that KumoMTA does not connect to, separated by commas */
+    int64_t idle_s;   /**< a delay of this length flushes the ready queue; 0: not known */
+    int64_t capacity; /**< of the ready queue */
 };
 
 enum name_kind {
     NAME_INVALID,
     NAME_OWN, /**< a limit of KumoMTA, or a queue that opens no SMTP connections */
-    NAME_SLOT
+    NAME_SLOT,
+    NAME_MAIL /**< "slotshare-mail domain=D host=SITE": a message is about to enter a ready queue */
 };
 
-/** Read "slotshare binding=B domain=D host=SITE mx=HOST,HOST". Each part is optional. */
+/** Read "slotshare binding=B domain=D host=SITE mx=HOST,HOST idle=SECONDS ready=N skip=HOST,HOST".
+ * Each part is optional. */
 enum name_kind kumomta_read_name(struct lease_name *out, char *text);
+
+/** Return the binding of a source. */
+const char *kumomta_read_source(char *text);
 
 /** Return a domain without its port. */
 const char *kumomta_read_domain(char *text);

@@ -8,11 +8,17 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-enum { NAMES_MAX = 100000 };
+static size_t key_length(const char *name) {
+    const char *skip =
+        strncmp(name, "slotshare ", strlen("slotshare ")) == 0 ? strstr(name, " skip=") : NULL;
+    return skip != NULL ? (size_t)(skip - name) : strlen(name);
+}
 
 struct limited **find_name(struct service *service, const char *name) {
-    struct limited **link = &service->limited[XXH3_64bits(name, strlen(name)) % NAME_HASHES];
-    while (*link != NULL && strcmp((*link)->name, name) != 0) {
+    const size_t length = key_length(name);
+    struct limited **link = &service->limited[XXH3_64bits(name, length) % NAME_HASHES];
+    while (*link != NULL &&
+           (strncmp((*link)->name, name, length) != 0 || (*link)->name[length] != '\0')) {
         link = &(*link)->next;
     }
     return link;
@@ -20,7 +26,7 @@ struct limited **find_name(struct service *service, const char *name) {
 
 struct limited *find_or_add_name(struct service *service, const char *name) {
     struct limited **link = find_name(service, name);
-    const size_t length = strlen(name);
+    const size_t length = key_length(name);
     if (*link == NULL && service->limited_count < NAMES_MAX && length <= NAME_LENGTH_MAX &&
         (*link = calloc(1, sizeof **link + length + 1)) != NULL) {
         memcpy((*link)->name, name, length);
@@ -29,11 +35,24 @@ struct limited *find_or_add_name(struct service *service, const char *name) {
     return *link;
 }
 
-void log_reason(struct service *service, const char *name, const char *reason) {
+static bool may_log(struct service *service, const char *name) {
     enum { QUIET_MS = 60000 };
     struct limited *limited = find_or_add_name(service, name);
-    if (limited != NULL && service_clock() >= limited->quiet_until) {
-        limited->quiet_until = service_clock() + QUIET_MS;
+    if (limited == NULL || service_clock() < limited->quiet_until) {
+        return false;
+    }
+    limited->quiet_until = service_clock() + QUIET_MS;
+    return true;
+}
+
+void log_once(struct service *service, const char *name, const char *text) {
+    if (may_log(service, name)) {
+        service_log("%s", text);
+    }
+}
+
+void log_reason(struct service *service, const char *name, const char *reason) {
+    if (may_log(service, name)) {
         service_log("mail of KumoMTA waits for \"%.300s\": %s", name, reason);
     }
 }

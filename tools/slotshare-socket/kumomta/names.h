@@ -4,27 +4,33 @@
 #include "tools/slotshare-socket/kumomta/lease_name.h"
 #include "tools/slotshare-socket/service.h"
 
+enum { NAMES_MAX = 100000 };
+
 /** Something that KumoMTA limits by this name: leases, or a rate limit. Or a site, or a queue. */
 struct limited {
     struct limited *next; /* with the same hash */
     struct lease *leases;
-    double whole_at;             /* when the rate limit's whole burst is available again, in ms */
-    int64_t quiet_until;         /* earliest time to log about it again, in ms */
-    int64_t refused_at;          /* since when its messages are refused, in ms; 0: they are not */
-    int64_t shared_until;        /* its slots move between nodes, until then, in ms */
-    struct site_domain *domains; /* of a site */
-    uint64_t added;              /* changes when a domain is added to them */
-    int64_t slow_until;          /* a queue gets connections slowly until then, in ms */
-    double most;                 /* connections that it can have just after its last refusal */
-    bool was_refused;            /* since `most` was last compared with its leases */
+    double whole_at;      /* when the rate limit's whole burst is available again, in ms */
+    int64_t quiet_until;  /* earliest time to log about it again, in ms */
+    int64_t refused_at;   /* since when its messages are refused, in ms; 0: they are not */
+    int64_t shared_until; /* its slots move between nodes, until then, in ms */
+    unsigned refuser;     /* index of the slot that has refused its last message */
+    struct site *site;    /* ready_queue.c */
+    int64_t slow_until;   /* a queue gets connections slowly until then, in ms */
+    double most;          /* connections that it can have just after its last refusal */
+    bool was_refused;     /* since `most` was last compared with its leases */
     char name[];
 };
 
-/** Return the link to this name; it leads to NULL if there is none. */
+/** Return the link to this name; it leads to NULL if there is none. Names that differ only in
+ * skip= are the same, because they belong to the same connections. */
 struct limited **find_name(struct service *service, const char *name);
 
 /** @return NULL: out of memory, too many names, or the name is too long. */
 struct limited *find_or_add_name(struct service *service, const char *name);
+
+/** Log a text, once a minute at most for each name. */
+void log_once(struct service *service, const char *name, const char *text);
 
 /** Log why mail waits, because KumoMTA does not. Each name is logged once a minute at most. */
 void log_reason(struct service *service, const char *name, const char *reason);

@@ -2,39 +2,19 @@
 #include "tools/slotshare-socket/kumomta/pending_lease.h"
 
 #include <limits.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
 
 #include "tools/slotshare-socket/kumomta/ready_queue.h"
 #include "tools/slotshare-socket/kumomta/resp.h"
 #include "tools/slotshare-socket/kumomta/slow_start.h"
 
 enum { TURN_MS = 5000 };
-
-static int acquire_for_site(struct service *service, const char *text, int wanted,
-                            struct site_slots *slots) {
-    char line[NAME_LENGTH_MAX + 1];
-    struct lease_name name;
-    int result = SLOTSHARE_EGONE;
-    (void)read_name(&name, line, text);
-    if (queue_is_limited(service, text, &name)) {
-        return SLOTSHARE_FULL;
-    }
-    struct limited *site = find_site(service, name.site, false);
-    if (site != NULL) {
-        warn_of_domains(site, &name);
-    }
-    for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
-        result = service_segment(service);
-        if (result == SLOTSHARE_OK) {
-            result = site_acquire(service->segment.handle, &name.to,
-                                  site != NULL ? site->domains : NULL, wanted, slots);
-        }
-        service_handle_error(service, result);
-    }
-    slots->domains = site != NULL ? site->added : 0;
-    return result;
-}
+enum { OUTDATED = INT_MAX }; /* a result besides those of the library: see is_outdated() */
 
 void give_lease(struct service *service, struct client *client, const char *name, const char *id,
                 int64_t lasts, struct site_slots *slots) {
@@ -111,19 +91,90 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
     free(pending_lease);
 }
 
-static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
-                                     int wanted) {
-    if (service->end_at != 0) {
-        return SLOTSHARE_FULL;
+static struct limited *find_skipping(struct service *service, const char *binding, const char *site,
+                                     bool add) {
+    char name[NAME_LENGTH_MAX + 1];
+    (void)snprintf(name, sizeof name, "\nskip %s %s", binding != NULL ? binding : "",
+                   site != NULL ? site : "");
+    return add ? find_or_add_name(service, name) : *find_name(service, name);
+}
+
+void note_skipped_hosts(struct service *service, const char *binding, const char *site) {
+    struct limited *skipping = find_skipping(service, binding, site, true);
+    if (skipping != NULL) {
+        skipping->quiet_until = service_clock() + AGAIN_MS;
     }
-    if (pending_lease->slots.count > 0 && pending_lease->segment == service->segment.generation &&
-        service->segment.handle != NULL) {
-        return SLOTSHARE_OK;
+}
+
+/* Write the closed hosts that a request would have to count for. */
+static void list_blocking_hosts(slotshare *handle, const struct lease_name *name,
+                                char out[HOST_BYTES]) {
+    const struct slotshare_connection to = {.binding = name->to.binding, .host = name->to.host};
+    site_list_closed(handle, &to, name->skip, out, HOST_BYTES);
+}
+
+uint32_t hash_blocked_requests(struct service *service, pid_t pid) {
+    slotshare *handle = service->segment.handle;
+    uint32_t hash = 0;
+    for (const struct pending_lease *at = service->pending_leases; at != NULL && handle != NULL;
+         at = at->next) {
+        char line[NAME_LENGTH_MAX + 1], closed[HOST_BYTES];
+        struct lease_name name;
+        (void)read_name(&name, line, at->name);
+        list_blocking_hosts(handle, &name, closed);
+        name.to.domain = NULL;
+        if (at->pid == pid && closed[0] != '\0' && !site_is_closed(handle, &name.to, -1)) {
+            hash += XXH32(closed, strlen(closed), XXH32(at->name, strlen(at->name), 0));
+        }
+    }
+    return hash;
+}
+
+/* Does a request wait for a host that KumoMTA has just been told to skip? */
+static bool is_outdated(struct service *service, const struct lease_name *name) {
+    struct limited *skipping = find_skipping(service, name->to.binding, name->site, false);
+    char closed[HOST_BYTES] = "";
+    if (skipping != NULL && skipping->quiet_until > service_clock()) {
+        skipping->quiet_until = 0;
+        list_blocking_hosts(service->segment.handle, name, closed);
+    }
+    return closed[0] != '\0';
+}
+
+/* Acquire the slots of a pending lease, unless it has some that are still valid. */
+static int try_acquire(struct service *service, struct pending_lease *pending_lease, int wanted) {
+    char line[NAME_LENGTH_MAX + 1];
+    struct lease_name name;
+    (void)read_name(&name, line, pending_lease->name);
+    const struct limited *limited = *find_name(service, pending_lease->name);
+    const struct ready_queue *queue =
+        ready_queue_update(service, pending_lease->pid, &name,
+                           limited != NULL ? limited->leases : NULL, SILENT_AFTER_ACQUIRE_MS);
+    if (pending_lease->slots.count > 0 && pending_lease->segment == service->segment.generation) {
+        if (ready_queue_is_covered(queue, &pending_lease->slots)) {
+            return SLOTSHARE_OK;
+        }
+        site_release(service->segment.handle, &pending_lease->slots);
     }
     pending_lease->slots.count = 0;
-    const int result =
-        acquire_for_site(service, pending_lease->name, wanted, &pending_lease->slots);
     pending_lease->segment = service->segment.generation;
+    if (queue_is_limited(service, pending_lease->name, &name)) {
+        return SLOTSHARE_FULL;
+    }
+    if (pending_lease->client != NULL && is_outdated(service, &name)) {
+        return OUTDATED;
+    }
+    return ready_queue_acquire(service, queue, &name, wanted, &pending_lease->slots);
+}
+
+static int acquire_for_pending_lease(struct service *service, struct pending_lease *pending_lease,
+                                     int wanted) {
+    int result = service->end_at != 0 ? SLOTSHARE_FULL : SLOTSHARE_EGONE;
+    for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
+        result = service_segment(service);
+        result = result == SLOTSHARE_OK ? try_acquire(service, pending_lease, wanted) : result;
+        service_handle_error(service, result != OUTDATED ? result : SLOTSHARE_FULL);
+    }
     return result;
 }
 
@@ -149,6 +200,9 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
             late && pending_lease->lasts > USED_MS ? USED_MS : pending_lease->lasts;
         give_lease(service, client, pending_lease->name, pending_lease->id, lasts,
                    &pending_lease->slots);
+    } else if (result == OUTDATED) {
+        append_error(client,
+                     "slotshare: a host of this site is closed, and the next attempt skips it");
     } else if (is_refusal(result)) {
         append_number(client, 1); /* KumoMTA retries after 3 s, whatever the number is */
     } else {
@@ -182,7 +236,7 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
     if (pending_lease->client != NULL &&
         (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
         struct slotshare_explanation why;
-        if (result != SLOTSHARE_OK && service->end_at == 0) {
+        if (result != SLOTSHARE_OK && result != OUTDATED && service->end_at == 0) {
             log_reason(service, pending_lease->name, explain_refusal(service, result, &why));
         }
         answer_pending_lease(service, pending_lease, result);

@@ -10,6 +10,7 @@
  */
 #include <slotshare/slotshare.h>
 #include <stdbool.h>
+#include <stddef.h>
 
 enum {
     SITE_PARTS_MAX = 64 /**< slots of one connection. Each has SLOTSHARE_COUNTERS_MAX counters */
@@ -20,14 +21,16 @@ struct site_slots {
     bool limited;     /**< a limit applies to the connection */
     uint64_t domains; /**< for the caller: which other domains it counts for */
     unsigned count;
+    unsigned counting; /**< a message is counted with each of the first so many slots */
     slotshare_slot slot[SITE_PARTS_MAX];
 };
 
 /** A domain with a limit, in a list of those that share a site. */
 struct site_domain {
     struct site_domain *next;
-    int64_t until; /**< when it is forgotten, in ms */
+    int64_t until; /**< its messages have entered before this time, in ms */
     int limit;     /**< its lowest one */
+    bool has_rate;
     char name[];
 };
 
@@ -37,20 +40,34 @@ struct site_domain {
  * @param to      its host is NULL, a pattern, or patterns with commas between, which can follow
  *                "mx_list:". A part between dots can be "(a|b)", one of them, and a part with a "?"
  *                can be missing. A port after a host is ignored
+ * @param skip    hosts, separated by commas, that do not count while they are closed; NULL: none
  * @param others  the connection also counts for these domains
  * @param wanted  how many slots to ask the cluster for after a refusal, at least 1
  * @return as slotshare_acquire(); SLOTSHARE_EINVAL: too many hosts, or more limits apply than there
  *         is room for
  */
-int site_acquire(slotshare *handle, const struct slotshare_connection *to,
+int site_acquire(slotshare *handle, const struct slotshare_connection *to, const char *skip,
                  const struct site_domain *others, int wanted, struct site_slots *out);
 
 /** Write the first host of a site that has a limit, or else its first host; "": it has none. */
 void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
                       char out[SLOTSHARE_DOMAIN_MAX + 1]);
 
-/** Return the lowest limit that applies because of this domain; SLOTSHARE_UNLIMITED: none. */
-int site_domain_limit(slotshare *handle, const char *domain);
+/** Return the lowest limit that applies because of the domain, with any host of a site;
+ * SLOTSHARE_UNLIMITED: none. @param has_rate  set if one of them is a rate limit */
+int site_domain_limit(slotshare *handle, const struct slotshare_connection *to, bool *has_rate);
+
+/** Is each host of a site closed for this connection?
+ * @param within_ms  a rate limit that stays exhausted for longer counts as closed; -1: none does */
+bool site_is_closed(slotshare *handle, const struct slotshare_connection *to, int64_t within_ms);
+
+/** Write the closed hosts of a site that are not in `skip`, separated by commas, as far as they
+ * fit. */
+void site_list_closed(slotshare *handle, const struct slotshare_connection *to, const char *skip,
+                      char *out, size_t size);
+
+/** Return a number that changes when limits are loaded or overridden. */
+uint64_t site_rules(slotshare *handle, const struct slotshare_connection *to);
 
 /** Remove ":PORT" from "NAME:PORT", "[ADDRESS]:PORT" or "[IPV4:PORT]". */
 void site_drop_port(char *host);

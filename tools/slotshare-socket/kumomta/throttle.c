@@ -7,6 +7,7 @@
 
 #include "tools/lib/key_value.h"
 #include "tools/slotshare-socket/kumomta/names.h"
+#include "tools/slotshare-socket/kumomta/ready_queue.h"
 #include "tools/slotshare-socket/kumomta/resp.h"
 
 static double now(void) {
@@ -33,6 +34,19 @@ static double choose_delay(const struct limited *limited, const struct slotshare
                                                                  : LATER_S);
 }
 
+/* Count a message with each slot that has limits for it. Begin with the one that has last refused,
+ * because counting cannot be undone. */
+static int count_message(slotshare *handle, struct limited *limited, const struct site_slots *slots,
+                         uint64_t *retry_ms) {
+    const unsigned count = slots->counting > 0 ? slots->counting : 1, first = limited->refuser;
+    int result = SLOTSHARE_OK;
+    for (unsigned i = 0; i < count && result == SLOTSHARE_OK; i++) {
+        result = slotshare_message(handle, slots->slot[(first + i) % count], retry_ms);
+        limited->refuser = result != SLOTSHARE_OK ? (first + i) % count : first;
+    }
+    return result;
+}
+
 /* KumoMTA asks this before each message, if the name is that of a slot. It appends the rate limit
  * to the name. All slots of this name have the same limits for messages.
  * @return false: it is another name */
@@ -47,15 +61,26 @@ static bool count_messages(struct service *service, struct client *client, const
     for (int i = 0; i < 3 && strrchr(name, ':') != NULL; i++) {
         *strrchr(name, ':') = '\0';
     }
-    if (read_name(&parts, line, name) == NAME_OWN) {
+    const enum name_kind kind = read_name(&parts, line, name);
+    if (kind == NAME_OWN) {
         return false;
+    }
+    if (kind == NAME_MAIL) {
+        const bool waits = !ready_admit(service, parts.site, parts.to.domain);
+        if (waits) {
+            log_reason(service, name,
+                       "the domain is closed or has exhausted a rate limit, so its mail stays in "
+                       "the scheduled queue");
+        }
+        append_throttle(client, waits, 1, 0, waits ? AWAY_S : -1, waits ? AWAY_S : 0);
+        return true;
     }
     if (quantity > QUANTITY_MAX) {
         append_error(client, "at most 1000 messages can be counted in one request");
         return true;
     }
     struct limited *limited = *find_name(service, name);
-    const struct lease *lease = limited != NULL ? limited->leases : NULL;
+    const struct lease *lease = kind == NAME_SLOT && limited != NULL ? limited->leases : NULL;
     while (lease != NULL && lease->segment != service->segment.generation) {
         lease = lease->next;
     }
@@ -64,12 +89,20 @@ static bool count_messages(struct service *service, struct client *client, const
         append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
     }
+    struct ready_queue *queue =
+        lease != NULL ? ready_queue_update(service, client->pid, &parts, limited->leases, SILENT_MS)
+                      : NULL;
+    if (queue != NULL && ready_queue_flushes(service, queue, limited->leases)) {
+        append_throttle(client, true, 1, 0, (double)parts.idle_s, (double)parts.idle_s);
+        return true;
+    }
     int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
     for (double i = 0; i < quantity && result == SLOTSHARE_OK; i++) {
-        result = slotshare_message(service->segment.handle, lease->slots.slot[0], &retry_ms);
+        result = count_message(service->segment.handle, limited, &lease->slots, &retry_ms);
     }
     if (result == SLOTSHARE_OK) {
         limited->refused_at = 0;
+        ready_queue_note_sent(queue, limited->leases);
         append_throttle(client, false, 1, 0, -1, 0);
         return true;
     }
@@ -83,7 +116,9 @@ static bool count_messages(struct service *service, struct client *client, const
         return true;
     }
     limited->refused_at = limited->refused_at != 0 ? limited->refused_at : service_clock();
-    const double wait_s = choose_delay(limited, why.count > 0 ? why.counter : NULL, retry_ms);
+    const double wait_s = ready_queue_flushes_after_refusal(service, queue, limited->leases)
+                              ? (double)parts.idle_s
+                              : choose_delay(limited, why.count > 0 ? why.counter : NULL, retry_ms);
     append_throttle(client, true, 1, 0, wait_s, wait_s);
     return true;
 }
