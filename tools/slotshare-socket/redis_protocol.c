@@ -11,12 +11,12 @@
 #include "shm/system/clock.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare-socket/kumomta/names.h"
-#include "tools/slotshare-socket/kumomta/pending_lease.h"
-#include "tools/slotshare-socket/kumomta/ready_queue.h"
-#include "tools/slotshare-socket/kumomta/resp.h"
-#include "tools/slotshare-socket/kumomta/slow_start.h"
-#include "tools/slotshare-socket/kumomta/throttle.h"
+#include "tools/slotshare-socket/redis_names.h"
+#include "tools/slotshare-socket/redis_pending_lease.h"
+#include "tools/slotshare-socket/redis_ready_queue.h"
+#include "tools/slotshare-socket/redis_reply.h"
+#include "tools/slotshare-socket/redis_slow_start.h"
+#include "tools/slotshare-socket/redis_throttle.h"
 #include "tools/slotshare-socket/service.h"
 
 enum { WORDS_MAX = 8 };

@@ -4,7 +4,7 @@
  * again at once. A lowered limit can still be too high for minutes. Meanwhile, the slots that the
  * receiver does not accept would use up the whole queue within seconds. So after each refusal, a
  * queue gets one connection less. It gets one more after 1 s, three after 2 s, and so on. */
-#include "tools/slotshare-socket/kumomta/names.h"
+#include "tools/slotshare-socket/redis_names.h"
 
 /** @return NULL: it is not known, or cannot be added */
 struct limited *find_queue(struct service *service, const char *binding, const char *site,
