@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* What all files of the core use: durations, terms, members, the queue of actions, and when to send
- * the next message. */
+/*
+ * Helpers that all files of the protocol core use: timeouts with their allowance for clock drift,
+ * comparisons of election terms, the lookup of members, the queue of actions for the driver, and
+ * the rate limit on outgoing messages.
+ */
 #include "bridge/core/internal.h"
 
 uint64_t core_add_clock_drift(uint64_t ms) {

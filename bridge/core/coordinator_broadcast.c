@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The allocation messages of the coordinator: grants, acknowledgements, and what members have to
- * report.
+/*
+ * Build the allocation message that the coordinator broadcasts. It carries the new shares (grants)
+ * of each member, acknowledges the members' heartbeats, and lists the counters whose usage they
+ * must report.
  */
 #include "bridge/core/internal.h"
 

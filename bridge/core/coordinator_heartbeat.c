@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Process heartbeats at the coordinator: reports of members in a session, and joins. */
+/*
+ * Process heartbeats at the coordinator. A member with a session reports its usage and demand in
+ * them, which updates the accounts. A member that this coordinator has not admitted yet sends a
+ * *join* instead, which lists all that it holds and asks for a session.
+ */
 #include "bridge/core/internal.h"
 
 /* ---- which heartbeats count ---- */

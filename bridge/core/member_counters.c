@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The local member's side of each counter: what its workers may acquire, what it holds, and the
- * shares that the driver must apply in the segment. */
+/*
+ * This member's view of each counter: how many slots its workers may acquire, how many it must
+ * report as held, and which new shares the driver still has to write into the segment.
+ */
 #include "bridge/core/internal.h"
 
 struct counter *local_counter_find(const struct core *core, uint32_t key) {
@@ -36,7 +38,7 @@ static bool pending_config_enforces(const struct core *core, const struct counte
 }
 
 /* Return true if this node refuses nothing. Then at most its share is reported as in use: see
- * "Limits that are only observed" in protocol.md. */
+ * rule 34. */
 static bool counter_is_only_observed(const struct core *core, const struct counter *counter) {
     bool refuses = core->pending.epoch != 0 && pending_config_enforces(core, counter);
     return counter->limit.observed && core->holds && !refuses && counter->lowered == 0;
@@ -128,7 +130,7 @@ static int32_t sessionless_share(const struct core *core, uint64_t now,
     return fresh ? 0 : core_min(share, counter->reserve);
 }
 
-/* Return the cap as protocol.md defines it, for this share and its grant. Rules 21, 50. */
+/* Return the cap as protocol-rules.md defines it, for this share and its grant. Rules 21, 50. */
 static int32_t cap_for_share(const struct core *core, uint64_t now, const struct counter *counter,
                              int32_t share, uint64_t grant) {
     bool valid = core_in_session(core, now);

@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* What a member keeps on its disk about the others (struct core_notes), and the members that have
- * had a state. A node cannot tell by itself whether it is new or has lost its disk, so the others
- * remember that for it. */
+/*
+ * Facts about other members that each member stores on disk (struct core_notes), above all which of
+ * them have ever held shares. A node with an empty disk cannot tell whether it is new or has lost
+ * the record of what it sent under its quotas, so the others remember that for it.
+ */
 #include "bridge/core/internal.h"
 
 /* A holder names itself, too. Otherwise a coordinator that has just begun to hold shares could

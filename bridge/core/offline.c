@@ -1,14 +1,19 @@
 /* SPDX-License-Identifier: MIT */
-/* What a host that is off can have sent. Its coordinator knows that from its accounts, but the next
- * one begins with nothing, and would have to set aside all that the other members cannot claim, for
- * a whole window. So the coordinator publishes an *offline note*: the members without a session,
- * and for each quota the most that they hold together. Members pass it to the next one.
+/*
+ * Keep quotas usable across an election while a host is down. The current coordinator knows from
+ * its accounts how much that host can have sent. Its successor starts with no accounts, and would
+ * have to assume for a whole window that the host had used everything that the others have not.
  *
- * A note is wrong once one of these members has had a session again, perhaps under a coordinator
- * that the holder of the note never heard of. But some other member then has received a message
- * from a member in the note, as its coordinator or as its voter. So each member *confirms* a note
- * on its disk, and withdraws that before it acts on such a message. A note counts only if all
- * members outside it still confirm it. */
+ * So the coordinator publishes an *offline note*. It lists the members without a session, and for
+ * each quota the most that they can have used together. The other members pass the note on to the
+ * next coordinator.
+ *
+ * The note becomes wrong when a listed member gets a session again, perhaps from a coordinator that
+ * the holder of the note has never heard of. But then some other member has received a message from
+ * the listed one, as its coordinator or as its voter. So each member *confirms* a note on its disk,
+ * and withdraws the confirmation before it acts on such a message. A coordinator trusts a note only
+ * if all members that it does not list still confirm it.
+ */
 #include "bridge/core/internal.h"
 
 static bool is_in_member_set(uint64_t members, const struct peer *peer) {

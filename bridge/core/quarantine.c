@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The parts of rate limits that change hands. When a node begins or ceases to hold shares, its part
- * is quarantined, because mail that was sent with it still counts. This file knows how old
- * each quarantine is, and decides when it can end.
+/* Keep rate limits safe when a node is added, drained or removed. Its part of each limit then moves
+ * to other nodes, but mail that was sent with that part is still in the window. So the part is
+ * *quarantined*: nobody may use it yet. This file knows how old each quarantine is, and decides
+ * when it can end.
  *
  * A quarantine has two ages. `changed` is the time since the part changed hands. `uncounted` is the
  * time since the node could last send mail that no holder has in its counters now. It is for ever

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Receive messages from members, and pass each to those that it concerns. A refused message changes
- * nothing. Its reason is logged at most once a minute. */
+/*
+ * Decode the messages that arrive from other members, and dispatch each by its type: to the
+ * protocol core, or to the gossip of overrides, usage and files. An invalid message changes
+ * nothing, and the reason is logged at most once a minute.
+ */
 #include "bridge/daemon/internal.h"
 
 enum {

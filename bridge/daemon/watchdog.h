@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Watchdogs: that of the service manager, and a thread. Not thread-safe, because the environment is
- * read.
+ * Detect a main loop that hangs, so that the bridge is restarted. This file sends keep-alive
+ * messages to systemd's watchdog, and also runs a thread of its own that aborts the process if the
+ * loop stops making progress. Not thread-safe, because it reads the environment.
  */
 #include <pthread.h>
 #include <signal.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Refused connections: their texts, counts, and which of them to log. */
+/*
+ * Count refused connections by their reason, and limit how often each reason is logged for one
+ * address.
+ */
 #include "bridge/net/reject.h"
 
 #include <stdio.h>

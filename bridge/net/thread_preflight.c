@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Check that there is room for the threads of the network library. */
+/*
+ * Check at the start that this process may create as many threads as nng needs, so that a low
+ * ulimit or container limit gives a clear error message.
+ */
 #include "bridge/net/net.h"
 
 #include <errno.h>

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The content of an envelope: copy it between wire_message and the structures that protobuf-c
+ * Convert the body of a message between struct wire_message and the structures that protobuf-c
  * generates from wire.proto.
  */
 #include "bridge/wire/arena.h"

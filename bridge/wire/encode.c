@@ -1,4 +1,8 @@
 /* SPDX-License-Identifier: MIT */
+/*
+ * Encode messages with protobuf-c, and split those that are too large for the network into
+ * fragments.
+ */
 #include "bridge/wire/convert.h"
 
 static void envelope_init(struct wire_encoder *encoder, Wire__Envelope *envelope) {

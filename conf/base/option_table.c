@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Setters that all tables of options share. */
+/*
+ * Functions that parse and store the values of options, shared by all option tables
+ * (option_table.h).
+ */
 #include "conf/base/option_table.h"
 
 #include <stdarg.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Nodes that may join the cluster by themselves, because their names fit a pattern. */
+/*
+ * Parse and match `member` lines with a `*`, which let any node with a matching name join the
+ * cluster without an operator.
+ */
 #include <string.h>
 
 #include "conf/base/name.h"

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The settings that a bridge reads only when it starts. */
+/*
+ * Tell whether a changed configuration needs a restart of the bridge, because it changes a setting
+ * that is read only at the start.
+ */
 #include <stdio.h>
 #include <string.h>
 

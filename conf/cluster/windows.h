@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/**
+ * Find the longest windows among the rate limits of a cluster, which decide how long mail that was
+ * sent can still count.
+ */
 #include "conf/conf.h"
 
 /** The longest windows of the rate limits that members share, in seconds; 0: there is none. */

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * One attempt to acquire. Before the take (take.h), the caller yields to those that come before it:
- * by priority, by turn, or by a claim on a rate limit. After a refusal, it finds the counter that
- * holds it back, and notes its own priority or claim there.
+ * One attempt to acquire the slots of a connection, with fairness among callers. take.h only checks
+ * the limits. This layer first lets those callers go ahead that have priority, whose turn it is, or
+ * that have claimed capacity of a rate limit. If the attempt is refused, it finds the counter that
+ * is to blame, and registers the caller's own priority or claim there.
  */
 #include "shm/api/take.h"
 

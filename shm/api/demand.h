@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Tell the bridge what refused callers need, so that it requests shares from the cluster. */
+/** When a caller is refused a slot, tell the bridge which counters it needs, so that the bridge
+ * asks the coordinator for larger shares of them. */
 #include "shm/api/take.h"
 
 /** Why a counter has no room for a caller. */
@@ -25,7 +26,7 @@ void record_refusal(slotshare *handle, struct thread *self, const slotshare_coun
 /** Request from the bridge what a connection needs that counter number `refused` has refused. When
  * this counter has a free slot, the connection also needs one of each counter before it, so this
  * node must keep or get those. Ignore the counters after it until then, and also those before
- * it if no share would help. Rule 37 of protocol.md. */
+ * it if no share would help. Rule 37 of protocol-rules.md. */
 void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
                            const struct waiter *waiter, uint32_t refused);
 

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare_excess(): find out whether a slot is one of those that must end (limits/excess.h). */
+/*
+ * slotshare_excess(): tell a worker whether it must close its connection, because this host's share
+ * has fallen below the number of open connections. limits/excess.h explains which slots are chosen.
+ */
 #include "shm/limits/excess.h"
 
 #include <stdlib.h>

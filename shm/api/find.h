@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/**
+ * Look up the counters that limit a connection or a message, by its binding, domain and MX host,
+ * and create those that do not exist yet.
+ */
 #include <stdbool.h>
 
 #include "conf/ruleset/ruleset.h"

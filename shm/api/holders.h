@@ -1,12 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Decide whether a waiter gains anything by reserving one limit while it waits for another.
+ * Decide whether a waiter that needs two limits should keep its slot of one while it waits for the
+ * other. Keeping it protects the waiter from starvation, but blocks other mail.
  *
- * It gains only if the awaited counter is held by a connection that the reserved one does not
- * count. Otherwise the awaited limit lies within the reserved one, like a customer's limit within
- * that of all mail. The connection that ends then frees both, and a reservation would only keep
- * other mail waiting.
+ * It helps only if some connection holds the awaited limit without also counting against the kept
+ * one. Otherwise the awaited limit is nested in the kept one, like a customer's limit within the
+ * total for all mail. The connection that ends then frees a slot of both, so nothing needs to be
+ * kept.
  *
  * These functions scan the slot table without a lock. They affect only the order of callers, so a
  * slot that changes meanwhile does no harm.

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/** The part of owner.c that slotshare_take_over() needs. handle.h declares the rest. */
 #include "shm/api/handle.h"
 
 /**

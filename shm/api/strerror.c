@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* Name the version, results and scopes. */
+/* The texts for the library's version, its result codes and its scopes. */
 #include <errno.h>
 
 #include <slotshare/slotshare.h>

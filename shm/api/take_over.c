@@ -1,9 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare_take_over(): continue as the owner whose slots a descriptor keeps.
+/*
+ * slotshare_take_over(): let a restarted service adopt the slots of its predecessor, which a
+ * descriptor from slotshare_keep_fd() has kept counted meanwhile.
  *
- * No slot moves. The handle gives up its own owner record and becomes the leader of the
- * predecessor's (handle_take_over_leader()), so counts and slot identifiers do not change, and the
- * descriptor goes on keeping the slots. If the successor dies halfway, the next one starts over. */
+ * No slot is released or acquired. The new process gives up its own owner record and adopts that of
+ * the predecessor (handle_take_over_leader()). So counts and slot identifiers do not change, and
+ * the descriptor goes on keeping the slots. If the new process dies halfway, the next one starts
+ * over.
+ */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

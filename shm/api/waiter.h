@@ -1,18 +1,18 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Wait for a slot of each counter of a connection, in a thread or in a queue.
+ * Wait until all counters of a connection have a free slot, in a thread or in a queue.
  *
- * A caller that cannot connect holds nothing and delays nobody. It sleeps at one counter that
- * refuses it, an exhausted rate limit before any other, and stays there until that admits it. Its
- * priority and its place in line apply only there. If another counter refuses it then, it passes
- * the wake-up on and moves to that one.
+ * A waiter normally holds no slots, so it delays nobody. It sleeps at one counter that has refused
+ * it, preferring an exhausted rate limit, and its priority and its place in line apply only there.
+ * When that counter admits it but another one refuses, it passes the wake-up on and moves to the
+ * other counter.
  *
- * Callers that need only one of its counters could starve it in this way. So
- * after IN_VAIN moves, or at once if it has priority, it *reserves* what it has got while it sleeps
- * at the next counter, for KEEP_MS at first. It does so only against such callers (holders.h), and
- * keeps no slot while it waits for a rate limit. All waiters keep slots in the same order, so there
- * is no deadlock. rate_claim.h does the same for large messages.
+ * Callers that need only one of those counters could starve it in this way. So after IN_VAIN such
+ * moves, or at once if it has priority, it *reserves* the slots that it has got while it sleeps at
+ * the next counter, for KEEP_MS at first. It does so only where that helps (holders.h), and never
+ * while it waits for a rate limit. All waiters reserve in the same order of counters, so they
+ * cannot deadlock. rate_claim.h protects messages with many recipients in a similar way.
  */
 #include "shm/api/attempt.h"
 

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Find out who uses a segment that this library cannot use, and take over its limits. */
+/*
+ * Handle a segment of another layout or from an earlier boot: count the processes that still use
+ * it, and read its limits so that its replacement can keep them.
+ */
 #include "shm/segment/incompatible.h"
 
 #include "shm/segment/liveness.h"

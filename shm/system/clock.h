@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/** Read the system's clocks in milliseconds. */
 
 #include <stdint.h>
 #include <time.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Make room in the tables: retire idle counters, and let the tables grow. */
+/*
+ * Keep the segment's tables from filling up, by evicting idle counters and by growing the tables in
+ * place. See capacity.h.
+ */
 #include "shm/table/capacity.h"
 
 #include <errno.h>

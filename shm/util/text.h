@@ -1,9 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Text to display. Names and commands come from a segment and from other processes. A character
- * that is not printable in the locale becomes '?', so that it cannot control the terminal.
- * Thread-safe.
+ * Format names, times and numbers for a terminal or for JSON. Names and commands come from a
+ * segment and from other processes. A character that is not printable in the locale becomes '?', so
+ * that it cannot control the terminal. Thread-safe.
  */
 #include <jansson.h>
 #include <limits.h>

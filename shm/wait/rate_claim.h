@@ -3,10 +3,11 @@
 /**
  * Keep a large message from being starved by small ones.
  *
- * A rate limit admits a message only if it has room for all its recipients at once. Small messages
+ * A rate limit admits a message only if it can count all of its recipients at once. Small messages
  * may pass one that does not fit yet, so that it delays nobody. But under steady load they would
- * use each bit of room as it appears. So a message that is still refused at the time when it would
- * have fitted *claims* its room, and other callers then leave that much unused.
+ * use all capacity as soon as it becomes free. So a message that is still refused at the time when
+ * it would have fitted *claims* the capacity that it needs, and other callers then leave that much
+ * unused.
  *
  * Example: the limit is 20/1, and a message with 15 recipients is told to come back in 0.7 s. Small
  * messages pass it for 0.7 s. Then it claims 15, and is sent at most one window later.

@@ -18,7 +18,7 @@
  *    thread has one turn in each round, and a wait is never longer than two turns of all others.
  *  - While waiters have different bindings, these take turns instead (fairness.h). A round ends
  * when each binding has had its turn.
- *  - Callers that go first come before all this (priority.h).
+ *  - Callers with priority come before all this (priority.h).
  *  - A release that wakes a waiter claims the free slot for it (`yield`). Other callers do not take
  *    that slot. The claim times out after CLAIM_MS, in case the waiter is stopped or killed.
  *  - A caller that only tries, without waiting, would then never find a free slot. So it can take a

@@ -1,9 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Count the recipients of a message in each domain. Exim does not say how many get the message in
- * one connection. But before it routes an address, it asks whether the domain is held, also for
- * each address of an alias. So the number of these questions is at least that of the recipients.
+ * Estimate how many recipients a message has in each domain, for limits on recipients. Exim does
+ * not tell the adapter that. But it asks the adapter whether a domain is held once for each address
+ * that it routes, including the expansions of aliases. So the number of these calls is an upper
+ * bound.
  */
 #include <stdint.h>
 #include <sys/types.h>

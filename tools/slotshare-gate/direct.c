@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The direct mode (flow.h): its events, its start and its stop. */
+/*
+ * Start and stop the gate's direct mode (flow.h), and dispatch the packets that netfilter queues or
+ * logs for it.
+ */
 #include <errno.h>
 #include <poll.h>
 #include <stdlib.h>

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Choose the names for an address. They come from the DNS answers that this host receives. But a
+/* Find the domain and the MX host that an IP address stands for, because limits are set by name and
+ * the gate sees only addresses. The names come from the DNS answers that this host receives. But a
  * program can know an address from its configuration, from /etc/hosts or from a cache. So a thread
  * also looks up the names that the limits have. */
 #include <errno.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The gate's policy for its segment (tools/lib/supervisor.h). An obsolete segment stays open until
- * its last connection has ended, because the next one knows nothing of these. */
+/*
+ * When the gate opens and closes its segment (tools/lib/supervisor.h). A segment that was removed
+ * or replaced stays open until its last connection has ended, because the new segment would not
+ * count those connections.
+ */
 #include <slotshare/stat.h>
 #include <sys/epoll.h>
 #include <unistd.h>

@@ -1,4 +1,8 @@
 /* SPDX-License-Identifier: MIT */
+/*
+ * Non-blocking I/O for one client of slotshare-socket: buffer its input, pass each complete request
+ * to the line protocol or the Redis protocol, and send the answers.
+ */
 #include <errno.h>
 #include <hiredis.h>
 #include <stdarg.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The watcher asks Postfix only through its commands: postconf and postqueue. */
+/*
+ * Run postconf and postqueue as child processes. These documented commands are the watcher's only
+ * way to query Postfix.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <spawn.h>

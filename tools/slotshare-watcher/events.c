@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* The event loop. */
+/* The watcher's event loop, a thin layer over epoll. */
 #include <sys/epoll.h>
 #include <unistd.h>
 

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Warnings, for Postfix's log and for `slotshare postfix check`. */
+/*
+ * The watcher's current warnings. They go to Postfix's log, and `slotshare postfix check` lists
+ * them.
+ */
 #include <stdarg.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Facts about names that the watcher remembers for a while. Forgetting one only costs time, so this
- * is a direct-mapped cache. */
+/*
+ * A cache of recent facts about names, such as that an address did not answer. Losing an entry only
+ * costs time, so the cache is direct-mapped.
+ */
 #include <string.h>
 
 #define XXH_INLINE_ALL

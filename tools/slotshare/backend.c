@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Data sources of the commands: a segment, a configuration file, the bridge. */
+/*
+ * Helpers through which the commands get their data: from a configuration file, from the segment,
+ * or by a request to the bridge.
+ */
 #include <inttypes.h>
 #include <limits.h>
 #include <poll.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* List the audit log, and say of each change whether it is in force. No state is stored, because
- * only the node that made a change could update it, and that node may be down. */
+/*
+ * List the audit log, and say of each change whether it is still in force. That status is computed
+ * for each query, by comparing the entry with the current limits and members. It is not stored in
+ * the entry, because only the node that made a change could update it, and that node may be down.
+ */
 #include <stdlib.h>
 #include <string.h>
 #include <time.h>

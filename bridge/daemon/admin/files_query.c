@@ -1,4 +1,9 @@
 /* SPDX-License-Identifier: MIT */
+/*
+ * The admin command "files", which returns the committed configuration so that a joining host can
+ * start with it. The bridge stores the main file and its drop-ins as one text, so this splits them
+ * again.
+ */
 #include "bridge/daemon/admin/files_query.h"
 
 #include <stdlib.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Write the changes that are made on this node into the audit log, store it, and send it. */
+/*
+ * Record the changes that operators make on this node in the audit log. The log is stored on disk
+ * and gossiped to the other members, so that each can show the changes of the whole cluster.
+ */
 #include "bridge/daemon/audit/write.h"
 
 #include <inttypes.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Connect to the members of the committed and of the pending configuration, and send to them. */
+/*
+ * The daemon's table of members. It keeps a connection to each member of the committed and of the
+ * pending configuration, and broadcasts messages to them.
+ */
 #include <string.h>
 
 #include "bridge/daemon/internal.h"

@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* Nodes that join by themselves: the coordinator adds one that connects, and its bridge removes it
- * when it ends. Both are changes of the list of members, as an operator makes them. */
+/*
+ * Automatic membership, for hosts that are started and stopped by an autoscaler. The coordinator
+ * adds a node that connects with a name that a `member` pattern allows, and that node removes
+ * itself when its bridge shuts down. Both are ordinary runtime changes, as if an operator had run
+ * `slotshare member`.
+ */
 #include <string.h>
 #include <time.h>
 

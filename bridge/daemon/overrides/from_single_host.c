@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* An operator who has stopped mail to a receiver does not expect it to flow again because the host
- * joins a cluster. So overrides that lower a limit continue, now for all members. Those that raise
- * one end, because they were not meant for the other members. */
+/*
+ * Carry the overrides of a single host over when it becomes a member of a cluster. An operator who
+ * has stopped mail to a receiver does not expect it to flow again at that moment, so overrides that
+ * lower a limit continue, now for all members. Those that raise one end, because they were not
+ * meant for the other members.
+ */
 #include "bridge/daemon/overrides/from_single_host.h"
 
 #include <string.h>

@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
+/** Health checks for slotshare-gate, which are derived from its status file (gate_state.h). */
 #include "shm/monitor/gate_state.h"
 #include "shm/monitor/health/list.h"
 

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The segment of this process, and log lines about problems with it. */
+/*
+ * Open the segment in an Exim process when it is first needed, and log problems with it without
+ * repeating the same line for every delivery.
+ */
 #include <fcntl.h>
 #include <stdio.h>
 #include <string.h>

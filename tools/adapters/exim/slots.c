@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The slots of this process, and the hosts that it was refused. */
+/*
+ * Acquire and release the slots of one Exim delivery process. It also remembers the hosts for which
+ * a message got no slot, so that the message waits for them instead of going to a backup MX host.
+ */
 #include <ctype.h>
 #include <fcntl.h>
 #include <inttypes.h>

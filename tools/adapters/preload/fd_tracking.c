@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Follow sockets over close(), dup() and fork(). */
+/*
+ * Track which file descriptors are SMTP connections with a slot, across close(), dup() and fork(),
+ * so that the slot lasts as long as the connection.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <linux/tcp.h>
