@@ -502,7 +502,9 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     bool joins = heartbeat->join != CORE_JOIN_NO;
     if (joins && heartbeat->incomplete) {
         core->stats.ignored++;
-        refuse_join(core, heartbeat, 31, "it has counters that this node has no room or limit for");
+        refuse_join(
+            core, heartbeat, 31,
+            "it has counters that this node has no limit for, or that do not fit into its table");
         return;
     }
     uint64_t since = heartbeat->sequence - peer->lead.sequence;

@@ -358,8 +358,8 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
             segment->path);
     } else if (why == ENOSPC) {
         error_set(&out,
-                  "%s: its tables cannot grow, because the file system is full: make room there, "
-                  "or new connections are refused",
+                  "%s: its tables cannot grow, because the file system is full: free some space "
+                  "there, or new connections are refused",
                   segment->path);
     } else if (why != 0) {
         error_set(&out,

@@ -54,23 +54,21 @@ const char *slotshare_strerror(int result) {
         return "this slot was released before or belongs to another process, or this counter is "
                "from before a reload";
     case SLOTSHARE_ECOUNTERS:
-        return capacity_errno == ENOSPC
-                   ? "the counter table cannot grow: the file system of the segment is full; make "
-                     "room there"
-               : capacity_errno != 0 ? "the counter table cannot grow: there is no memory for it"
-                                     : "the counter table is full: raise counters_max in [node]";
+        return capacity_errno == ENOSPC ? "the counter table cannot grow: the file system of the "
+                                          "segment is full; free some space there"
+               : capacity_errno != 0    ? "the counter table cannot grow: there is no memory for it"
+                                        : "the counter table is full: raise counters_max in [node]";
     case SLOTSHARE_EOWNERS:
         return capacity_errno == ENOSPC
-                   ? "no room for one more process or thread: the file system of the segment is "
-                     "full; make room there"
-                   : "no room for one more process or thread: the table, or the file system of "
+                   ? "cannot attach one more process or thread: the file system of the segment is "
+                     "full; free some space there"
+                   : "cannot attach one more process or thread: the table, or the file system of "
                      "the segment, is full";
     case SLOTSHARE_ESLOTS:
-        return capacity_errno == ENOSPC
-                   ? "no room for one more slot: the file system of the segment is full; make room "
-                     "there"
-                   : "no room for one more slot: the table, or the file system of the segment, is "
-                     "full";
+        return capacity_errno == ENOSPC ? "cannot record one more slot: the file system of the "
+                                          "segment is full; free some space there"
+                                        : "cannot record one more slot: the table, or the file "
+                                          "system of the segment, is full";
     case SLOTSHARE_EREADONLY:
         return "the segment was opened read-only";
     case SLOTSHARE_EGONE:

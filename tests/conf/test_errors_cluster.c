@@ -202,9 +202,8 @@ TEST(values) {
 TEST(sizes_that_do_not_fit_together) {
     const struct support_wrong rows[] = {
         {"[node]\ncounters_max = 99\ncounters = 100\n",
-         "2: counters_max (99) is below counters (100): the table starts with room for counters "
-         "and "
-         "grows to counters_max\n"},
+         "2: counters_max (99) is below counters (100): the table starts with the size counters "
+         "and grows to counters_max\n"},
     };
     SUPPORT_WRONG(rows);
 }

@@ -16,7 +16,7 @@
     "[node]\nname = a\n[cluster]\nreplicate = outbound_domains\ntls = off\nmember a = "            \
     "tcp://127.0.0.1:1\nmember b = tcp://127.0.0.1:2\nmember c = tcp://127.0.0.1:3\n"
 #define OPEN_PAGE(host)                                                                            \
-    "2: strangers may reach http://" host ":80, and the status page has no login: write an "       \
+    "2: untrusted hosts may reach http://" host ":80, and the status page has no login: write an " \
     "address of your own network, or http://*:80 if only your network reaches this host"
 
 TEST(probably_a_mistake) {

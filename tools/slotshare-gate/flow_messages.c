@@ -130,7 +130,7 @@ static void pass_commands(struct flow *flow) {
         explain_recipients(gate_segment.handle, reason, sizeof reason);
         flow_reset(flow, reason, true);
     } else if (clock_ms() - inspection->paused_at >= settings.wait_ms && can_inject_421(flow)) {
-        flow_reset(flow, "a limit for messages or recipients has no room, try again later", true);
+        flow_reset(flow, "a limit for messages or recipients is exhausted, try again later", true);
     }
 }
 

@@ -59,7 +59,7 @@ bool flow_store_open(void (*take)(const struct flow_state *state, uint32_t row))
     file = gate_open_file("flows", S_IRUSR | S_IWUSR);
     if (file >= 0 && !read_rows(file, take) &&
         (ftruncate(file, 0) != 0 || pwrite(file, &header, sizeof header, 0) != sizeof header)) {
-        service_log("no room for the list of connections, next to the segment: %s",
+        service_log("cannot store the list of connections next to the segment: %s",
                     strerror(errno));
         return false;
     }
@@ -89,7 +89,7 @@ void flow_store_write(struct flow *flow) {
         pwrite(file, &flow->state, sizeof flow->state, offset_of(flow->row)) != sizeof flow->state;
     if (fails && !has_failed) {
         service_log("cannot store a connection next to the segment, so a restart of the gate can "
-                    "exceed a limit; make room in that directory");
+                    "exceed a limit; free some space in that directory");
     }
     has_failed = fails;
     flow->is_dirty = fails;

@@ -717,7 +717,7 @@ static void sweep_open_connection(struct relayed *relayed, int64_t now, bool mus
     relayed->must_yield = relayed->must_yield || must_end;
     if (relayed->is_paused && now - relayed->needs_at >= settings.wait_ms) {
         interrupt_connection(relayed,
-                             "a limit for messages or recipients has no room, try again later");
+                             "a limit for messages or recipients is exhausted, try again later");
     } else if (must_end && idle) {
         interrupt_connection(relayed, NULL);
     }

@@ -157,7 +157,7 @@ bool reverse_names_start(void) {
     why = why == 0 && known == MAP_FAILED ? errno : why;
     (void)close(fd);
     if (why != 0) {
-        service_log("no room for the names of addresses, next to the segment: %s", strerror(why));
+        service_log("cannot store the names of addresses next to the segment: %s", strerror(why));
         return false;
     }
     /* One packet in a batch, so that an answer is here before the program has it. */

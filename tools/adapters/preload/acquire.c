@@ -183,11 +183,11 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
         result = call_outside_chroot(&call, call_explain);
         if (result == SLOTSHARE_OK) {
             result = SLOTSHARE_ENAME;
-            (void)snprintf(call.reason, sizeof call.reason,
-                           "%s looks up names in another process, so slotshare cannot know the "
-                           "limits of %s: use another way to take slots, see the README of its "
-                           "adapters",
-                           settings.program, connection->names.host);
+            (void)snprintf(
+                call.reason, sizeof call.reason,
+                "%s looks up names in another process, so slotshare cannot know the "
+                "limits of %s: use another way to take slots, see docs/mta/other-programs.md",
+                settings.program, connection->names.host);
         }
     }
     if (may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {

@@ -341,7 +341,7 @@ const struct command command_run = {
              "  64     wrong usage\n"
              "  69     the segment is missing, removed, damaged, or of another version\n"
              "  71     an error of the operating system\n"
-             "  75     full: no slot, no room in the segment, or more recipients than a limit\n"
+             "  75     full: no slot, a table is full, or more recipients than a limit\n"
              "         allows; COMMAND was not started\n"
              "  78     the configuration file has errors\n"
              "  126    COMMAND was found but could not be started\n"
