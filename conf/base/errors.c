@@ -42,7 +42,8 @@ void errors_add(struct errors *errors, uint32_t line, const char *format, ...) {
     errors->line[at] = line;
 }
 
-struct errors_place errors_place(const struct errors *errors, uint32_t other, uint32_t line) {
+struct errors_place errors_format_location(const struct errors *errors, uint32_t other,
+                                           uint32_t line) {
     struct errors_place here;
     struct errors_place place;
     conf_format_position(errors->file, errors->files, line, here.text, sizeof here.text);

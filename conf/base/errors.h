@@ -28,7 +28,8 @@ __attribute__((format(printf, 3, 4))) void errors_add(struct errors *errors, uin
 struct errors_place {
     char text[320];
 };
-struct errors_place errors_place(const struct errors *errors, uint32_t other, uint32_t line);
+struct errors_place errors_format_location(const struct errors *errors, uint32_t other,
+                                           uint32_t line);
 
 /** Return whether there are errors. */
 bool errors_any(const struct errors *errors);

@@ -171,7 +171,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     }
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
     if (result == SLOTSHARE_OK) {
-        wait_served(entry_of(handle, counters, waiter->at), &self->pass);
+        wait_record_served(entry_of(handle, counters, waiter->at), &self->pass);
     }
     waiter_leave(handle, self, counters, waiter);
     return result;

@@ -188,7 +188,7 @@ static void wake_waiter(const struct segment *segment, struct counter *counter, 
     const enum priority_turn turn = priority_turn(counter);
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
-        wait_claim(counter);
+        wait_claim_freed_slot(counter);
         if (wake_next_binding(segment, counter, turn) ||
             (turn == PRIORITY_ANYBODY && wake_next(counter, value))) {
             return;
@@ -219,7 +219,7 @@ static void wake_queues_and_bridge(const struct segment *segment, const struct c
 COLD void wait_wake_slow(const struct segment *segment, struct counter *counter) {
     uint32_t bits = clear_bits(counter, ALL_BITS, WAIT_SLEEPERS);
     if (next_slot_is_for_queue(bits)) {
-        wait_claim(counter);
+        wait_claim_freed_slot(counter);
     } else {
         wake_waiter(segment, counter, bits);
     }
@@ -258,7 +258,7 @@ void wait_wake_everybody(const struct segment *segment) {
  */
 enum { CLAIM_MS = 150 }; /* longer than REAP_EVERY_MS, so that a queue tries again in time */
 
-void wait_claim(struct counter *counter) {
+void wait_claim_freed_slot(struct counter *counter) {
     uint32_t until = ((uint32_t)clock_coarse() + CLAIM_MS) << 1;
     atomic_store_explicit(&counter->yield, until != 0 ? until : 2, memory_order_relaxed);
 }
@@ -289,21 +289,21 @@ COLD bool wait_is_claimed(struct counter *counter) {
     return false;
 }
 
-uint32_t wait_round(const struct counter *counter) {
+uint32_t wait_current_round(const struct counter *counter) {
     return round_number(atomic_load_explicit(&counter->wait, memory_order_relaxed));
 }
 
-void wait_served(const struct counter *counter, struct wait_pass *last) {
+void wait_record_served(const struct counter *counter, struct wait_pass *last) {
     last->counter = counter;
-    last->round = wait_round(counter);
+    last->round = wait_current_round(counter);
     last->tried = 0;
 }
 
 bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *last) {
-    if (last->counter == counter && last->round == wait_round(counter)) {
+    if (last->counter == counter && last->round == wait_current_round(counter)) {
         return false;
     }
-    wait_served(counter, last);
+    wait_record_served(counter, last);
     return true;
 }
 

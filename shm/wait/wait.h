@@ -72,13 +72,13 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
                 struct wait_turn *turn, uint64_t timeout_ms);
 
 /** Record that a thread has got its slot after waiting. */
-void wait_served(const struct counter *counter, struct wait_pass *last);
+void wait_record_served(const struct counter *counter, struct wait_pass *last);
 
 /** Withdraw WAIT_NEXT, unless a slot was released since. since: from wait_register() */
 void wait_clear_next(struct counter *counter, uint32_t since);
 
 /** Return the current round of this counter. */
-uint32_t wait_round(const struct counter *counter);
+uint32_t wait_current_round(const struct counter *counter);
 
 /** Return whether a slot was released between two values of wait_register(). */
 bool wait_saw_release(uint32_t before, uint32_t now);
@@ -99,7 +99,7 @@ static inline void wait_wake_one(const struct segment *segment, struct counter *
 }
 
 /** Claim a released slot for the waiter that is woken, or for the next queue. */
-void wait_claim(struct counter *counter);
+void wait_claim_freed_slot(struct counter *counter);
 
 /**
  * End a wait, with or without a slot. If there is a free slot, wake the next waiter, because a

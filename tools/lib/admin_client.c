@@ -71,7 +71,8 @@ static size_t receive_part(void *buffer, size_t size, void *arg) {
 }
 
 /* @return NULL: no valid answer, or stream->error says why there is none */
-static json_t *exchange(struct stream *stream, const char *path, json_t *question, int timeout_ms) {
+static json_t *send_request_and_receive(struct stream *stream, const char *path, json_t *question,
+                                        int timeout_ms) {
     json_t *answer = NULL;
     errno = ENOMEM; /* jansson sets none */
     if (connect_to(stream, path, timeout_ms) &&
@@ -114,7 +115,7 @@ enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms
                               char *error, size_t error_size) {
     struct stream stream = {0};
     (void)json_object_set_new(question, "slotshare", json_integer(VERSION));
-    *answer = exchange(&stream, path, question, timeout_ms);
+    *answer = send_request_and_receive(&stream, path, question, timeout_ms);
     json_decref(question);
     if (field_number(*answer, "slotshare") == VERSION) {
         return field_is_true(*answer, "ok") ? BRIDGE_ANSWERED : BRIDGE_REFUSED;

@@ -10,13 +10,13 @@
 
 #include "shm/system/clock.h"
 
-static uint64_t hash(const char *text) {
+static uint64_t hash_string(const char *text) {
     return text != NULL ? XXH3_64bits(text, strlen(text)) | 1 : 0;
 }
 
 struct refusal *refusal_next(struct refusals *all, const char *message,
                              const struct refusal *last) {
-    const uint64_t wanted = hash(message);
+    const uint64_t wanted = hash_string(message);
     for (size_t i = last != NULL ? (size_t)(last - all->row) + 1 : 0;
          wanted != 0 && i < REFUSALS_MAX && i < atomic_load(&all->count); i++) {
         if (atomic_load(&all->row[i].message) == wanted && all->row[i].until > clock_ms()) {
@@ -27,7 +27,7 @@ struct refusal *refusal_next(struct refusals *all, const char *message,
 }
 
 struct refusal *refusal_awaited(struct refusals *all, const char *message, const char *recipient) {
-    const uint64_t wanted = hash(recipient);
+    const uint64_t wanted = hash_string(recipient);
     struct refusal *refusal = wanted != 0 ? refusal_next(all, message, NULL) : NULL;
     while (refusal != NULL && refusal->recipient != wanted) {
         refusal = refusal_next(all, message, refusal);
@@ -40,8 +40,8 @@ void refusal_add(struct refusals *all, const char *message, const char *recipien
     const bool waits = refusal_awaited(all, message, recipient) == NULL;
     struct refusal *refusal = &all->row[atomic_fetch_add(&all->count, 1) % REFUSALS_MAX];
     atomic_store(&refusal->message, 0);
-    refusal->recipient = waits ? hash(recipient) : 0;
+    refusal->recipient = waits ? hash_string(recipient) : 0;
     refusal->until = clock_ms() + seconds * INT64_C(1000);
     (void)snprintf(refusal->host, sizeof refusal->host, "%s", host != NULL ? host : "");
-    atomic_store(&refusal->message, hash(message));
+    atomic_store(&refusal->message, hash_string(message));
 }

@@ -76,7 +76,7 @@ static unsigned selected_views(const struct settings *settings) {
                                                   : 1U << VIEW_OWNERS | 1U << VIEW_MEMBERS);
 }
 
-static int show(struct snapshot *snapshot, const struct settings *settings) {
+static int show_snapshot(struct snapshot *snapshot, const struct settings *settings) {
     char problem[1024] = "";
     const enum bridge_result result = cluster_ask(
         settings, selected_views(settings), settings->counter, snapshot, problem, sizeof problem);
@@ -133,7 +133,7 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
         if (i > 0 && !settings->json) {
             putchar('\n');
         }
-        status = show(&snapshot, settings);
+        status = show_snapshot(&snapshot, settings);
         if (status == EX_OSERR) {
             break;
         }

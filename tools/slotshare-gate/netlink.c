@@ -107,7 +107,8 @@ bool netlink_read(int fd, union netlink_datagram *room,
     return true;
 }
 
-static const struct nlattr *find_between(const void *first, const void *end, uint16_t type) {
+static const struct nlattr *find_attribute_in_range(const void *first, const void *end,
+                                                    uint16_t type) {
     for (const struct nlattr *at = first;
          mnl_attr_ok(at, (int)((const char *)end - (const char *)at)); at = mnl_attr_next(at)) {
         if (mnl_attr_get_type(at) == type) {
@@ -118,14 +119,14 @@ static const struct nlattr *find_between(const void *first, const void *end, uin
 }
 
 const struct nlattr *netlink_find(const struct nlmsghdr *message, uint16_t type) {
-    return find_between(mnl_nlmsg_get_payload_offset(message, sizeof(struct nfgenmsg)),
-                        (const char *)message + message->nlmsg_len, type);
+    return find_attribute_in_range(mnl_nlmsg_get_payload_offset(message, sizeof(struct nfgenmsg)),
+                                   (const char *)message + message->nlmsg_len, type);
 }
 
 const struct nlattr *netlink_nested(const struct nlattr *nest, uint16_t type) {
-    return nest != NULL
-               ? find_between(mnl_attr_get_payload(nest), (const char *)nest + nest->nla_len, type)
-               : NULL;
+    return nest != NULL ? find_attribute_in_range(mnl_attr_get_payload(nest),
+                                                  (const char *)nest + nest->nla_len, type)
+                        : NULL;
 }
 
 bool netlink_copy(void *out, const struct nlattr *attribute, size_t size) {

@@ -310,7 +310,7 @@ static void begin_to_wait(struct relayed *relayed) {
 /* ---- data ---- */
 
 /* Look at the data of a side. @return its size; 0: there is none now; -1: the side has ended */
-static ssize_t peek(struct side *side) {
+static ssize_t peek_socket_data(struct side *side) {
     const ssize_t size = side->has_data ? recv(side->fd, chunk, sizeof chunk, MSG_PEEK) : -1;
     if (size < 0 && (!side->has_data || errno == EAGAIN)) {
         side->has_data = false;
@@ -319,8 +319,8 @@ static ssize_t peek(struct side *side) {
     return size > 0 ? size : -1;
 }
 
-/* Remove `used` of the `size` bytes that peek() has found. */
-static void consume(struct side *side, ssize_t used, ssize_t size) {
+/* Remove `used` of the `size` bytes that peek_socket_data() has found. */
+static void consume_socket_data(struct side *side, ssize_t used, ssize_t size) {
     (void)recv(side->fd, chunk, (size_t)used, MSG_TRUNC);
     side->has_data = used < size || size == sizeof chunk || side->hung_up;
     side->relayed->active_at = clock_ms();
@@ -353,14 +353,14 @@ static void report_if_uncountable(struct relayed *relayed) {
 
 static void read_server(struct relayed *relayed) {
     ssize_t size;
-    while ((size = peek(&relayed->server)) > 0) {
+    while ((size = peek_socket_data(&relayed->server)) > 0) {
         const ssize_t used = relayed->is_mute ? size : forward_data(&relayed->client, size);
         if (used == 0) {
             return;
         }
         smtp_tracker_on_reply(&relayed->smtp, chunk, (size_t)used, report_reply, relayed);
         report_if_uncountable(relayed);
-        consume(&relayed->server, used, size);
+        consume_socket_data(&relayed->server, used, size);
     }
     if (size < 0 && relayed->stage == RESUMING) {
         refuse_connection(relayed, "4.4.2", "the receiver has closed a new connection");
@@ -403,7 +403,7 @@ static bool admit_smtp_step(struct relayed *relayed, enum smtp_step step) {
 
 static void read_client(struct relayed *relayed) {
     ssize_t size;
-    while ((size = peek(&relayed->client)) > 0) {
+    while ((size = peek_socket_data(&relayed->client)) > 0) {
         if (!admit_smtp_step(relayed,
                              smtp_tracker_find_step(&relayed->smtp, chunk, (size_t)size))) {
             return;
@@ -421,7 +421,7 @@ static void read_client(struct relayed *relayed) {
         }
         relayed->is_counted = false;
         relayed->reports = 0;
-        consume(&relayed->client, used, size);
+        consume_socket_data(&relayed->client, used, size);
     }
     if (size < 0) {
         relayed->has_ended = true;
@@ -465,7 +465,7 @@ static void resume_session(struct relayed *relayed) {
 }
 
 static void wake_parked_connection(struct relayed *relayed) {
-    const ssize_t size = peek(&relayed->client);
+    const ssize_t size = peek_socket_data(&relayed->client);
     if (size >= 4 && strncasecmp(chunk, "QUIT", 4) == 0) {
         send_text(&relayed->client, "221 2.0.0 Bye\r\n");
         end_connection(relayed);
@@ -478,8 +478,8 @@ static void wake_parked_connection(struct relayed *relayed) {
 
 static void discard_client_data(struct relayed *relayed) {
     ssize_t size;
-    while ((size = peek(&relayed->client)) > 0) {
-        consume(&relayed->client, size, size);
+    while ((size = peek_socket_data(&relayed->client)) > 0) {
+        consume_socket_data(&relayed->client, size, size);
     }
     if (size < 0) {
         relayed->has_ended = true;
@@ -492,7 +492,7 @@ static void advance_connection(struct relayed *relayed) {
     for (enum stage stage = GONE; stage != relayed->stage;) {
         stage = relayed->stage;
         if (stage <= CONNECTING && relayed->client.hung_up &&
-            (relayed->is_parked || peek(&relayed->client) <= 0)) {
+            (relayed->is_parked || peek_socket_data(&relayed->client) <= 0)) {
             end_connection(relayed); /* the program has given up */
         } else if (stage == CONNECTING) {
             finish_connect(relayed);

@@ -224,7 +224,7 @@ static int64_t linger_time(struct connection *connection) {
 }
 
 /* @return true: its slot can be released */
-static bool has_ended(struct connection *connection) {
+static bool connection_has_ended(struct connection *connection) {
     const int64_t past = now - connection->left_at;
     if (connection->use == USE_IDLE && past >= settings->kept_ms) {
         connection_quit(connection); /* Postfix drops it now, but the copy would keep it open */
@@ -256,7 +256,7 @@ bool connections_sweep(void) {
     for (struct connection *connection = TAILQ_FIRST(&connections), *next; connection != NULL;
          connection = next) {
         next = TAILQ_NEXT(connection, link);
-        if (has_ended(connection)) {
+        if (connection_has_ended(connection)) {
             release_connection(connection);
         } else {
             is_urgent |= connection->use != USE_BUSY && connection->route.bounds > 0;

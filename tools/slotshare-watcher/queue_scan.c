@@ -31,7 +31,7 @@ static void finish_scan(bool is_complete) {
     scan.ended(is_complete && status == 0);
 }
 
-static bool make_room(void) {
+static bool grow_scan_buffer(void) {
     if (scan.size - scan.length >= CHUNK_BYTES) {
         return true;
     }
@@ -44,9 +44,10 @@ static bool make_room(void) {
     return text != NULL;
 }
 
-static void read_more(struct event_source *source) {
+static void read_postqueue_output(struct event_source *source) {
     (void)source;
-    const ssize_t got = make_room() ? read(scan.output, scan.text + scan.length, CHUNK_BYTES) : -1;
+    const ssize_t got =
+        grow_scan_buffer() ? read(scan.output, scan.text + scan.length, CHUNK_BYTES) : -1;
     if (got <= 0) {
         finish_scan(got == 0);
         return;
@@ -63,7 +64,7 @@ static void read_more(struct event_source *source) {
 }
 
 bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool succeeded)) {
-    scan = (struct scan){.source = {read_more}, .found = found, .ended = ended};
+    scan = (struct scan){.source = {read_postqueue_output}, .found = found, .ended = ended};
     scan.pid = child_start((const char *const[]){"postqueue", "-j", NULL}, &scan.output);
     if (scan.pid >= 0 && !events_add(scan.output, EPOLLIN, &scan.source)) {
         finish_scan(false);

@@ -69,7 +69,8 @@ int config_version_parse(struct config_version *out, const char *path, const cha
 }
 
 /* Parse a text that was checked before. @return 0; -1 */
-static int reparse(struct config_version *out, const struct conf *like, uint32_t defaults) {
+static int reparse_config_text(struct config_version *out, const struct conf *like,
+                               uint32_t defaults) {
     const int result =
         conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
     if (result == 0) {
@@ -89,7 +90,7 @@ static int parse_with_changes(struct config_version *out, const struct config_ve
         memcpy(out->text, from->text, from->file_size);
         out->text[from->file_size] = '\n';
         memcpy(out->text + whole - size, changes, size);
-        if (reparse(out, from->conf, from->conf->defaults) == 0) {
+        if (reparse_config_text(out, from->conf, from->conf->defaults) == 0) {
             return 0;
         }
     }
@@ -116,7 +117,7 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
     if (config_version->conf->defaults == defaults) {
         return 0;
     }
-    if (reparse(&again, config_version->conf, defaults) != 0) {
+    if (reparse_config_text(&again, config_version->conf, defaults) != 0) {
         return -1;
     }
     conf_free(config_version->conf);

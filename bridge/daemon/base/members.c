@@ -130,12 +130,13 @@ int daemon_members_update(struct daemon *daemon, char *error, size_t error_size)
     return now != 0 ? now : then;
 }
 
-static int publish(void *context, const uint8_t *bytes, size_t size) {
+static int publish_encoded_message(void *context, const uint8_t *bytes, size_t size) {
     return net_publish(context, bytes, size);
 }
 
 void daemon_send(struct daemon *daemon, const struct wire_message *message) {
-    if (wire_encode(&daemon->encoder, message, &daemon->names, publish, daemon->net) != 0 &&
+    if (wire_encode(&daemon->encoder, message, &daemon->names, publish_encoded_message,
+                    daemon->net) != 0 &&
         log_rate_ok(&daemon->send_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "message_not_sent", "kind",
                   log_int(message->kind).text, "reason",

@@ -23,7 +23,7 @@ struct silence reports_silence(const struct member *listener, const struct membe
                             .url = field_text(found, "url")};
 }
 
-void reports_usage(const struct member *member, struct reported_usage *out) {
+void reported_usage_of(const struct member *member, struct reported_usage *out) {
     if (member->report != NULL) {
         *out = (struct reported_usage){.session = field_is_true(member->report, "session"),
                                        .connections = field_number(member->report, "connections"),
@@ -71,7 +71,7 @@ static json_t *silent_members_json(const struct daemon *daemon) {
     return out;
 }
 
-static json_t *own_report(const struct daemon *daemon) {
+static json_t *build_own_health_report(const struct daemon *daemon) {
     const struct status *status = &daemon->status;
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
@@ -85,7 +85,7 @@ static json_t *own_report(const struct daemon *daemon) {
 }
 
 void reports_update(struct daemon *daemon, struct member *self) {
-    set_report(self, own_report(daemon), daemon->now);
+    set_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
         const uint64_t most =

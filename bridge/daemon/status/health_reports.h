@@ -29,7 +29,7 @@ struct reported_usage {
 };
 
 /** Get the usage in the report of a member. Without a report, *out stays as it is. */
-void reports_usage(const struct member *member, struct reported_usage *out);
+void reported_usage_of(const struct member *member, struct reported_usage *out);
 
 /** Add the problems that the listed members report. */
 void reports_add_problems(const struct status *status, struct problem_list *out);

@@ -64,7 +64,7 @@ static void classify_member_health(const struct daemon *daemon, struct member_st
         out->connections = out->wants = -1;
         return;
     }
-    reports_usage(member, &usage);
+    reported_usage_of(member, &usage);
     out->condition = conf_is_drained(&daemon->changes.now, member->name) ? CONDITION_DRAINED
                      : usage.session || out->witness                     ? CONDITION_WORKS
                                                                          : CONDITION_NO_SESSION;

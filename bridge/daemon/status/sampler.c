@@ -31,7 +31,7 @@ static void add_to_history(const struct slotshare_counter_stat *stat, void *hist
 }
 
 /* Read the segment. history: NULL: it gets no sample this time. @return as snapshot_read() */
-static int scan(struct sampler *sampler, struct history *history) {
+static int scan_segment(struct sampler *sampler, struct history *history) {
     struct snapshot_choice choice = {.problem = true, .most = COUNTERS_MAX};
     struct slotshare_segment_stat stat;
     if (history == NULL || segment_reader_stat(&sampler->source, &stat) != SLOTSHARE_OK) {
@@ -48,14 +48,14 @@ static int scan(struct sampler *sampler, struct history *history) {
     return result;
 }
 
-static void sample(void *arg) {
+static void take_sample(void *arg) {
     struct sampler *sampler = arg;
     struct snapshot *snapshot = &sampler->snapshot;
     const bool due = clock_ms() >= sampler->history_due;
     if (due) {
         sampler->history_due = clock_ms() + WEEK_SAMPLE_MS;
     }
-    if (scan(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
+    if (scan_segment(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
         snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
@@ -80,7 +80,7 @@ struct sampler *sampler_start(const struct sampler_options *options) {
     sampler->source =
         (struct segment_reader){.name = options->name, .directory = options->directory};
     (void)pthread_mutex_init(&sampler->lock, NULL);
-    if (!periodic_start(&sampler->repeat, sample, sampler, PAUSE_MS)) {
+    if (!periodic_start(&sampler->repeat, take_sample, sampler, PAUSE_MS)) {
         free(sampler);
         return NULL;
     }

@@ -373,7 +373,8 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
 }
 
 /* Acquire a slot, and count the message with it unless it is counted, or can be counted later. */
-static int acquire(const struct settings *settings, struct attempt_call *take, bool later) {
+static int acquire_slot_with_wait(const struct settings *settings, struct attempt_call *take,
+                                  bool later) {
     struct call *call = &take->call;
     int result = segment_call(settings, call, call_read_rate_limits);
     if (result != SLOTSHARE_OK) {
@@ -422,13 +423,13 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
         const struct call call = {.connection = *connection, .recipients = recipients, .until = -1};
         struct attempt_call take = {.call = call}, look = {.call = call};
-        int result = acquire(settings, &take, can_count_at_greeting(ends));
+        int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
         if (result == SLOTSHARE_OK && attempt.due != 0 &&
             segment_call(settings, &look.call, call_read_rate_limits) == SLOTSHARE_OK &&
             !look.rates.can_wait) { /* others have used it meanwhile */
             release_slot(settings, slot);
-            result = acquire(settings, &look, false);
+            result = acquire_slot_with_wait(settings, &look, false);
             slot->held = look.call.held;
         }
         if (result != SLOTSHARE_OK) {
