@@ -11,7 +11,7 @@ static void on_queue_ready(struct event_source *source) {
 }
 
 static bool watch_queue(struct supervisor *self, int fd) {
-    static struct event_source results = {wake};
+    static struct event_source results = {on_queue_ready};
     (void)self;
     (void)events_add(fd, EPOLLIN, &results); /* if this fails, results are fetched a few ms later */
     return true;
