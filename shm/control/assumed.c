@@ -1,11 +1,133 @@
 /* SPDX-License-Identifier: MIT */
 /* Usage that a host may have had, but has no record of: after a crash, or after it has lost its
  * state. The names of these counters are unknown, so each quota is raised to the assumed
- * amount whenever the bridge reads it. That is always before workers or other nodes can use it. */
+ * amount whenever the bridge reads it. That is always before workers or other nodes can use it.
+ *
+ * In the segment, assumed usage is like any other. The bridge keeps a note of it for monitoring. */
 #include "shm/control/sample.h"
 
+#include <string.h>
+
+#include "shm/table/counter.h"
+
+/* ---- notes for monitoring ---- */
+
+static uint32_t generation_of(const struct control *control, uint32_t index) {
+    /* relaxed: only displayed */
+    return atomic_load_explicit(&control->handle->segment.counters[index].generation,
+                                memory_order_relaxed);
+}
+
+static int64_t window_of(const struct control *control, uint32_t index) {
+    return conf_rate_ms((uint32_t)rate_span(&control->handle->segment, index));
+}
+
+static void note_most(struct most_assumed *most, struct most_assumed next) {
+    enum { SAME_MS = 60000 }; /* a boot gives all counters about the same time */
+    if (most->count == 0 || next.end > most->end + SAME_MS ||
+        (next.end > most->end - SAME_MS && next.count > most->count)) {
+        *most = next;
+    }
+}
+
+/* If both places are taken, the later part absorbs the new one. The earlier part then still ends in
+ * time, so a host that boots each week does not show the sum of a year. */
+void assumed_note(struct control *control, uint32_t index, const struct control_assumption *part) {
+    struct sample *sample = &control->sample[index];
+    const int64_t now = (int64_t)clock_boot(), window = window_of(control, index);
+    const int64_t since = now - (int64_t)part->ms;
+    struct assumed_part *place = NULL;
+    if (part->count == 0 || part->ms >= (uint64_t)window) {
+        return;
+    }
+    if (sample->assumed_in != generation_of(control, index)) {
+        sample->assumed_in = generation_of(control, index);
+        memset(sample->assumed, 0, sizeof sample->assumed);
+    }
+    for (struct assumed_part *one = sample->assumed; one < sample->assumed + CONTROL_ASSUMPTIONS;
+         one++) {
+        one->count = one->since + window > now ? one->count : 0;
+        if (place == NULL || (place->count > 0 && (one->count == 0 || one->since > place->since))) {
+            place = one;
+        }
+    }
+    place->since = place->count > 0 && place->since > since ? place->since : since;
+    place->cause = part->count > place->count ? part->cause : place->cause;
+    place->count = cap_lower(place->count + part->count, CONF_LIMIT_MAX);
+    note_most(&control->most_assumed[place->cause],
+              (struct most_assumed){index, place->count, place->since + window});
+}
+
+uint32_t assumed_read(const struct control *control, uint32_t index, uint32_t in_use,
+                      struct control_assumption out[CONTROL_ASSUMPTIONS]) {
+    const struct sample *sample = &control->sample[index];
+    uint32_t parts = 0;
+    for (uint32_t i = 0;
+         i < CONTROL_ASSUMPTIONS && sample->assumed_in == generation_of(control, index); i++) {
+        const struct assumed_part *one = &sample->assumed[i];
+        const int64_t age = (int64_t)clock_boot() - one->since;
+        const uint32_t count = cap_lower(one->count, in_use);
+        if (count > 0 && age < window_of(control, index)) {
+            out[parts++] = (struct control_assumption){count, one->cause, (uint64_t)age};
+            in_use -= count;
+        }
+    }
+    return parts;
+}
+
+struct control_assumed_sum assumed_sum(const struct control *control, uint32_t index,
+                                       uint32_t in_use, uint32_t causes) {
+    struct control_assumption part[CONTROL_ASSUMPTIONS];
+    struct control_assumed_sum sum = {.count = 0};
+    const uint32_t parts = assumed_read(control, index, in_use, part);
+    for (uint32_t i = 0; i < parts; i++) {
+        const uint64_t left = (uint64_t)window_of(control, index) - part[i].ms;
+        if ((causes >> part[i].cause & 1) != 0) {
+            sum.cause = (int32_t)part[i].count > sum.count ? part[i].cause : sum.cause;
+            sum.count += (int32_t)part[i].count;
+            sum.left_ms = left > sum.left_ms ? left : sum.left_ms;
+        }
+    }
+    return sum;
+}
+
+static struct control_counter read_use(const struct control *control, uint32_t index,
+                                       uint32_t causes) {
+    const struct segment *segment = &control->handle->segment;
+    const int in_use = counter_in_use(segment, &segment->counters[index]);
+    return (struct control_counter){.index = index,
+                                    .in_use = in_use,
+                                    .assumed =
+                                        assumed_sum(control, index, (uint32_t)in_use, causes)};
+}
+
+bool control_counter_assumed(struct control *control, const char *name,
+                             struct control_counter *out) {
+    uint32_t index;
+    if (control_counter_lookup(control, name, &index) != SLOTSHARE_OK) {
+        return false;
+    }
+    *out = read_use(control, index, UINT32_MAX);
+    return true;
+}
+
+bool control_most_assumed(struct control *control, enum control_cause cause,
+                          struct control_counter *out) {
+    const struct most_assumed *most = &control->most_assumed[cause];
+    if (most->count == 0 ||
+        counter_name(&control->handle->segment, most->index, control->name) < 0) {
+        return false;
+    }
+    *out = read_use(control, most->index, 1U << cause);
+    out->name = control->name;
+    return out->assumed.count > 0;
+}
+
+/* ---- counting it ---- */
+
 /* Count at least `least` events. Those that are missing get this age. */
-static void raise_to(struct control *control, uint32_t index, uint32_t least, int64_t since) {
+static void raise_to(struct control *control, uint32_t index, uint32_t least, int64_t since,
+                     enum control_cause cause) {
     const struct segment *segment = &control->handle->segment;
     const uint64_t age = (uint64_t)((int64_t)clock_boot() - since);
     struct rate_stored rate;
@@ -13,6 +135,7 @@ static void raise_to(struct control *control, uint32_t index, uint32_t least, in
         age < conf_rate_ms(rate.seconds)) {
         const struct rate_age missing = {least - rate.in_use, age};
         (void)rate_add(segment, control->me, index, missing.count, &missing, 1);
+        assumed_note(control, index, &(struct control_assumption){missing.count, cause, age});
     }
 }
 
@@ -27,17 +150,19 @@ void control_apply_assumed(struct control *control, uint32_t index,
         return;
     }
     if (assumed->base_shares && !setup->node) {
-        raise_to(control, index, (uint32_t)setup->now.base_share, assumed->base_shares_since);
+        raise_to(control, index, (uint32_t)setup->now.base_share, assumed->base_shares_since,
+                 CONTROL_CAUSE_STATE);
     }
     if (assumed->unlisted) {
         raise_to(control, index,
                  rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds),
-                 assumed->unlisted_since);
+                 assumed->unlisted_since, CONTROL_CAUSE_BOOT);
     }
 }
 
 void control_rate_assume(struct control *control, uint32_t index, uint32_t count) {
     const struct control_assumed *assumed = &control->assumed;
     raise_to(control, index, count,
-             assumed->base_shares ? assumed->base_shares_since : (int64_t)clock_boot());
+             assumed->base_shares ? assumed->base_shares_since : (int64_t)clock_boot(),
+             CONTROL_CAUSE_STATE);
 }

@@ -73,9 +73,12 @@ void control_each_refused(struct control *control, control_rate_visitor visit, v
     }
 }
 
-uint32_t control_rate_ages(const struct control *control, const struct control_rate *rate,
-                           struct rate_age out[RATE_TIMESTAMPS]) {
-    return rate_read_ages(&control->handle->segment, rate->index, &rate->stored, out);
+void control_rate_usage(struct control *control, const struct control_rate *rate,
+                        struct control_usage *out) {
+    out->name = rate->name;
+    out->count = rate->stored.in_use;
+    out->ages = rate_read_ages(&control->handle->segment, rate->index, &rate->stored, out->age);
+    out->assumptions = assumed_read(control, rate->index, out->count, out->assumed);
 }
 
 /* ---- what workers may send ---- */
@@ -86,9 +89,13 @@ void control_rate_allow(struct control *control, const struct control_rate *rate
     wait_wake_all(segment, &segment->counters[rate->index]);
 }
 
-void control_rate_close(struct control *control, struct control_rate *rate) {
-    const struct segment *segment = &control->handle->segment;
-    rate_close(segment, control->me, rate->index, &rate->stored);
+void control_rate_close(struct control *control, struct control_rate *rate, uint32_t keep) {
+    const struct rate_stored before = rate->stored;
+    rate_close(&control->handle->segment, control->me, rate->index, &rate->stored);
+    const uint32_t made = rate->stored.next - before.next;
+    if (keep > 0 && made < before.allowed && rate->stored.generation == before.generation) {
+        control_rate_allow(control, rate, cap_lower(before.allowed - made, keep));
+    }
 }
 
 void control_allow_unlisted(struct control *control, uint64_t until, uint32_t seconds) {
@@ -102,7 +109,7 @@ void control_allow_unlisted(struct control *control, uint64_t until, uint32_t se
 void control_rates_stored(struct control *control, uint64_t at, uint64_t known) {
     struct header *header = control->handle->segment.header;
     uint64_t unknown = 0;
-    if (known != 0) { /* release: after rate_restore(); relaxed: the value is not used */
+    if (known != 0) { /* release: after rate_add(); relaxed: the value is not used */
         (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown, known,
                                                       memory_order_release, memory_order_relaxed);
     }
@@ -111,19 +118,45 @@ void control_rates_stored(struct control *control, uint64_t at, uint64_t known) 
 
 /* ---- usage from elsewhere ---- */
 
-void control_rate_restore(struct control *control, const char *name, uint32_t count, uint64_t age,
-                          const struct rate_age *older, uint32_t ages) {
-    const struct segment *segment = &control->handle->segment;
-    uint32_t index;
-    if (control_find(control, name, true, &index) == SLOTSHARE_OK &&
-        (uint32_t)rate_span(segment, index) > age) {
-        rate_restore(segment, control->me, index, count, older, ages);
+/* Return how many events have no age, because they were stored in advance. */
+static uint32_t count_ageless(const struct control_usage *usage) {
+    uint32_t aged = 0;
+    for (uint32_t i = 0; i < usage->ages; i++) {
+        aged = usage->age[i].count > aged ? usage->age[i].count : aged;
     }
+    return usage->count - cap_lower(aged, usage->count);
 }
 
-int control_rate_inherit(struct control *control, const char *name, uint32_t count,
-                         const struct rate_age *older, uint32_t ages, uint32_t *index) {
+bool control_rate_restore(struct control *control, const struct control_usage *usage,
+                          uint64_t age) {
     const struct segment *segment = &control->handle->segment;
+    struct rate_stored rate;
+    uint32_t index;
+    const int result = control_find(control, usage->name, true, &index);
+    if (result != SLOTSHARE_OK) {
+        return result != SLOTSHARE_ECOUNTERS;
+    }
+    /* The counter itself does not show an earlier call whose events have all expired. */
+    if (!rate_read_stored(segment, index, &rate) || rate.seconds <= age ||
+        control->sample[index].restored == rate.generation) {
+        return true;
+    }
+    control->sample[index].restored = rate.generation;
+    for (uint32_t i = 0; i < usage->assumptions; i++) {
+        assumed_note(control, index, &usage->assumed[i]);
+    }
+    if (rate.in_use == 0 && rate.allowed == 0) { /* otherwise this segment has counted them */
+        (void)rate_add(segment, control->me, index, usage->count, usage->age, usage->ages);
+        assumed_note(control, index,
+                     &(struct control_assumption){count_ageless(usage), CONTROL_CAUSE_BOOT, 0});
+    }
+    return true;
+}
+
+int control_rate_inherit(struct control *control, const struct control_usage *usage,
+                         uint32_t *index) {
+    const struct segment *segment = &control->handle->segment;
+    const char *name = usage->name;
     struct counter_setup setup;
     int result = control_find(control, name, false, index);
     if (result == SLOTSHARE_OK && rate_span(segment, *index) == 0) {
@@ -137,8 +170,14 @@ int control_rate_inherit(struct control *control, const char *name, uint32_t cou
         }
         (void)caps_setup_by_name(segment, name, &setup);
         control_apply_assumed(control, *index, &setup);
-        result = rate_add(segment, control->me, *index, count, older, ages) ? SLOTSHARE_OK
-                                                                            : SLOTSHARE_ESTALE;
+        result = rate_add(segment, control->me, *index, usage->count, usage->age, usage->ages)
+                     ? SLOTSHARE_OK
+                     : SLOTSHARE_ESTALE;
+        for (uint32_t i = 0; i < usage->assumptions; i++) {
+            struct control_assumption part = usage->assumed[i];
+            part.cause = CONTROL_CAUSE_INHERITED;
+            assumed_note(control, *index, &part);
+        }
         if (!pinned) {
             control_unpin(control, *index);
         }
@@ -148,9 +187,14 @@ int control_rate_inherit(struct control *control, const char *name, uint32_t cou
 
 void control_rate_forget(struct control *control, const struct control_rate *rate) {
     rate_forget(&control->handle->segment, rate->index, &rate->stored);
+    control->sample[rate->index].assumed_in = 0;
 }
 
 void control_rate_make_older(struct control *control, const struct control_rate *rate,
                              uint64_t before, uint64_t ms) {
+    struct assumed_part *part = control->sample[rate->index].assumed;
     rate_make_older(&control->handle->segment, rate->index, &rate->stored, before, ms);
+    for (uint32_t i = 0; i < CONTROL_ASSUMPTIONS; i++) {
+        part[i].since -= part[i].since < (int64_t)before ? (int64_t)ms : 0;
+    }
 }

@@ -283,7 +283,8 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .in_use = in_use,
         .oldest_ms = control->sample[index].oldest,
         .first = priority_demand_of(control, index, in_use),
-        .wants = demand_of(control, index, in_use)};
+        .wants = demand_of(control, index, in_use),
+        .assumed = assumed_sum(control, index, (uint32_t)in_use, UINT32_MAX)};
     return SLOTSHARE_OK;
 }
 
@@ -365,8 +366,8 @@ static void note_used(struct control *control, uint32_t index, uint64_t held_ms)
     sample->oldest = oldest > sample->oldest ? oldest : sample->oldest;
 }
 
-/* List the counters in use. This reads slots, not counters, because there can be many more
- * counters. */
+/* List the counters with slots in use. This reads slots, not counters, because there can be many
+ * more counters. Rate limits have no slots, and are read in slices. */
 static void find_used(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     const uint32_t count = counter_count(segment);
@@ -384,12 +385,6 @@ static void find_used(struct control *control) {
     for (uint32_t i = 0; (i = counter_set_next(segment, segment->carried_over, i)) != UINT32_MAX;
          i++) {
         if (counter_carried_over(&segment->counters[i]) > 0) {
-            note_used(control, i, 0);
-        }
-    }
-    /* Starts have no slots, so add rate limits that are in use. */
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
-        if (counter_in_use(segment, &segment->counters[i]) > 0) {
             note_used(control, i, 0);
         }
     }
@@ -435,6 +430,32 @@ static bool over_reserve(const struct segment *segment, uint32_t index) {
     return !(cap & CAP_OBSERVE) && reserve >= 0 && counter_in_use(segment, counter) > reserve;
 }
 
+/* Check the next rate limits, in two passes as below. @return false: more are left, or one is unfit
+ */
+static bool rates_fit(struct control *control, uint32_t limits_gen, bool *more) {
+    const struct segment *segment = &control->handle->segment;
+    uint32_t left = CONTROL_SLICE;
+    if (control->fits.limits_gen != limits_gen || control->fits.pass == 2) {
+        control->fits.limits_gen = limits_gen;
+        control->fits.pass = control->fits.next = 0;
+    }
+    for (; control->fits.pass < 2; control->fits.pass++, control->fits.next = 0) {
+        for (uint32_t i = control->fits.next;
+             (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
+            if (control->sample[i].fits == limits_gen) {
+                continue;
+            }
+            control->fits.next = i;
+            *more = left-- == 0;
+            if (*more || exceeds_pending_share(segment, i)) {
+                return false;
+            }
+            control->sample[i].fits = limits_gen;
+        }
+    }
+    return true;
+}
+
 bool control_fits(struct control *control, bool *more) {
     enum { LOOKS = 500 };
     const struct segment *segment = &control->handle->segment;
@@ -456,7 +477,7 @@ bool control_fits(struct control *control, bool *more) {
             sample->fits = limits_gen;
         }
     }
-    return true;
+    return rates_fit(control, limits_gen, more);
 }
 
 static bool has_record(const struct segment *segment, uint32_t index) {
@@ -484,6 +505,21 @@ void control_each_over_reserve(struct control *control, control_visitor visit, v
     visit_list(control, control->used, control->used_count, over_reserve, visit, arg);
 }
 
+uint32_t control_rates_over_reserve(struct control *control, uint32_t from, control_visitor visit,
+                                    void *arg) {
+    const struct segment *segment = &control->handle->segment;
+    uint32_t left = CONTROL_SLICE;
+    for (uint32_t i = from; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
+        if (left-- == 0) {
+            return i;
+        }
+        if (counter_in_use(segment, &segment->counters[i]) > 0) {
+            (void)visit_one(control, i, over_reserve, visit, arg);
+        }
+    }
+    return UINT32_MAX;
+}
+
 void control_each_unfit(struct control *control, control_visitor visit, void *arg) {
     find_used(control);
     visit_list(control, control->used, control->used_count, exceeds_pending_share, visit, arg);
@@ -502,13 +538,45 @@ static void list_busy(struct control *control) {
     control->busy = list;
     control->busy_count = control->used_count;
     control->used_count = control->busy_at = 0;
+    control->busy_rates = (struct busy_rates){.listing = true, .shift = control->busy_rates.shift};
+}
+
+/* Add the next rate limits that are in use to that list. If there are too many, the next list
+ * begins at twice the usage, so that the sums of the cluster are there for the quotas that are
+ * nearly full. Throttled ones are always listed, because the members divide a throttle by usage. */
+static void list_busy_rates(struct control *control) {
+    enum { MOST = 20000 };
+    const struct segment *segment = &control->handle->segment;
+    struct busy_rates *rates = &control->busy_rates;
+    uint32_t left = CONTROL_SLICE;
+    uint32_t i = rates->next;
+    for (; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX && left-- > 0; i++) {
+        const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[i]);
+        rates->half += 2 * in_use >> rates->shift > 0;
+        const bool throttled = in_use > 0 && READ(segment->counters[i].throttle) != 0;
+        if (!READ(segment->counters[i].contended) && control->busy_count < segment->counter_max &&
+            (throttled || (in_use >> rates->shift > 0 && rates->above++ < MOST))) {
+            control->sample[i].oldest = 0;
+            control->busy[control->busy_count++] = i;
+        }
+    }
+    rates->next = i;
+    rates->listing = i != UINT32_MAX;
+    if (!rates->listing && rates->above > MOST) {
+        rates->shift++;
+    } else if (!rates->listing && rates->half <= MOST && rates->shift > 0) {
+        rates->shift--;
+    }
 }
 
 bool control_each_busy(struct control *control, control_visitor visit, void *arg) {
     enum { VISITS = 1000 };
-    if (control->busy_at == control->busy_count) {
+    if (control->busy_at == control->busy_count && !control->busy_rates.listing) {
         list_busy(control);
-        if (control->busy_count > VISITS) {
+    }
+    if (control->busy_rates.listing) {
+        list_busy_rates(control);
+        if (control->busy_rates.listing || control->busy_count > VISITS) {
             return true; /* The search was enough for one call. */
         }
     }

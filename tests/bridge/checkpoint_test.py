@@ -9,7 +9,8 @@ import sys
 import unittest
 
 from bridges import BUILD, PATIENCE, Cluster, wait_for
-from quota_test import finish, limit, send
+from quota_test import finish, in_use, limit, send
+from warm_up_test import set_day
 
 EACH = '[limit "each"]\ncount_per = domain\ncluster_outbound_throttle_recipients = 1000/1d\n'
 SENDER = """
@@ -68,6 +69,21 @@ class Checkpoint(unittest.TestCase):
             self.assertEqual(send_to(node, 5000, 5001, 980, PATIENCE), 1)
             node.kill(signal.SIGTERM)
             self.assertTrue(stored(node).startswith("; slotshare state 1"))  # which earlier versions read
+
+    def test_usage_expires_while_the_host_is_off(self):
+        """The file is younger than the window, but the mail is older. The line for earlier versions, which has no ages, must
+        not count in its place."""
+        with Cluster(start=False, count=1) as cluster:
+            set_day(cluster.nodes[0], 0)
+            node = single(cluster, limit("600/3d"))
+            self.assertEqual(finish(send(node, 550)), (0, ""))
+            for day, counted in (2, 550), (4, 0):
+                node.kill(signal.SIGTERM)
+                node.reboot()
+                set_day(node, day)
+                pathlib.Path(cluster.directory, "boot").write_text(str(day), encoding="ascii")
+                node.start(found=False)
+                self.assertEqual(in_use(node), counted)
 
     def test_a_short_window_goes_on_without_a_stopped_bridge(self):
         """Without the mark of the boot, workers wait for one window instead of a month."""

@@ -13,7 +13,7 @@ static const struct usage_table_range all = {0, USAGE_COUNTERS_MAX};
 /* Process a message of a member. */
 static void hear(struct usage_table *totals, uint32_t member, uint64_t now, uint64_t sweep,
                  bool last, const char *name, int32_t in_use) {
-    struct wire_total total = {name, in_use, in_use / 2, in_use, in_use > 0 ? 600 : 0, 0};
+    struct wire_total total = {name, in_use, in_use / 2, in_use, .oldest_ms = in_use > 0 ? 600 : 0};
     struct wire_totals message = {
         .sweep = sweep, .last = last, .count = name != NULL ? 1 : 0, .total = &total};
     usage_receive(totals, member, now, &message);
@@ -90,7 +90,7 @@ static void figures(void **state) {
     assert_false(member_usage(totals, "host:a", 1, 12000, &figure));
     assert_false(member_usage(totals, "host:b", 0, 12000, &figure));
     /* Slots are requested but none is in use: the counter is shown, but adds nothing. */
-    struct wire_total hungry = {"host:b", 0, 0, 2, 0, 0};
+    struct wire_total hungry = {.name = "host:b", .wants = 2};
     struct wire_totals message = {
         .sweep = 1, .last = true, .no_session = true, .count = 1, .total = &hungry};
     usage_receive(totals, 1, 10000, &message);
@@ -101,7 +101,7 @@ static void figures(void **state) {
     assert_false(figure.drains);
     assert_true(usage_member_state(totals, 1).no_session);
     /* More than its share, and until when. An impossible value is ignored. */
-    struct wire_total above = {"host:b", 2, 1, 2, 0, 5001};
+    struct wire_total above = {"host:b", 2, 1, 2, .drain_ms = 5001};
     message = (struct wire_totals){
         .sweep = 2, .last = true, .no_session = true, .count = 1, .total = &above};
     usage_receive(totals, 1, 10000, &message);
@@ -424,7 +424,7 @@ static void crowd(void **state) {
     for (uint32_t first = 0; first < USAGE_COUNTERS_MAX; first += 1000) {
         for (uint32_t i = 0; i < 1000; i++) {
             (void)snprintf(name[i], sizeof name[i], "domain:d%u.example.com", first + i);
-            total[i] = (struct wire_total){name[i], 1, 1, 1, 1, 0};
+            total[i] = (struct wire_total){name[i], 1, 1, 1, .oldest_ms = 1};
         }
         for (uint32_t member = 0; member < CORE_MEMBERS_MAX; member++) {
             struct wire_totals message = {.sweep = 1, .count = 1000, .total = total};

@@ -151,8 +151,9 @@ static void sample_allocation(struct name_table *table, struct core_allocation *
 void sample(enum wire_kind kind, struct name_table *table, struct wire_message *out) {
     static const uint64_t some[2] = {0x4321, UINT64_MAX};
     static const struct wire_total total[2] = {
-        {"host:mx.example.com", 3, 0, 7, 65000, 30001},
-        {"binding:Bulk", CONF_LIMIT_MAX, CONF_LIMIT_MAX, CONF_LIMIT_MAX, UINT64_MAX, UINT64_MAX}};
+        {"host:mx.example.com", 3, 0, 7, 65000, .drain_ms = 30001},
+        {"binding:Bulk", CONF_LIMIT_MAX, CONF_LIMIT_MAX, CONF_LIMIT_MAX, UINT64_MAX,
+         .drain_ms = UINT64_MAX}};
     out->kind = kind;
     switch (kind) {
     case WIRE_HEARTBEAT:

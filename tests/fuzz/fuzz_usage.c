@@ -15,14 +15,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct usage_line again;
     if (text != NULL && usage_line_parse(text, &line)) {
         FILE *out = open_memstream(&written, &length);
-        must(out != NULL && line.count <= CONF_LIMIT_MAX && line.ages <= RATE_TIMESTAMPS,
+        must(out != NULL && line.usage.count <= CONF_LIMIT_MAX &&
+                 line.usage.ages <= RATE_TIMESTAMPS,
              "out of range");
         usage_line_write(out, &line);
         must(fclose(out) == 0 && length > 0, "not written");
         written[length - 1] = '\0';
-        must(usage_line_parse(written, &again) && again.count == line.count &&
-                 again.ages == line.ages && again.later == line.later &&
-                 strcmp(again.name, line.name) == 0,
+        must(usage_line_parse(written, &again) && again.usage.count == line.usage.count &&
+                 again.usage.ages == line.usage.ages && again.later == line.later &&
+                 again.usage.assumptions == line.usage.assumptions &&
+                 strcmp(again.usage.name, line.usage.name) == 0,
              "another line");
     }
     free(written);

@@ -61,6 +61,8 @@ spec:
           allowPrivilegeEscalation: false
           capabilities: {drop: [ALL]}
         resources: {requests: {memory: 64Mi}, limits: {memory: 256Mi}}
+        # Let Postfix end first. The bridge then stores exactly what was sent, so a rollout costs no quota.
+        lifecycle: {preStop: {exec: {command: [sleep, "5"]}}}
         readinessProbe: {httpGet: {path: /readyz, port: 8025}}
         livenessProbe: {httpGet: {path: /healthz, port: 8025}, initialDelaySeconds: 30}
         volumeMounts:

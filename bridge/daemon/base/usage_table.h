@@ -3,7 +3,7 @@
 /**
  * The usage table: what each member has in use of each counter. It serves monitoring only, and the
  * protocol does not depend on it. Memory is bounded: names beyond USAGE_COUNTERS_MAX are dropped,
- * and a full table for 64 members takes 100 MB. Not thread-safe.
+ * and a full table for 64 members takes 130 MB. Not thread-safe.
  *
  * A member periodically sends its whole usage in a *sweep* of several messages, and in between only
  * what has changed. Messages are numbered, so a receiver notices a gap and requests the next sweep
@@ -87,6 +87,9 @@ struct member_usage {
     bool drains;        /**< drain_end is known */
     uint64_t drain_end; /**< when the first slot above its share should end, to the second, on the
                            clock of `now`; 0: it should have ended */
+    int32_t assumed;    /**< as in struct wire_total, but at most in_use */
+    uint32_t assumed_cause;
+    uint64_t assumed_ms;
 };
 
 /** @return true, and fill *out, if the member has sent a figure for this name. */

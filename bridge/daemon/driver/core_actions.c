@@ -206,17 +206,31 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
     return 0;
 }
 
-/* Pass all counters above their reserve to the core. */
+void daemon_continue_scan(struct daemon *daemon) {
+    daemon->scan_next = daemon->serving
+                            ? control_rates_over_reserve(daemon->control, daemon->scan_next,
+                                                         daemon_update_counter, daemon)
+                            : UINT32_MAX;
+    daemon->due.scanning = daemon->scan_next != UINT32_MAX;
+    if (!daemon->due.scanning) {
+        core_scan_done(daemon->core, daemon->now, daemon->scanned);
+    }
+    perform_actions(daemon);
+}
+
+/* Pass all counters above their reserve to the core. Many rate limits take several turns of the
+ * main loop. That is safe, because the core accepts only a scan that no session has overlapped, and
+ * without a session no counter rises above its reserve. */
 static void scan_over_reserve(struct daemon *daemon) {
     daemon->due.scan = false;
     core_scan_begin(daemon->core, daemon->now);
     perform_actions(daemon);
     daemon->scanned = true;
+    daemon->scan_next = 0;
     if (daemon->serving) {
         control_each_over_reserve(daemon->control, daemon_update_counter, daemon);
     }
-    core_scan_done(daemon->core, daemon->now, daemon->scanned);
-    perform_actions(daemon);
+    daemon_continue_scan(daemon);
 }
 
 void daemon_perform_actions(struct daemon *daemon) {

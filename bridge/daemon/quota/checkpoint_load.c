@@ -78,6 +78,7 @@ struct reading {
     bool last; /* this is the last record */
     bool same; /* this segment has written the file */
     bool unlisted;
+    size_t dropped; /* lines whose counter has found no room */
     uint64_t clock; /* of the last record */
     uint64_t age;   /* of this record, from age_of() */
     uint64_t ms;    /* what its ages have grown since it was written */
@@ -89,7 +90,7 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
     if (match_header_line(line, "clock", number)) {
         reading->clock = reading->last ? number[0] : reading->clock;
         reading->same = number[1] == checkpoint_segment(daemon);
-        if (daemon->conf->clustered) {
+        if (daemon->conf->clustered || reading->same) {
             const uint64_t now = reading->same ? control_now() : reading->clock;
             reading->ms = now > number[0] ? now - number[0] : 0;
         }
@@ -116,20 +117,46 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
     }
 }
 
-/* Only the first line that counts something for a counter has an effect. */
+static void read_usage(struct daemon *daemon, struct usage_line *line, struct reading *reading) {
+    struct control_usage *usage = &line->usage;
+    if (reading->same) { /* the segment has the usage, but does not know what of it is assumed */
+        usage->count = usage->ages = 0;
+    }
+    if ((reading->same && usage->assumptions == 0) || (line->later && reading->age == UINT64_MAX)) {
+        return;
+    }
+    for (uint32_t i = 0; i < usage->ages; i++) {
+        usage->age[i].ms += reading->ms;
+    }
+    for (uint32_t i = 0; i < usage->assumptions; i++) {
+        usage->assumed[i].ms += reading->ms;
+    }
+    if (!control_rate_restore(daemon->control, usage,
+                              line->later || reading->same ? 0 : reading->age)) {
+        reading->dropped++;
+    }
+}
+
 static void read_record(struct daemon *daemon, char *text, struct reading *reading) {
     struct usage_line usage;
     for (char *line = NULL; (line = strsep(&text, "\n")) != NULL;) {
-        if (!usage_line_parse(line, &usage)) {
+        if (usage_line_parse(line, &usage)) {
+            read_usage(daemon, &usage, reading);
+        } else {
             read_header_line(daemon, line, reading);
-        } else if (!usage.later || reading->age != UINT64_MAX) {
-            for (uint32_t i = 0; i < usage.ages; i++) {
-                usage.age[i].ms += reading->ms;
-            }
-            control_rate_restore(daemon->control, usage.name, usage.count,
-                                 usage.later ? 0 : reading->age, usage.age, usage.ages);
         }
     }
+}
+
+/* Nobody knows the counters that did not fit, so this is like a lost state. */
+static void note_dropped(struct daemon *daemon) {
+    daemon->checkpoint.assumed.base_shares = true;
+    daemon->checkpoint.assumed.base_shares_since = (int64_t)control_now();
+    log_event(daemon->log, LOG_LEVEL_ERROR, "state_lost", "state", daemon->conf->state, "note",
+              "the segment has no room for all stored counters. For one window, all that this "
+              "host could have sent counts as sent. Raise counters_max in [node], or make room in "
+              "the segment's file system",
+              NULL);
 }
 
 static void read_records(struct daemon *daemon, const struct state_records *file) {
@@ -144,6 +171,9 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     if (reading.unlisted && !reading.same) { /* the host has crashed */
         checkpoint->assumed.unlisted = true;
         checkpoint->assumed.unlisted_since = (int64_t)control_created(daemon->control);
+    }
+    if (reading.dropped > 0 && !reading.same) {
+        note_dropped(daemon);
     }
     control_assume(daemon->control, &checkpoint->assumed);
 }

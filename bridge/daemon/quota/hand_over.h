@@ -28,8 +28,10 @@ struct hand_over {
         uint64_t from, id, offset;
         bool refused;
     } in[CONF_MEMBERS_MAX]; /**< by member.place */
-    uint64_t read_in;       /**< the epoch under which core_rates_read() was called */
+    uint64_t read_in;       /**< the epoch under which the quotas are reported */
     bool incomplete;        /**< that was not possible */
+    bool reads, forgets;    /**< counters are left to report, or to forget: call hand_over_tick() */
+    uint32_t read, forgotten; /**< the next ones */
     uint64_t notes_next;
 };
 
@@ -42,5 +44,7 @@ void hand_over_start(struct daemon *daemon);
 /** Do the periodic work of a hand-over: send, forget or report usage. Call it before checking
  * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
+/** The bridge ends: forget the rest of what was handed over. */
+void hand_over_end(struct daemon *daemon);
 void hand_over_receive(struct daemon *daemon, const struct member *from,
                        const struct wire_hand_over *message);

@@ -4,9 +4,11 @@
  * One line of a checkpoint (checkpoint.h), or of a hand-over: how many events of a rate limit count
  * on a host.
  *
- *     COUNT NAME              at most COUNT events count
- *     COUNT@N:MS@N:MS NAME    the same; the oldest N were at least MS milliseconds old
- *     COUNT+NAME              workers can send COUNT of them later, at an unknown time
+ *     COUNT NAME                at most COUNT events count
+ *     COUNT@N:MS@N:MS NAME      the same; the oldest N were at least MS milliseconds old
+ *     COUNT@N:MS~1,N:MS:C NAME  the same, with an annotation of version 1: N events of this age are
+ *                               only assumed, for the enum control_cause C
+ *     COUNT+NAME                workers can send COUNT of them later, at an unknown time
  *
  * Lines that begin with a letter are about the whole checkpoint. All versions skip what they do not
  * know.
@@ -16,14 +18,11 @@
 #include "shm/control/control.h"
 
 struct usage_line {
-    const char *name;
-    uint32_t count; /**< at most CONF_LIMIT_MAX */
-    bool later;     /**< the third form */
-    uint32_t ages;
-    struct rate_age age[RATE_TIMESTAMPS];
+    struct control_usage usage;
+    bool later; /**< the last form */
 };
 
-/** Parse a line without its newline. The text can be hostile. out->name points into it.
+/** Parse a line without its newline. The text can be hostile. out->usage.name points into it.
  * @return false: it is not such a line */
 bool usage_line_parse(const char *text, struct usage_line *out);
 

@@ -10,8 +10,12 @@
 
 enum { SETTLE_MS = 60000 /* a part that is set aside for less is not worth a warning */ };
 
+int64_t daemon_quota_end(uint64_t left_ms) {
+    return ((int64_t)time(NULL) + (int64_t)(left_ms / 1000)) / 60 * 60 + 60;
+}
+
 static struct short_text time_in(uint64_t ms) {
-    return text_utc((int64_t)time(NULL) + (int64_t)(ms / 1000));
+    return text_utc(daemon_quota_end(ms));
 }
 
 /* All members know these parts, so the entries are of the cluster. */
@@ -50,39 +54,58 @@ static void add_quarantined(const struct daemon *daemon, struct problem_list *ou
     }
 }
 
-static void add_assumed_usage(const struct daemon *daemon, uint64_t window,
-                              struct problem_list *out) {
-    const struct control_assumed *assumed = &daemon->checkpoint.assumed;
-    const int64_t ended = (int64_t)daemon->now - (int64_t)window;
-    char cost[PROBLEM_PART_MAX];
-    struct problem_facts facts = {
+/* Add that usage of this cause is only assumed, with one counter as an example.
+ * @param end  if counters that are not in use yet will get such usage, too: until when; otherwise 0
+ */
+static void add_cause(struct daemon *daemon, enum control_cause cause, int64_t end,
+                      struct problem_list *out) {
+    static const struct {
+        const char *about, *what, *each;
+    } texts[] = {
+        [CONTROL_CAUSE_BOOT] = {"crash", "its workers could still send when its host went down",
+                                "up to 2% of each quota"},
+        [CONTROL_CAUSE_STATE] = {"state", "its state was lost",
+                                 "all that it could have sent under each quota"},
+        [CONTROL_CAUSE_INHERITED] = {"inherited", "it has taken over the quotas of another node",
+                                     "what that node may have sent before a crash"}};
+    const bool lost = cause == CONTROL_CAUSE_STATE;
+    struct control_counter most = {.in_use = 0};
+    char example[SLOTSHARE_COUNTER_MAX + 64] = "";
+    char cost[PROBLEM_PART_MAX + sizeof example];
+    const struct problem_facts facts = {
         .kind = "quota-assumed",
-        .about = "state",
-        .level = PROBLEM_WARNING,
+        .about = texts[cause].about,
+        .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
         .cost = cost,
-        .advice = "keep the directory `state` on a disk that outlives the host"};
-    if (checkpoint_assumes_base_shares(daemon)) {
-        (void)snprintf(
-            cost, sizeof cost,
-            "all that it could have sent under each quota counts as sent, until %s at most",
-            time_in((uint64_t)(assumed->base_shares_since - ended)).text);
-        problem_add(out, &facts, "its state was lost");
+        .advice = lost ? "keep the directory `state` on a disk that outlives the host" : NULL};
+    uint64_t left_ms = daemon_left_ms(daemon, end > 0 ? (uint64_t)end : 0);
+    if (control_most_assumed(daemon->control, cause, &most)) {
+        (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",
+                       most.assumed.count, most.in_use, most.name);
+        left_ms = most.assumed.left_ms > left_ms ? most.assumed.left_ms : left_ms;
     }
-    if (assumed->unlisted && assumed->unlisted_since > ended) {
-        facts = (struct problem_facts){.kind = "quota-assumed", .about = "crash", .cost = cost};
-        (void)snprintf(cost, sizeof cost,
-                       "what it had stored in advance, about 2%% of each quota, counts as sent "
-                       "until %s at most",
-                       time_in((uint64_t)(assumed->unlisted_since - ended)).text);
-        problem_add(out, &facts, "its bridge did not stop in order before the last boot");
+    if (left_ms > 0) {
+        (void)snprintf(cost, sizeof cost, "until %s at most, %s is assumed to be sent%s",
+                       time_in(left_ms).text, texts[cause].each, example);
+        problem_add(out, &facts, "%s", texts[cause].what);
     }
+}
+
+static void add_assumed_usage(struct daemon *daemon, int64_t window, struct problem_list *out) {
+    const struct control_assumed *assumed = &daemon->checkpoint.assumed;
+    add_cause(daemon, CONTROL_CAUSE_STATE,
+              assumed->base_shares ? assumed->base_shares_since + window : 0, out);
+    add_cause(daemon, CONTROL_CAUSE_BOOT, assumed->unlisted ? assumed->unlisted_since + window : 0,
+              out);
+    add_cause(daemon, CONTROL_CAUSE_INHERITED, 0, out);
 }
 
 static void add_volatile_state(struct daemon *daemon, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "state-in-memory",
         .cost = "after a boot, this host does not know what it has sent under its quotas",
-        .advice = "set state in [node] to a directory on a disk"};
+        .advice = "stop the bridge, move that directory to a disk, set state in [node], and start "
+                  "the bridge"};
     struct statfs system;
     if (statfs(daemon->conf->state, &system) != 0 ||
         (system.f_type != TMPFS_MAGIC && (uint32_t)system.f_type != RAMFS_MAGIC)) {
