@@ -128,6 +128,20 @@ function showPast({status, today, changes}, limit) {
       reasonOf(change) && `: ${reasonOf(change)}`, line("", stateOf(change)))))));
 }
 
+/**
+ * Tell apart what of a rate limit was sent, is only assumed, and is set aside.
+ * @param {{counter: string, sent: number, assumed: number, set_aside: number,
+ *          reasons: {kind: string, why: string, until: number}[]} | undefined} quota
+ * @returns {HTMLElement | false}
+ */
+function quotaNote(quota) {
+  const because = kind => quota.reasons.filter(reason => reason.kind === kind)
+    .map(({why, until}) => until > 0 ? `${why} (until ${when(until)} at most)` : why).join(", and ");
+  return quota?.reasons.length > 0 && make("p", {}, counterLink(quota.counter), `: ${number(quota.sent)} are known to be sent.`,
+    quota.assumed > 0 && ` Only assumed: ${number(quota.assumed)}, because ${because("assumed")}.`,
+    quota.set_aside > 0 && ` Set aside: up to ${number(quota.set_aside)}, because ${because("set-aside")}.`);
+}
+
 function showHolders(status, nodes) {
   const states = new Map(status.cluster.map(node => [node.name, node.state]));
   show("holders", nodes.error ? note(nodes.error) : table("Who has the slots", ["node", "#in use", "#may have", "#slots wanted", "state"],
@@ -158,6 +172,7 @@ function showReceiver(facts, asked) {
       said.wait_ms > 0 && ` The longest wait of a delivery process is ${duration(said.wait_ms / 1000)}; ` +
         "messages in the mail queue can be older."];
   show("why", make("p", {}, rest && capital(`${rest}: `), why),
+  status.needs.map(need => quotaNote(holders.get(need.counter).quota)),
   make("p", {}, causeOf(limit.counter, changes.changes)), make("div", {}, entry && adviceOf(entry)),
   related.length > 0 && tasks(related));
   show("needs", table("What a connection needs", ["a slot of", "#in use", "set at"], status.needs.map(need => [need.counter,

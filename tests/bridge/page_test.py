@@ -216,6 +216,18 @@ class OnASingleHost(Case):
             self.assertEqual(self.page.run(f"usage({{in_use: 4, limit: 6, partial: isPartial({json.dumps(status)})}})[0]"), text)
         self.go(f"limit:{MARKUP}", f"^No limit is called limit:{re.escape(MARKUP)}$")
 
+    def test_a_quota_after_a_crash(self) -> None:
+        cluster, node = self.start(limits().replace("= 6", "= 6\ncluster_outbound_throttle_connections = 600/1d"))
+        worker = cluster.worker(0)
+        wait_for("a connection", lambda: worker.take_all(1) and node.ask("history"))
+        worker.close()
+        node.kill()
+        node.reboot()
+        node.start()
+        self.open(cluster)
+        self.go("mx.example.com", "mx.example.com")
+        self.see("#why", r"[01] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
+
     def test_many_counters(self) -> None:
         cluster, _ = self.start("[global]\ncluster_max_outbound_connections = 20\n" + limits())
         self.assertEqual(int(cluster.worker(0, "").ask("keep 5000")), 5000)

@@ -1,13 +1,16 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """A quota is used in full, and never twice, while nodes are drained, removed, rebooted and reinstalled."""
+import json
 import pathlib
+import re
 import shutil
 import signal
+import time
 import unittest
 
 from bridges import PATIENCE, Cluster, wait_for
-from quota_test import FULL, finish, in_use, limit, send
+from quota_test import FULL, HOST, finish, in_use, limit, send, stored
 from warm_up_test import set_day
 
 QUOTA = limit("600/1d")
@@ -15,6 +18,12 @@ QUOTA = limit("600/1d")
 
 def problems(node):
     return {entry["kind"] for entry in node.status()["trouble"]}
+
+
+def breakdown(node):
+    """Return what `explain` says was sent, is assumed and is set aside, and the causes."""
+    quota = json.loads(node.ask("explain", "--host", HOST, "--json")[1])["counters"][-1].get("quota")
+    return quota and (quota["sent"], quota["assumed"], quota["set_aside"], [(r["node"], r["cause"]) for r in quota["reasons"]])
 
 
 def reinstall(node):
@@ -34,6 +43,11 @@ class PatchDay(unittest.TestCase):
     def operate(self, node, *command):
         status, _, errors = node.ask(*command, "--wait", str(int(PATIENCE)))
         self.assertEqual(status, 0, errors)
+
+    def shows(self, node, pattern):
+        """Both `explain` and `status` say this."""
+        for command in ("explain", "--host", HOST), ("status",):
+            wait_for(pattern, lambda command=command: re.search(pattern, " ".join(node.ask(*command)[1].split())))
 
     def started(self, cluster):
         """Wait until each member knows that the others have a state, and of which version they are."""
@@ -73,15 +87,49 @@ class PatchDay(unittest.TestCase):
             wait_for("its admission", lambda: in_use(nodes[1]) >= 550)
             self.assertEqual([finish(send(node, 51, 0.5))[0] for node in nodes], [FULL] * 3)
             wait_for("the warning", lambda: "quota-assumed" in problems(nodes[1]))
+            self.shows(nodes[0], r"known to be sent: 0;? only assumed: (5[5-9]\d|600), because mta2 may have sent them before its state was lost")
 
     def test_a_dead_member_is_set_aside_and_shown(self):
         with Cluster(QUOTA) as cluster:
             first, _, dead = self.started(cluster)
+            self.sends(first, 10)
             dead.kill()
             wait_for("its removal", lambda: first.ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
                      or first.status()["epoch"] > 1)
             wait_for("the warning", lambda: "quota-set-aside" in problems(first))
-            self.assertEqual(finish(send(first, 600, 0.5))[0], FULL)
+            self.assertEqual(finish(send(first, 590, 0.5))[0], FULL)
+            self.shows(first, r"known to be sent: 10;? set aside: up to \d+, because mta3 has left without handing over .* \(until ")
+
+    def test_what_a_crash_costs_is_shown_as_assumed(self):
+        """All members show it, also after a restart of the bridge."""
+        with Cluster(QUOTA) as cluster:
+            _, crashed, last = self.started(cluster)
+            self.sends(crashed, 60)
+            wait_for("their age is stored", lambda: stored(crashed))
+            crashed.kill()
+            crashed.reboot()
+            crashed.start()
+            assumed = in_use(crashed) - 60
+            self.assertIn(assumed, range(1, 14))
+            wait_for("the breakdown", lambda: breakdown(last) == (60, assumed, 0, [("mta2", "boot")]))
+            self.shows(last, rf"known to be sent: 60;? only assumed: {assumed}, because mta2 .* just before a boot \(until ")
+            until = last.status()["quotas"][0]["reasons"][0]["until"]
+            self.assertLess(abs(until - time.time() - 1.02 * 86400), 3600)
+            crashed.kill(signal.SIGTERM)
+            crashed.start()
+            self.assertEqual(breakdown(crashed)[:2], (60, assumed))
+
+    def test_a_bridge_that_ends_before_its_workers_costs_little(self):
+        """So it is in a pod, whose containers all get SIGTERM at once."""
+        with Cluster(QUOTA.replace("recipients", "connections"), count=2) as cluster:
+            node, worker = cluster.nodes[0], cluster.worker(0)
+            wait_for("a connection", worker.take)
+            node.kill(signal.SIGTERM)
+            sent = worker.take_all()
+            worker.close()
+            node.reboot()
+            node.start()
+            self.assertEqual((sent, in_use(node)), (7, 7))  # the first one, and 2% of its base share
 
     def test_a_weekend_switched_off(self):
         with Cluster(QUOTA, start=False, count=1) as cluster:

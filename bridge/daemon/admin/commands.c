@@ -5,6 +5,7 @@
 #include <string.h>
 
 #include "bridge/daemon/admin/files_query.h"
+#include "bridge/daemon/admin/quota_view.h"
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/config/push.h"
@@ -188,6 +189,7 @@ static const struct {
     {"change", answer_change, false},
     {"member-dead", answer_declare_dead, false},
     {"nodes", admin_answer_nodes, true},
+    {"quotas", admin_answer_quotas, true},
     {"from", admin_answer_from, false},
     {"files", admin_answer_files, false},
     {"events", answer_events, true},

@@ -4,6 +4,7 @@
 #include <stdarg.h>
 #include <string.h>
 
+#include "bridge/daemon/admin/quota_view.h"
 #include "bridge/daemon/admin/reply.h"
 
 enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
@@ -180,6 +181,9 @@ static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply
     }
     set_field(reply, "nodes", nodes);
     set_field(reply, "waits", waits);
+    if (match.seconds != 0) {
+        set_field(reply, "quota", quota_breakdown(daemon, counter));
+    }
 }
 
 void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply) {

@@ -12,6 +12,7 @@
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/health/list.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/quota_breakdown.h"
 
 struct settings {
     struct ask ask;
@@ -124,6 +125,7 @@ static void print_head(const json_t *status) {
     print_certificates(field_number(status, "certificates_end"));
     print_refused(json_object_get(status, "refused"));
     print_without_slot(status);
+    quota_print_list(json_object_get(status, "quotas"));
     putchar('\n');
 }
 
@@ -238,6 +240,7 @@ static void print_status(const json_t *status, const struct problem_list *proble
     if (single) {
         print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
         print_without_slot(status);
+        quota_print_list(json_object_get(status, "quotas"));
     } else {
         print_cluster(status, problems);
     }
@@ -259,6 +262,7 @@ static int show(const struct settings *settings, const struct segment_reader *so
             ask_bridge(ask, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
     }
     if (result == EX_OK && known) {
+        (void)json_object_set_new(status, "quotas", quota_ask_list(ask));
         find_without_slot(settings, status);
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
@@ -315,7 +319,8 @@ const struct command command_status = {
         "Begins with the list of what is wrong in the whole cluster: what, since when, what it\n"
         "costs, and what to type. Only root sees which programs of other users have connections\n"
         "without a slot. In JSON, the list is 'trouble', and 'nodes' is as 'cluster' in\n"
-        "'shmstat --help'.\n"
+        "'shmstat --help'. If a part of a quota is only assumed or set aside, the lines 'quota'\n"
+        "say how much, why and until when, for the five most used ones ('quotas' in JSON).\n"
         "\n"
         "Then asks the bridge of this host for the configuration in force, the pending one and "
         "the\n"

@@ -23,10 +23,11 @@ struct found {
     const char *file; /* NULL: from a segment. `share` of a limit is that of this node before any
                          node has requested a slot */
     /* from a segment */
-    struct snapshot snapshot; /* of the decisive counter alone */
-    json_t *changes;          /* changes_list() */
-    json_t *status;           /* of the bridge; NULL: it does not answer */
-    char problem[1024];       /* error of the request to the bridge; "": none */
+    struct snapshot snapshot;            /* of the decisive counter alone */
+    json_t *changes;                     /* changes_list() */
+    json_t *status;                      /* of the bridge; NULL: it does not answer */
+    json_t *quota[SLOTSHARE_LIMITS_MAX]; /* of why.counter: found_quota() */
+    char problem[1024];                  /* error of the request to the bridge; "": none */
 };
 
 /** Return the limit that the reason is about. */
@@ -38,6 +39,11 @@ static inline const struct slotshare_limit *found_decisive(const struct found *f
 static inline const struct slotshare_detail *found_detail(const struct found *found,
                                                           const struct slotshare_limit *limit) {
     return &found->detail[limit - found->why.counter];
+}
+
+/** Return what of a rate limit was sent, is assumed, and is set aside; NULL: no bridge has said. */
+static inline json_t *found_quota(const struct found *found, const struct slotshare_limit *limit) {
+    return found->quota[limit - found->why.counter];
 }
 
 /** Return whether the limit is of this node alone. It has no shares. */

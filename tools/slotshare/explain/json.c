@@ -43,7 +43,8 @@ static json_t *rate_json(const struct found *found, const struct slotshare_limit
     json_t *retry = found->file != NULL || limit->would_admit || limit->retry_ms == UINT64_MAX
                         ? json_null()
                         : json_integer((json_int_t)limit->retry_ms);
-    return json_pack("{s:I, s:o}", "seconds", (json_int_t)limit->seconds, "retry_ms", retry);
+    return json_pack("{s:I, s:o, s:O*}", "seconds", (json_int_t)limit->seconds, "retry_ms", retry,
+                     "quota", found_quota(found, limit));
 }
 
 static json_t *limit_json(const struct found *found, const struct slotshare_limit *limit) {

@@ -103,6 +103,12 @@ static void show_limit(const struct found *found, const struct slotshare_limit *
     if (clustered) {
         show_count("in the cluster", limit->cluster_in_use);
     }
+    const json_t *quota = found_quota(found, limit);
+    if (json_array_size(json_object_get(quota, "reasons")) > 0) {
+        show_count("known as sent", (int)field_number(quota, "sent"));
+        show_count("only assumed", (int)field_number(quota, "assumed"));
+        show_count("set aside", (int)field_number(quota, "set_aside"));
+    }
 }
 
 static void show_use(const struct found *found) {

@@ -1,0 +1,90 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/quota_breakdown.h"
+
+#include <inttypes.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/slotshare/commands.h"
+
+enum { REASONS_NAMED = 3 };
+
+/* Send a request, and take one field of its answer. @return false: no bridge answers */
+static bool ask_for_field(const struct ask *ask, json_t *request, const char *field, json_t **out) {
+    json_t *answer = bridge_try(ask->path, request);
+    const bool answered = answer != NULL;
+    *out = json_incref(json_object_get(answer, field));
+    json_decref(answer);
+    return answered;
+}
+
+bool quota_ask_one(const struct ask *ask, const char *counter, json_t **out) {
+    json_t *request = json_pack("{s:s, s:o}", "command", "nodes", "counter", text_json(counter));
+    return ask_for_field(ask, request, "quota", out);
+}
+
+json_t *quota_ask_list(const struct ask *ask) {
+    json_t *list = NULL;
+    (void)ask_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
+    return list;
+}
+
+static void write_reasons(FILE *out, const json_t *quota, const char *kind) {
+    size_t named = 0;
+    size_t i;
+    json_t *reason;
+    json_array_foreach(json_object_get(quota, "reasons"), i, reason) {
+        const int64_t until = field_number(reason, "until");
+        if (field_equals(reason, "kind", kind) && named++ < REASONS_NAMED) {
+            fprintf(out, "%s%s", named > 1 ? ", and " : ", because ", field_text(reason, "why"));
+            if (until != 0) {
+                fprintf(out, " (until %s at most)", text_when(until).text);
+            }
+        }
+    }
+    if (named > REASONS_NAMED) {
+        fprintf(out, ", and likewise %zu more", named - REASONS_NAMED);
+    }
+}
+
+void quota_write_clauses(FILE *out, const json_t *quota) {
+    const int64_t assumed = field_number(quota, "assumed");
+    const int64_t set_aside = field_number(quota, "set_aside");
+    if (assumed == 0 && set_aside == 0) {
+        return;
+    }
+    fprintf(out, "\nknown to be sent: %" PRId64, field_number(quota, "sent"));
+    if (assumed > 0) {
+        fprintf(out, "\nonly assumed: %" PRId64, assumed);
+        write_reasons(out, quota, "assumed");
+    }
+    if (set_aside > 0) {
+        fprintf(out, "\nset aside: up to %" PRId64, set_aside);
+        write_reasons(out, quota, "set-aside");
+    }
+}
+
+static void print_quota(const json_t *quota) {
+    char *text = NULL;
+    size_t size = 0;
+    FILE *out = open_memstream(&text, &size);
+    if (out == NULL) {
+        return;
+    }
+    fprintf(out, "quota        %s, with a limit of %" PRId64, field_text(quota, "counter"),
+            field_number(quota, "limit"));
+    quota_write_clauses(out, quota);
+    char *rest = fclose(out) == 0 ? text : NULL;
+    for (const char *line = NULL; (line = strsep(&rest, "\n")) != NULL;) {
+        print_line(stdout, "%s%s", line == text ? "" : "  ", line);
+    }
+    free(text);
+}
+
+void quota_print_list(const json_t *list) {
+    size_t i;
+    json_t *quota;
+    json_array_foreach(list, i, quota) {
+        print_quota(quota);
+    }
+}

@@ -1,0 +1,27 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * What of a rate limit was sent, is only assumed, and is set aside, for `explain` and `status`. The
+ * bridge works that out, and bridge/daemon/admin/quota_view.h describes its JSON object.
+ */
+#include <jansson.h>
+#include <stdbool.h>
+#include <stdio.h>
+
+struct ask;
+
+/** Ask the bridge for the breakdown of one counter, without printing errors.
+ * @param out  gets a new object; NULL: the bridge has none
+ * @return false: no bridge answers */
+bool quota_ask_one(const struct ask *ask, const char *counter, json_t **out);
+
+/** Return a new array with the breakdowns of the most used quotas of which a part is assumed or set
+ * aside. NULL: no bridge answers, or it has an earlier version. */
+json_t *quota_ask_list(const struct ask *ask);
+
+/** Write a breakdown as clauses that each begin with a newline. Write nothing if all that counts
+ * was sent, or if `quota` is NULL. */
+void quota_write_clauses(FILE *out, const json_t *quota);
+
+/** Print such a list as lines of `slotshare status`. */
+void quota_print_list(const json_t *list);
