@@ -1,0 +1,514 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: MIT
+"""Measure how much of a quota three real bridges let through after each kind of maintenance, and after faults.
+
+Usage: tests/bridge/quota_table.py [--old DIR] [--jobs N] [ROW]...
+
+Each row has a cluster of its own on loopback, with a limit of 600 connections a day unless it says otherwise. A "reboot" removes
+the segment, and days pass by time_lapse.c. $SLOTSHARE_BUILD names another build than build/release.
+The exit status is 1 if a row is above the limit, or below its target.
+"""
+import argparse
+import concurrent.futures
+import os
+import pathlib
+import shutil
+import signal
+import struct
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable, Iterable
+from typing import NamedTuple
+
+os.environ.setdefault("SLOTSHARE_BUILD", str(pathlib.Path(__file__).resolve().parents[2] / "build" / "release"))
+from bridges import BRIDGE, BUILD, HOLDER, Cluster, Node, Worker, free_ports, wait_for
+
+HOUR, DAY = 3600, 86400
+PLANNED, CRASH = 0.97, 0.9
+QUIET_S, STUCK_S = 3, 20  # a sender gives up after so long: when it has reached its target, and when it has not
+
+
+def relay(rate: str, name: str = "relay") -> str:
+    return f'[limit "{name}"]\nhosts = mx.example.com\ncluster_outbound_throttle_connections = {rate}\n'
+
+
+class Site(Cluster):
+    """Three members, and two spare hosts. With `pods`, the spare ones join by themselves, as in kubernetes.yaml."""
+
+    def __init__(self, limits: str, pods: bool, single: bool) -> None:
+        self.port = free_ports(1)[0]
+        self.pods, self.single = pods, single
+        self.members: list[Node] = []
+        self.senders: dict[Node, Worker] = {}
+        self.sent = 0
+        scheme = "tls+tcp" if pods else "tcp"
+        super().__init__(limits, scheme, session="4", urls=[f"{scheme}://127.0.0.1{i}:{self.port}" for i in range(1, 6)], start=False)
+        self.members = self.nodes[:1 if single else 3]
+        self.write_files()
+
+    def write_files(self) -> None:
+        for node in self.nodes:
+            node.level = "info"
+            text = self.config_of(node, members=self.members)
+            if self.single:
+                text = text[:text.index("[cluster]")] + self.limits
+            elif self.pods:
+                text = text.replace("[cluster]\n", f"[cluster]\nmember mta* = tls+tcp://127.0.0.1*:{self.port}\n")
+            node.write_config(text)
+
+    def running(self) -> list[Node]:
+        return [node for node in self.nodes if node.process is not None and not node.ended()]
+
+    def begin(self) -> None:
+        for node in self.members:
+            node.start()
+        for node in self.members:
+            self.await_log(node)
+
+    def await_log(self, node: Node, text: str = "event=session ") -> None:
+        wait_for(f"{text} on {node.name}", lambda: self.single or node.says(text))
+
+    def operate(self, node: Node, *command: str) -> str:
+        status, out, errors = node.ask(*command, "--wait", "120")
+        assert status == 0, out + errors
+        return str(out + errors)
+
+    # ---- mail ----
+
+    def send(self, counts: dict[Node, int], enough: float = float("inf")) -> None:
+        """Let these nodes send so many messages each, or as many as they can. `enough` is the total after which the senders
+        give up soon."""
+        left, progress = dict(counts), time.monotonic()
+        while any(left.values()) and time.monotonic() < progress + (QUIET_S if self.sent >= enough else STUCK_S):
+            before = self.sent
+            for node in left:
+                if node not in self.senders:
+                    self.senders[node] = self.worker(self.nodes.index(node))
+                taken = self.senders[node].take(left[node])
+                self.senders[node].give_back()
+                left[node] -= taken
+                self.sent += taken
+            progress = time.monotonic() if self.sent > before else progress
+            time.sleep(0.03)
+
+    def send_each(self, count: int) -> None:
+        self.send(dict.fromkeys(self.running(), count))
+
+    def let_pass(self, seconds: int) -> None:
+        sessions = {node: node.log().count("event=session ") for node in self.running()}
+        with open(os.environ["TIME_LAPSE"], "r+b") as file:
+            total = struct.unpack("q", file.read())[0] + seconds
+            file.seek(0)
+            file.write(struct.pack("q", total))
+        wait_for("new sessions", lambda: self.single or all(n.log().count("event=session ") > was for n, was in sessions.items()))
+
+    # ---- operations ----
+
+    def end_sender(self, node: Node) -> None:
+        if node in self.senders:
+            self.senders.pop(node).close()
+
+    def start(self, node: Node, until: str = "event=session ") -> None:
+        node.start(found=False)
+        self.await_log(node, until)
+
+    def restart(self, nodes: Iterable[Node], how: int = signal.SIGTERM) -> None:
+        for node in nodes:
+            node.kill(how)
+            self.start(node)
+
+    def switch_off(self, node: Node, how: int = signal.SIGTERM, in_order: bool = True, disk: bool = True) -> None:
+        """in_order: the mail server ends before the bridge. disk: the state survives."""
+        if in_order:
+            self.end_sender(node)
+        node.kill(how)
+        self.end_sender(node)
+        node.reboot()
+        if not disk:
+            shutil.rmtree(node.state)
+            os.mkdir(node.state, 0o700)
+
+    def reboot(self, nodes: Iterable[Node], how: int = signal.SIGTERM, in_order: bool = True, disk: bool = True) -> None:
+        for node in nodes:
+            self.switch_off(node, how, in_order, disk)
+            self.start(node)
+
+    def drain(self, nodes: Iterable[Node], reboot: bool = False) -> None:
+        for node in nodes:
+            self.operate(node, "drain")
+            if reboot:
+                self.switch_off(node)
+                self.start(node, "event=coordinator")
+            self.operate(node, "resume")
+
+    def add(self, node: Node) -> None:
+        self.members[0].ask("member", "add", node.name, node.url, "--wait", "0")
+        self.members.append(node)
+        self.write_files()
+        self.start(node)
+
+    def remove(self, node: Node) -> None:
+        self.members.remove(node)
+        self.operate(self.members[0], "member", "remove", node.name)
+        self.switch_off(node, disk=False)
+        self.write_files()
+
+    def load(self, limits: str) -> str:
+        self.limits = limits
+        self.write_files()
+        for node in self.members[1:]:
+            node.ask("reload", "--wait", "0")
+        return self.operate(self.members[0], "reload")
+
+    def install(self, node: Node, build: str | None) -> None:
+        """Use the programs of another build from the next start on. None: those of this one."""
+        node.program = os.path.join(build, "bin", "slotshare-bridge") if build else BRIDGE
+        node.holder = os.path.join(build, "tests", "bridge_holder") if build else HOLDER
+
+
+class Row(NamedTuple):
+    what: str
+    work: Callable[[Site], None]
+    target: float
+    rate: str
+    allowed: int  # messages that the limit allows in the time that the row counts
+    most: float
+    kind: str
+
+
+ROWS: dict[str, Row] = {}
+Work = Callable[[Site], None]
+
+
+def row(target: float = PLANNED, rate: str = "600/1d", allowed: int = 600, most: float = 1, kind: str = "") -> Callable[[Work], Work]:
+    """Register a row. After its work, the running nodes send all that they can. kind: "pods", "single" or "old"."""
+    def register(work: Work) -> Work:
+        ROWS[work.__name__] = Row(work.__doc__ or "", work, target, rate, allowed, most, kind)
+        return work
+    return register
+
+
+@row()
+def demand_moves(site: Site) -> None:
+    """the demand moves from one node to another"""
+    site.send({site.nodes[0]: 270})
+    site.send({site.nodes[2]: 330})
+
+
+@row()
+def restart(site: Site) -> None:
+    """restart each bridge, then kill -9 each"""
+    site.send_each(20)
+    site.restart(site.members)
+    site.restart(site.members, signal.SIGKILL)
+
+
+@row(allowed=550)
+def change_limits(site: Site) -> None:
+    """raise to 900, override to 0 and clear, lower to 550"""
+    site.send({site.nodes[0]: 500})
+    site.load(relay("900/1d"))
+    site.operate(site.nodes[0], "override", "set", "0", "--limit", "relay", "--rate", "connections", "--for", "1h")
+    site.operate(site.nodes[0], "override", "clear", "--limit", "relay", "--rate", "connections")
+    site.load(relay("550/1d"))
+
+
+@row(kind="pods")
+def rollout(site: Site) -> None:
+    """rollout of the pods"""
+    site.send_each(20)
+    site.reboot(reversed(site.members))
+
+
+@row(kind="pods")
+def rollout_at_once(site: Site) -> None:
+    """the same, but each bridge ends before its mail server"""
+    site.send_each(20)
+    site.reboot(reversed(site.members), in_order=False)
+
+
+@row()
+def reboot(site: Site) -> None:
+    """reboot each host twice"""
+    site.send_each(20)
+    site.reboot(site.members * 2)
+
+
+@row()
+def reboot_later(site: Site) -> None:
+    """reboot each host, three days after a campaign"""
+    site.send_each(150)
+    site.let_pass(3 * DAY)
+    site.sent = 0
+    site.reboot(site.members)
+
+
+@row()
+def reboot_before_expiry(site: Site) -> None:
+    """reboot each host 23 hours after a campaign, and send 4 hours later"""
+    site.send_each(130)
+    site.let_pass(23 * HOUR)
+    site.reboot(site.members)
+    site.let_pass(4 * HOUR)
+    site.sent = 0
+
+
+def switch_off_for(site: Site, before: int, off: int) -> None:
+    site.send_each(570 // len(site.members))
+    if before > 0:
+        site.let_pass(before)
+    for node in site.members:
+        site.switch_off(node)
+    site.let_pass(off)
+    site.sent = 0
+    site.begin()
+
+
+@row()
+def weekend(site: Site) -> None:
+    """all hosts are off for a weekend"""
+    switch_off_for(site, 0, 2 * DAY)
+
+
+@row(kind="single")
+def single_night(site: Site) -> None:
+    """a single host is off for 4 hours, in which its window ends"""
+    switch_off_for(site, 23 * HOUR, 4 * HOUR)
+
+
+@row()
+def drain(site: Site) -> None:
+    """drain and resume each node"""
+    site.send_each(20)
+    site.drain(site.members)
+
+
+@row()
+def drain_and_reboot(site: Site) -> None:
+    """drain, reboot and resume each node, with mail in between"""
+    for node in site.members:
+        site.send_each(20)
+        site.drain([node], reboot=True)
+
+
+@row()
+def drain_then_reboot(site: Site) -> None:
+    """drain and resume a busy node, then reboot each host"""
+    site.send({site.nodes[2]: 400})
+    site.drain(site.members[2:])
+    site.reboot(site.members)
+
+
+@row(rate="3000/31d", allowed=3000)
+def month(site: Site) -> None:
+    """3000/31d, and one node is drained and rebooted each week"""
+    for week, node in enumerate(site.members + site.members[:1]):
+        if week > 0:
+            site.let_pass(7 * DAY)
+        site.drain([node], reboot=True)
+        site.send_each(200)
+
+
+@row(kind="pods")
+def scale(site: Site) -> None:
+    """two pods come, send, and go with their state"""
+    for node in site.nodes[3:]:
+        site.start(node)
+    site.send_each(50)
+    for node in site.nodes[3:]:
+        site.switch_off(node, disk=False)
+
+
+@row()
+def add(site: Site) -> None:
+    """add a node, then restart each bridge"""
+    site.send_each(20)
+    site.add(site.nodes[3])
+    site.restart(site.members)
+
+
+@row()
+def replace(site: Site) -> None:
+    """replace a busy node, then reboot the others"""
+    site.send({site.nodes[2]: 400})
+    site.add(site.nodes[3])
+    site.remove(site.nodes[2])
+    site.reboot(site.members)
+
+
+@row(CRASH)
+def crash(site: Site) -> None:
+    """one host crashes"""
+    site.send_each(20)
+    site.reboot(site.members[1:2], signal.SIGKILL)
+
+
+@row(CRASH)
+def crash_each(site: Site) -> None:
+    """each host crashes"""
+    site.send_each(20)
+    site.reboot(site.members, signal.SIGKILL)
+
+
+@row(CRASH, kind="pods")
+def pod_killed(site: Site) -> None:
+    """a busy pod is killed"""
+    site.send({site.nodes[1]: 550})
+    site.reboot(site.members[1:2], signal.SIGKILL)
+
+
+@row(0, kind="pods")
+def state_lost(site: Site) -> None:
+    """a busy pod is killed, and returns without its state"""
+    site.send({site.nodes[1]: 550})
+    site.reboot(site.members[1:2], signal.SIGKILL, disk=False)
+
+
+def lose_a_host(site: Site, how: int) -> tuple[Node, Node]:
+    """Return the coordinator, and the other member that still runs."""
+    site.send_each(20)
+    leader = wait_for("a coordinator", site.coordinator)
+    other, lost = (node for node in site.members if node is not leader)
+    site.switch_off(lost, how)
+    time.sleep(12)  # until its session and its drain time have ended
+    return leader, other
+
+
+@row(CRASH)
+def host_off(site: Site) -> None:
+    """a host is off"""
+    lose_a_host(site, signal.SIGTERM)
+
+
+@row(CRASH)
+def host_off_restart(site: Site) -> None:
+    """a host is off, and the other bridges restart"""
+    site.restart(lose_a_host(site, signal.SIGTERM))
+
+
+@row(CRASH)
+def host_off_reboot(site: Site) -> None:
+    """a host is off, and the other hosts reboot"""
+    site.reboot(lose_a_host(site, signal.SIGTERM))
+
+
+@row(0)
+def host_dead(site: Site) -> None:
+    """a host has died, and stays off"""
+    lose_a_host(site, signal.SIGKILL)
+
+
+@row(0)
+def host_dead_restart(site: Site) -> None:
+    """the same, and the other bridges restart"""
+    site.restart(lose_a_host(site, signal.SIGKILL))
+
+
+SAME_AS = {"host_off_restart": "host_off", "host_off_reboot": "host_off", "host_dead_restart": "host_dead"}
+
+
+@row(most=2)
+def rename(site: Site) -> None:
+    """rename the section, of which `reload` warns"""
+    site.send({site.nodes[0]: 500})
+    said = site.load(relay("600/1d", "provider"))
+    assert "starts from 0" in said, said
+
+
+def change_version(site: Site, build: str | None, reboot_first: bool = False) -> None:
+    for node in site.members:
+        site.end_sender(node)
+        site.install(node, build)
+        (site.reboot if reboot_first else site.restart)([node])
+
+
+@row(kind="old")
+def upgrade(site: Site) -> None:
+    """upgrade and restart each bridge with half of the quota used, then reboot each host"""
+    site.send_each(100)
+    change_version(site, None)
+    site.reboot(site.members)
+
+
+@row(0, kind="old")
+def upgrade_by_reboot(site: Site) -> None:
+    """the same, but the new version first runs after a reboot"""
+    site.send_each(100)
+    change_version(site, None, reboot_first=True)
+
+
+@row(0, kind="old")
+def downgrade(site: Site) -> None:
+    """upgrade, let a host crash, and go back by reboots"""
+    site.send_each(50)
+    change_version(site, None)
+    site.send_each(50)
+    site.reboot(site.members[:1], signal.SIGKILL)
+    change_version(site, os.environ["SLOTSHARE_OLD"], reboot_first=True)
+
+
+def measure(name: str) -> int:
+    """Return how many messages a row sends. It needs a process of its own, because the clock is in the environment."""
+    one = ROWS[name]
+    with tempfile.NamedTemporaryFile() as jump:
+        jump.write(struct.pack("q", 0))
+        jump.flush()
+        os.environ.update(TIME_LAPSE=jump.name, LD_PRELOAD=os.path.join(BUILD, "tests", "libtime_lapse.so"))
+        site = Site(relay(one.rate), one.kind == "pods", one.kind == "single")
+        with site:
+            for node in site.members if one.kind == "old" else []:
+                site.install(node, os.environ["SLOTSHARE_OLD"])
+            site.begin()
+            one.work(site)
+            site.send(dict.fromkeys(site.running(), 4000), enough=one.allowed)
+            return site.sent
+
+
+def run_row(name: str) -> int | None:
+    done = subprocess.run([sys.executable, "-B", __file__, "--measure", name], stdout=subprocess.PIPE, text=True, check=False)
+    if done.returncode != 0:
+        print(done.stdout, file=sys.stderr)
+    return int(done.stdout) if done.returncode == 0 else None
+
+
+def judge(name: str, results: dict[str, int | None]) -> str:
+    """Return what is wrong with a row; "": nothing."""
+    one, sent = ROWS[name], results[name]
+    if sent is None:
+        return "FAILED"
+    if sent > one.most * one.allowed:
+        return "OVER"
+    if sent < one.target * one.allowed:
+        return "BELOW ITS TARGET"
+    return f"LESS THAN {SAME_AS[name]}" if sent < (results.get(SAME_AS.get(name, "")) or 0) else ""
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("--old", metavar="DIR", help="the build directory of an earlier release, for the rows about upgrades")
+    parser.add_argument("--jobs", type=int, default=4, help="rows that run at the same time")
+    parser.add_argument("--measure", help=argparse.SUPPRESS)
+    parser.add_argument("rows", nargs="*", metavar="ROW", help=", ".join(ROWS))
+    options = parser.parse_args()
+    if options.measure:
+        print(measure(options.measure))
+        return 0
+    os.environ["SLOTSHARE_OLD"] = options.old or ""
+    known = [name for name, one in ROWS.items() if options.old or one.kind != "old"]
+    if unknown := set(options.rows) - set(known):
+        parser.error(f"no such row, or it needs --old: {', '.join(unknown)}")
+    names = [name for name in known if name in (options.rows or known)]
+    results: dict[str, int | None] = {}
+    print("| row | what happened | sent | of the limit | target |\n|---|---|---|---|---|")
+    with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
+        for name, sent in zip(names, pool.map(run_row, names), strict=True):
+            one, results[name] = ROWS[name], sent
+            target = f"{one.target or ''} {judge(name, results)}".strip()
+            print(f"| `{name}` | {one.what} | {sent} | {(sent or 0) / one.allowed:.2f} | {target} |", flush=True)
+    return int(any(judge(name, results) for name in names))
+
+
+if __name__ == "__main__":
+    sys.exit(main())
