@@ -4,6 +4,7 @@
 #include "shm/api/readonly_view.h"
 #include "shm/control/sample.h"
 #include "shm/limits/caps.h"
+#include "shm/table/rate_window.h"
 #include "shm/table/throttle.h"
 
 struct throttled {
@@ -15,7 +16,7 @@ struct throttled {
 /* @return false: the counter gets no ceiling */
 static bool read_throttled(const struct segment *segment, uint32_t index, struct throttled *out) {
     const struct counter *counter = counter_at(segment, index);
-    if (counter == NULL || !throttle_exists(segment, index) || counter_is_rate(segment, counter) ||
+    if (counter == NULL || !throttle_exists(segment, index) ||
         !throttle_read(segment, index, &out->throttle) || out->throttle.over) {
         return false;
     }
@@ -29,8 +30,7 @@ static bool read_throttled(const struct segment *segment, uint32_t index, struct
 }
 
 static void set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling) {
-    if (throttle_ceiling(segment, index) != ceiling) {
-        throttle_set_ceiling(segment, index, ceiling);
+    if (throttle_set_ceiling(segment, index, ceiling)) {
         caps_apply_throttle(segment, index);
     }
 }
@@ -66,6 +66,27 @@ void control_ceiling_grant(struct control *control, uint32_t index, int32_t shar
     if (read_throttled(&control->handle->segment, index, &found) &&
         (uint32_t)share > cap_share(found.cap) && share <= found.throttle.limit) {
         control_ceiling_lift(control, index);
+    }
+}
+
+uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index) {
+    const struct segment *segment = &control->handle->segment;
+    const uint32_t seconds = (uint32_t)rate_span(segment, index);
+    return seconds != 0 && throttle_ceiling(segment, index) != UINT32_MAX ? conf_rate_ms(seconds)
+                                                                          : 0;
+}
+
+void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_others) {
+    const struct segment *segment = &control->handle->segment;
+    struct throttled found;
+    if (!read_throttled(segment, index, &found)) {
+        return;
+    }
+    const int64_t left = found.throttle.limit - of_others;
+    if (left >= cap_share(found.cap)) {
+        control_ceiling_lift(control, index);
+    } else if (left > throttle_ceiling(segment, index)) {
+        set_ceiling(segment, index, (uint32_t)left);
     }
 }
 

@@ -9,7 +9,11 @@
  * 4 connections. So before such a step the node sets a *ceiling* at the share that it has. The
  * ceilings add up to no more than the shares did.
  *
- * Only limits of open connections that several nodes share get ceilings. For the bridge's thread.
+ * Connections above a share end within the drain time, so a ceiling is needed no longer. The events
+ * of a rate limit cannot be given back, and its window may be a month. So its ceiling also rises to
+ * whatever the other nodes leave of the throttle.
+ *
+ * Only limits that several nodes share get ceilings. For the bridge's thread.
  */
 #include "shm/control/control.h"
 
@@ -25,6 +29,13 @@ void control_ceiling_lift(struct control *control, uint32_t index);
 /** Remove the ceiling if a grant raises the share to `share`. Outside an admission, the coordinator
  * only grants slots that are free under the throttle. */
 void control_ceiling_grant(struct control *control, uint32_t index, int32_t share);
+
+/** Return how long the events of a rate limit count. 0: it has no ceiling, or is no rate limit. */
+uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index);
+
+/** Raise the ceiling to what is left of the throttle, and remove it if that covers the share.
+ * @param of_others  what the other nodes have used, or may use */
+void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_others);
 
 /** Return whether the commit of the pending limits resets the share. */
 bool control_ceiling_is_reset(const struct control *control, uint32_t index);

@@ -60,8 +60,9 @@ void throttle_raise_to_fit_message(const struct segment *segment, uint32_t index
  * shm/control/ceiling.h. UINT32_MAX: all of it. */
 uint32_t throttle_ceiling(const struct segment *segment, uint32_t index);
 
-/** Set this node's ceiling of a counter, if it is throttled. Then call caps_apply_throttle(). */
-void throttle_set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling);
+/** Set this node's ceiling of a counter, if it is throttled.
+ * @return true: it has changed, so call caps_apply_throttle() */
+bool throttle_set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling);
 
 /** A throttle with the names of its counter. */
 struct throttle_entry {

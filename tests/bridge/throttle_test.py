@@ -1,11 +1,14 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """An override of one counter is kept like any limit: over a restart, a resume and a boot."""
+import contextlib
+import json
 import os
 import signal
+import subprocess
 import unittest
 
-from bridges import Cluster, wait_for
+from bridges import SLOTSHARE, Cluster, wait_for
 
 LIMITS = '[limit "each"]\nhosts = *.example.com\ncount_per = host\ncluster_max_outbound_connections = 99\n'
 ONE = ("--limit", "each", "--host", "mx.example.com")
@@ -45,6 +48,37 @@ class Throttle(unittest.TestCase):
                 self.command(a, word, c.name, "--wait", "0")
                 unchanged_until(word, lambda before=before: all(
                     len(n.committed()) > count for n, count in zip(cluster.nodes, before)))
+
+    def test_a_throttled_quota_over_restarts(self):
+        """mta1 has used 3 of 4, so exactly one of the callers that wait elsewhere may connect."""
+        with Cluster(LIMITS.replace("max_outbound_connections = 99", "outbound_throttle_connections = 999/1h"),
+                     session="600", drain="600") as cluster, contextlib.ExitStack() as stack:
+            workers = [cluster.worker(i) for i in range(3)]
+            cluster.wait_sessions(workers)
+            self.command(cluster.nodes[0], "override", "set", "4", *ONE, "--rate", "connections", "--for", "1h")
+
+            def quota(node):
+                return json.loads(node.ask("explain", "--json", "--host", "mx.example.com")[1])["counters"][-1]
+
+            def restart(node):
+                node.kill(signal.SIGTERM)
+                node.start()
+                wait_for("a session", lambda: node.says("event=session "))
+
+            wait_for("the override", lambda: all(quota(node)["limit"] == 4 for node in cluster.nodes))
+            wait_for("three connections", lambda: workers[0].take_all(3) == 3)
+            wait_for("the shares", lambda: sum(quota(node)["share"] for node in cluster.nodes[1:]) <= 1)
+            restart(wait_for("a coordinator", cluster.coordinator))
+            callers = []
+            for node in cluster.nodes[1:] * 2:
+                callers.append(stack.enter_context(subprocess.Popen(
+                    [SLOTSHARE, "run", "--name", node.segment, "--directory", node.directory, "--host", "mx.example.com",
+                     "--wait", "3600", "--", "true"])))
+                stack.callback(callers[-1].kill)
+            wait_for("the last connection", lambda: any(caller.poll() == 0 for caller in callers))
+            for node in cluster.nodes:
+                restart(node)
+            self.assertEqual([caller.poll() for caller in callers].count(None), 3)
 
     def test_boot_of_all_nodes(self):
         self.check_boot(LIMITS)

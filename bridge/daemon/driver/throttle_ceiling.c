@@ -13,6 +13,22 @@ static bool is_admitted(const struct daemon *daemon) {
            memcmp(&memory->session.term, &memory->term, sizeof memory->term) == 0;
 }
 
+static uint64_t drained_ms(const struct daemon *daemon) {
+    return daemon->timers.drain + USAGE_MS;
+}
+
+/* Is the usage of all members known, or have the silent ones had the time to drain? Until then, a
+ * new coordinator may be dividing the part of a member that has not joined. */
+static bool knows_all_usage(const struct daemon *daemon) {
+    bool heard = daemon->now >= daemon->throttles.held_at + USAGE_MS;
+    daemon_each_member(daemon, member) {
+        const struct usage_member_state state = usage_member_state(daemon->totals, member->place);
+        heard = heard && (member->self || member->position < 0 ||
+                          (state.connections >= 0 && !state.incomplete));
+    }
+    return heard || daemon->now >= daemon->throttles.held_at + drained_ms(daemon);
+}
+
 static void hold_ceiling(struct daemon *daemon, uint32_t index) {
     control_ceiling_hold(daemon->control, index);
     daemon->throttles.held_at = daemon->now;
@@ -21,8 +37,8 @@ static void hold_ceiling(struct daemon *daemon, uint32_t index) {
 void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t share) {
     if (!is_admitted(daemon)) {
         hold_ceiling(daemon, index);
-    } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session) {
-        /* Earlier, a new coordinator may be dividing the part of a member that has not joined. */
+    } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session &&
+               knows_all_usage(daemon)) {
         control_ceiling_grant(daemon->control, index, share);
     }
 }
@@ -37,19 +53,38 @@ void daemon_ceilings_before_commit(struct daemon *daemon) {
     }
 }
 
-/* After the drain time, no node has more open than its share, so the shares are safe again. */
-void daemon_ceiling_review(struct daemon *daemon, uint32_t index) {
+/* Return what the other members have used of a counter, or may use. */
+static int64_t held_by_others(const struct daemon *daemon, const char *counter) {
+    int64_t sum = 0;
+    daemon_each_member(daemon, member) {
+        struct member_usage usage;
+        if (!member->self &&
+            member_usage(daemon->totals, counter, member->place, daemon->now, &usage)) {
+            sum += usage.share > usage.in_use ? usage.share : usage.in_use;
+        }
+    }
+    return sum;
+}
+
+/* After the drain time and one window, no node has more in use than its share, so the shares are
+ * safe again. */
+void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *throttle) {
     struct throttles *state = &daemon->throttles;
-    const uint64_t drained = daemon->timers.drain + USAGE_MS;
+    const uint32_t index = throttle->index;
+    const uint64_t drained = drained_ms(daemon);
     if (state->admitted_at == 0) { /* an earlier bridge may have left ceilings */
         state->admitted_at = state->held_at = daemon->now;
     }
     if (is_admitted(daemon)) {
+        const uint64_t window = control_ceiling_window_ms(daemon->control, index);
+        const bool knows_usage = knows_all_usage(daemon);
         state->admitted_at = daemon->now;
-        if (daemon->now >= state->held_at + drained ||
-            (daemon->now >= state->held_at + USAGE_MS &&
-             control_ceiling_is_idle(daemon->control, index))) {
+        if (daemon->now >= state->held_at + drained + window ||
+            (knows_usage && control_ceiling_is_idle(daemon->control, index))) {
             control_ceiling_lift(daemon->control, index);
+        } else if (knows_usage && window != 0) {
+            control_ceiling_raise(daemon->control, index,
+                                  held_by_others(daemon, throttle->override.counter));
         }
     } else if (daemon->now >= state->admitted_at + drained + daemon->timers.session) {
         control_ceiling_reserve(daemon->control, index);

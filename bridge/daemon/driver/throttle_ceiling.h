@@ -14,4 +14,4 @@ void daemon_ceilings_before_commit(struct daemon *daemon);
 
 /** Adjust or lift the ceiling. Call this regularly for each throttled counter that the nodes
  * share. */
-void daemon_ceiling_review(struct daemon *daemon, uint32_t index);
+void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *throttle);
