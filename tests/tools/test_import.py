@@ -599,7 +599,7 @@ binding "customer" {
     ("slow-2 big.example", "n5 M50/1"),
     ("customer other.example", "n20 M500/1"),
     ("customer big.example", "n40 M2000/1"),
-), (6, 21, 40, 46))}
+), (6, 21, 36, 40, 46))}
 
 KINDS = {"cluster_max_outbound_connections": "c", "max_outbound_connections": "n",
          "cluster_outbound_throttle_connections": "s", "cluster_outbound_throttle_messages": "m",
@@ -810,11 +810,16 @@ cluster_max_outbound_connections = 2
 
     def test_pauses_and_batch_sizes_are_named(self):
         for line in ("max-rcpt-per-message 1", "max-msg-per-connection 20", "backoff-retry-after 20m", "smtp-pattern-list busy",
-                     "backoff-to-normal-after 1h"):
+                     "backoff-to-normal-after 1h", "max-rcpt-per-transaction 10"):
             status, _, errors = self.translate(f"<domain *>\n{line}\nmax-smtp-out 5\n</domain>\n", "config")
             self.assertEqual((status, errors.split(": not translated")[0]), (PARTLY, f"config:2: {line}"))
+        for line in ("max_deliveries_per_connection = 20", "max_recipients_per_batch = 10", "max_recipients_per_connection = 50",
+                     "server_reserve_outbound_connections = 200", "adaptive_default_suspension = 60", "mx_failures_to_delay = 5"):
+            status, _, errors = self.translate(f"Domain a.net {{\n{line}\nMax_Outbound_Connections = 5\n}}\n")
+            self.assertEqual((status, errors.split(": not translated")[0]), (PARTLY, f"ecelerity.conf:2: {line}"))
         site = '["a.net"]\nmx_rollup = false\nconnection_limit = 5\n'
-        for text, message in (("max_deliveries_per_connection = 20\n", "max_deliveries_per_connection is not translated"),
+        for text, message in (("consecutive_connection_failures_before_delay = 5\n", "consecutive_connection_failures"),
+                              ("max_deliveries_per_connection = 20\n", "max_deliveries_per_connection is not translated"),
                               ('[["a.net".automation]]\nregex = "TSS04"\naction = "Suspend"\n', "pauses after replies")):
             status, _, errors = self.translate(site + text, "shaping.toml")
             self.assertEqual(status, PARTLY)

@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 import time
 
-from result import LARGEST_RATE, MESSAGES, Result, covers
+from names import NameIndex
+from result import LARGEST_RATE, MESSAGES, Result
 
 OPTION = "max-cold-virtual-mta-msg"
 PLAN_MAX = 150  # characters of its numbers, so that they fit into a line
@@ -29,12 +30,14 @@ def read_plan(result: Result, place: str, value: str) -> list[int] | None:
 
 def limit_cold(result: Result, cold: str, plans: dict[str, Plan]) -> None:
     """Limit the virtual MTA `cold`. plans: of domains, patterns and "*"."""
+    names = list(plans)
+    index = NameIndex([name] for name in names)
     for domain, (place, numbers) in plans.items():
         if numbers == [0]:
             result.fail(place, f"{OPTION}: PowerMTA gives {cold} no mail for {domain}; here, your mail server decides that")
             continue
-        domains = [domain] * (domain != "*") + [
-            "!" + other for other in plans if other not in (domain, "*") and (domain == "*" or covers(domain, other))]
+        inside = names if domain == "*" else [names[i] for i in index.covered([domain])]
+        domains = [domain] * (domain != "*") + ["!" + other for other in inside if other not in (domain, "*")]
         header = result.limit(place, f"{cold}-cold" if "cold" not in cold else cold, MESSAGES, f"{numbers[-1]}/86400",
                               "domain", True, bindings=[cold], domains=domains)
         begins = ""
