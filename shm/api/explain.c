@@ -326,7 +326,8 @@ static void explain_end(const struct readonly_view *view, const struct decisive 
     }
     if (readonly_grow_errno(&view->segment) == 0) {
         (void)snprintf(out->reason, sizeof out->reason,
-                       "no room for it in the tables of the segment: raise %s in [node]",
+                       "no room for it in the tables of the segment: raise %s in [node], which "
+                       "takes effect at the next boot",
                        decisive->full);
     } else {
         (void)snprintf(out->reason, sizeof out->reason,

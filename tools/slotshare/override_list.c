@@ -66,20 +66,25 @@ static void add_uncommitted_changes(json_t *list, const json_t *status) {
     json_decref(waits);
 }
 
-int changes_list(slotshare *handle, const json_t *status, json_t **out) {
-    struct conf_changes changes = {0};
+int changes_read(slotshare *handle, struct conf_changes *out) {
     enum { TEXT_BYTES = 4 * 1024 * 1024 }; /* always enough: see slotshare_changes() */
     char *text = malloc(TEXT_BYTES);
     int result = text != NULL ? slotshare_changes(handle, text, TEXT_BYTES) : SLOTSHARE_ESYSTEM;
-    if (result == SLOTSHARE_OK && conf_changes_parse(text, strlen(text), &changes) != 0) {
+    if (result == SLOTSHARE_OK && conf_changes_parse(text, strlen(text), out) != 0) {
         result = SLOTSHARE_EDAMAGED;
     }
+    free(text);
+    return result;
+}
+
+int changes_list(slotshare *handle, const json_t *status, json_t **out) {
+    struct conf_changes changes = {0};
+    const int result = changes_read(handle, &changes);
     if (result == SLOTSHARE_OK) {
         *out = make_list(&changes);
         add_uncommitted_changes(*out, status);
     }
     conf_changes_free(&changes);
-    free(text);
     return result;
 }
 

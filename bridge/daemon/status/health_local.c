@@ -146,7 +146,7 @@ static void add_tables(const struct daemon *daemon, struct problem_list *out) {
                                                    "put them into the file, and clear them"};
     static const struct problem_table contended = {
         "contended counters", "further ones get only this node's base share",
-        "raise counters in [node], or count fewer names separately"};
+        "raise counters in [node], and restart the bridge; or count fewer names separately"};
     problem_add_table(out, &overrides, conf_overrides_count(&daemon->changes.now),
                       CONF_OVERRIDES_MAX);
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
@@ -190,11 +190,14 @@ static void add_member(struct daemon *daemon, struct problem_list *out) {
 }
 
 void health_check_local(struct daemon *daemon, struct problem_list *out) {
+    char command[PROBLEM_PART_MAX];
     const struct problem_facts refused = {.kind = "file-refused",
                                           .level = PROBLEM_WARNING,
                                           .cost = daemon->last_good.refused,
                                           .advice = "the last good one applies; when it is right",
-                                          .command = "slotshare reload"};
+                                          .command = daemon->conf->clustered ? "slotshare reload"
+                                                                             : command};
+    problem_write_reload_command(daemon->config_path, command);
     problem_list_init(out, daemon->conf->clustered ? daemon->conf->node : "");
     sampler_get_problems(daemon->sampler, out);
     daemon_health_add_quotas(daemon, out);

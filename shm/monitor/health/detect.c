@@ -5,6 +5,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "conf/base/name.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/gate_problems.h"
@@ -100,7 +101,7 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
     }
 }
 
-void problem_add_override(struct problem_list *out, const char *counter, const char *cost) {
+static void add_overridden(struct problem_list *out, const char *counter, const char *cost) {
     const struct problem_facts facts = {.kind = PROBLEM_OVERRIDE,
                                         .node = "",
                                         .about = counter,
@@ -108,6 +109,20 @@ void problem_add_override(struct problem_list *out, const char *counter, const c
                                         .advice = "who",
                                         .command = "slotshare override list"};
     problem_add(out, &facts, "%s has another limit than in the file", counter);
+}
+
+void problem_add_override(struct problem_list *out, const struct conf_override *override) {
+    char counter[SLOTSHARE_COUNTER_MAX + 1];
+    char number[16] = "lifted";
+    char cost[PROBLEM_PART_MAX];
+    name_of_section(override->scope, override->binding, override->name, override->option, counter);
+    if (override->limit >= 0) {
+        (void)snprintf(number, sizeof number, "%d", override->limit);
+    }
+    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number,
+                   text_when((int64_t) override->until).text,
+                   override->note.reason[0] != '\0' ? ": " : "", override->note.reason);
+    add_overridden(out, counter, cost);
 }
 
 static void add_limit(const struct snapshot *snapshot, const struct counter_row *row,
@@ -122,7 +137,7 @@ static void add_limit(const struct snapshot *snapshot, const struct counter_row 
         (void)fclose(text);
     }
     if (row->held_since == 0) {
-        problem_add_override(out, name, cost);
+        add_overridden(out, name, cost);
         return;
     }
     text = fmemopen(command, sizeof command - 1, "w");
@@ -142,6 +157,16 @@ static void add_limit(const struct snapshot *snapshot, const struct counter_row 
 }
 
 /* ---- this node ---- */
+
+void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) {
+    memset(out, 0, PROBLEM_PART_MAX);
+    FILE *text = fmemopen(out, PROBLEM_PART_MAX - 1, "w");
+    if (text != NULL) {
+        fputs("slotshare reload --config ", text);
+        text_quote(text, path);
+        (void)fclose(text);
+    }
+}
 
 void problem_add_certificates(struct problem_list *out, int64_t end) {
     const int64_t left = end - time(NULL);
@@ -261,8 +286,9 @@ static void add_without_slot(const json_t *found, struct problem_list *out) {
                        address != NULL ? address : "ADDRESS");
         facts.level = PROBLEM_WARNING;
         facts.cost = cost;
-        facts.advice = "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
-                       "enable slotshare-gate; if that is no receiver, add to [node]";
+        facts.advice =
+            "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
+            "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
         facts.command = command;
         problem_add(out, &facts, "a program does not ask for slots");
     }

@@ -116,8 +116,9 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
 void problem_add_segment(const struct snapshot *snapshot, int64_t wait_ms,
                          struct problem_list *out);
 
-/** Add the note that a counter's limit differs from the configured one. */
-void problem_add_override(struct problem_list *out, const char *counter, const char *cost);
+/** Add the note for an override of a section, unless the list has one from its counter. */
+struct conf_override;
+void problem_add_override(struct problem_list *out, const struct conf_override *override);
 
 /** A table with a fixed bound. */
 struct problem_table {
@@ -141,6 +142,9 @@ void problem_add_certificates(struct problem_list *out, int64_t end);
  * @param seconds window of a rate limit; 0: not a rate limit */
 void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
                                      unsigned seconds, char *out, size_t size);
+
+/** Write the command that loads this file on a single host. */
+void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]);
 
 /** Write when a rate limit admits the next event. unused: as above */
 void problem_write_next_admission(FILE *out, int64_t retry_ms, int unused);

@@ -2,6 +2,7 @@
 /* slotshare status: show what the bridge knows about the cluster and its configurations. */
 #include <inttypes.h>
 #include <limits.h>
+#include <poll.h>
 #include <stddef.h>
 #include <string.h>
 #include <sysexits.h>
@@ -32,6 +33,7 @@ static const struct option_row option_rows[] = {
 enum {
     SHORT = 8,        /* digits of a digest that are enough for comparisons */
     EXIT_UNKNOWN = 3, /* of monitoring plugins */
+    WATCH_MS = 1000,  /* between two readings of the segment */
 };
 
 static void print_pending(const json_t *status) {
@@ -204,15 +206,28 @@ static void compare_file(const struct settings *settings, const struct segment_r
                slotshare_reload_with(source->handle, path,
                                      SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_COUNT, changes,
                                      sizeof changes) != 0) {
-        char command[PATH_MAX + 32];
+        char command[PROBLEM_PART_MAX];
         const struct problem_facts facts = {.kind = "file-refused",
                                             .level = PROBLEM_WARNING,
                                             .cost = changes,
                                             .advice = "load it",
                                             .command = command};
-        (void)snprintf(command, sizeof command, "slotshare reload --config %s", path);
+        problem_write_reload_command(path, command);
         problem_add(out, &facts, "%s is not loaded", path);
     }
+}
+
+/* Add the overrides whose mail has not had a counter yet, as a bridge would. */
+static void add_overrides(const struct segment_reader *source, struct problem_list *out) {
+    struct conf_changes changes = {0};
+    const bool known = changes_read(source->handle, &changes) == SLOTSHARE_OK;
+    for (size_t i = 0; known && i < changes.overrides && i < PROBLEMS_MAX; i++) {
+        const struct conf_override *override = &changes.override[i];
+        if (override->counter[0] == '\0' && (int64_t) override->until > time(NULL)) {
+            problem_add_override(out, override);
+        }
+    }
+    conf_changes_free(&changes);
 }
 
 static void print_cluster(const json_t *status, const struct problem_list *problems) {
@@ -271,10 +286,11 @@ static int show(const struct settings *settings, const struct segment_reader *so
     snapshot->status_file = status_file_read(ask->path);
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     if (result != EX_OK) {
-        if (settings->check) {
-            tables_show_problem(stdout, &problems);
-        }
+        tables_show_problem(settings->check ? stdout : stderr, &problems);
         return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
+    }
+    if (single && snapshot->status_file == NULL) {
+        add_overrides(source, &problems);
     }
     if (single) {
         compare_file(settings, source, &problems);
@@ -293,8 +309,27 @@ static int show(const struct settings *settings, const struct segment_reader *so
     return settings->check && result == EX_OK ? monitoring_exit_status(&problems, known) : result;
 }
 
+static void note_refusing(const struct slotshare_counter_stat *stat, void *arg) {
+    bool *found = arg;
+    *found = *found || (stat->refusals > 0 && stat->waiting == 0 && stat->share >= 0 &&
+                        stat->in_use >= stat->share);
+}
+
+/* A mail server that defers its mail leaves no waiting process, and only a growing number of
+ * refusals. So unless a bridge watches that number, read a full limit twice. */
+static bool read_segment(struct segment_reader *source, struct snapshot *out) {
+    bool refuses = false;
+    const struct snapshot_choice choice = {
+        .problem = true, .visit = note_refusing, .arg = &refuses};
+    int result = snapshot_read(source, &choice, out);
+    if (result == SLOTSHARE_OK && refuses && out->status_file == NULL) {
+        (void)poll(NULL, 0, WATCH_MS);
+        result = snapshot_read(source, &choice, out);
+    }
+    return result == SLOTSHARE_OK;
+}
+
 static int run(const struct command *self, int argc, char **argv) {
-    static const struct snapshot_choice busy = {0};
     struct settings settings = {0};
     struct snapshot snapshot = {0};
     int result = command_parse(self, argc, argv, &settings, NULL);
@@ -304,7 +339,7 @@ static int run(const struct command *self, int argc, char **argv) {
     }
     ask_init(&settings.ask, self);
     struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
-    const bool known = snapshot_read(&source, &busy, &snapshot) == SLOTSHARE_OK;
+    const bool known = read_segment(&source, &snapshot);
     result = show(&settings, &source, &snapshot, known);
     snapshot_free(&snapshot);
     segment_reader_close(&source);
