@@ -44,10 +44,19 @@ static int64_t per_second(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
                : (int64_t)(((now - before) * 1000 + elapsed_ms - 1) / elapsed_ms);
 }
 
+/* Return whether mail has gone back to its queue since the last reading. A process that waits is
+ * refused, too, but it has left no mail behind if it got its slot in the end. */
+static bool was_deferred(const struct counter_totals *before, const struct counter_totals *now) {
+    return before->waiting == 0 && now->waiting == 0
+               ? now->refusals > before->refusals
+               : before->waiting > now->waiting + (now->takes - before->takes);
+}
+
 /* Find whether a counter holds mail back. One reading shows only processes that wait, and rates
  * that are used up. */
 static void detect_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
-                                struct counter_totals *totals, struct counter_row *row) {
+                                bool deferred, struct counter_totals *totals,
+                                struct counter_row *row) {
     const uint32_t now = (uint32_t)time(NULL);
     const bool full = stat->share >= 0 && stat->in_use >= stat->share;
     const struct slotshare_segment_stat *segment = &reading->out->segment.stat;
@@ -62,13 +71,16 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
         totals->held_since = 0;
         return;
     }
-    if (stat->waiting > 0 || row->refusals_rate > 0 ||
-        (reading->elapsed_ms == 0 && full && stat->seconds != 0 && stat->in_use > 0)) {
+    if (reading->elapsed_ms == 0) {
+        deferred = stat->waiting == 0 && full && stat->seconds != 0 && stat->in_use > 0;
+    }
+    totals->deferred_last = deferred ? now : totals->deferred_last;
+    if (stat->waiting > 0 || deferred) {
         const uint32_t began =
             now - (uint32_t)(stat->waiting > 0 ? stat->longest_wait_ms / 1000 : 0);
         totals->held_since = totals->held_since != 0 ? totals->held_since : began;
         totals->held_last = now;
-    } else if (!full || now - totals->held_last > lasts) {
+    } else if (!full || now - totals->deferred_last > lasts) {
         totals->held_since = now - totals->held_last > GAP_S ? 0 : totals->held_since;
         return;
     }
@@ -92,12 +104,16 @@ static bool compute_rates(struct reading *reading, const struct slotshare_counte
     const bool known = reading->source->before[stat->index].name == name;
     const struct counter_totals before =
         known ? reading->source->before[stat->index] : (struct counter_totals){0};
-    struct counter_totals now = {
-        name, stat->takes, stat->refusals, stat->would_refuse, before.held_since, before.held_last};
+    struct counter_totals now = before;
+    now.name = name;
+    now.takes = stat->takes;
+    now.refusals = stat->refusals;
+    now.would_refuse = stat->would_refuse;
+    now.waiting = (uint32_t)stat->waiting;
     row->takes_rate = per_second(now.takes, before.takes, reading->elapsed_ms);
     row->refusals_rate = per_second(now.refusals, before.refusals, reading->elapsed_ms);
     row->would_refuse_rate = per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
-    detect_waiting_mail(reading, stat, &now, row);
+    detect_waiting_mail(reading, stat, was_deferred(&before, &now), &now, row);
     reading->source->before[stat->index] = now;
     return known && reading->elapsed_ms != 0 &&
            (now.takes != before.takes || now.refusals != before.refusals);
