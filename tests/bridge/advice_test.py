@@ -1,7 +1,9 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
-"""Cause a problem, do what `status` or `explain` advises, and see the effect that it promises."""
+"""Cause a problem, do what `status` or `explain` advises, and see the effect that it promises.
+
+tests/docs/advice.tsv names the test of each piece of advice. With --long, the tests that fill a large table run, too."""
 import json
 import os
 import re
@@ -10,13 +12,16 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import time
 import unittest
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 from bridges import BUILD, PATIENCE, Cluster, free_ports, wait_for
 
 HOST = "mx.example.com"
+LONG = "--long" in sys.argv
 
 
 def poll(what, condition):
@@ -29,6 +34,7 @@ def limit(number, host=HOST):
 
 
 ONE_SLOT = limit(1)
+QUOTA = f'[host "{HOST}"]\ncluster_outbound_throttle_connections = 50/86400\n'
 
 
 def environment(node):
@@ -61,6 +67,11 @@ def explain(node, *words):
     return type_on(node, shlex.join(["slotshare", "explain", *(words or ("--host", HOST))]))[1].partition("\n")[0]
 
 
+def advised(node, label, *words):
+    """Return the command that `explain` prints after this label."""
+    return re.search(f"{label}: (slotshare [^;]*)", explain(node, *words))[1]
+
+
 def edit(node, old, new):
     text = Path(node.config).read_text()
     assert old in text, text
@@ -70,15 +81,15 @@ def edit(node, old, new):
 class Case(unittest.TestCase):
     def cluster(self, count, limits=Cluster.LIMITS):
         """The segments have the default name, so that commands work as they are printed."""
-        cluster = self.enterContext(Cluster(limits, count=count, start=False))
+        cluster = self.enterContext(Cluster(limits, count=count, start=False, session="1.5" if count == 1 else "3"))
         for node in cluster.nodes:
             node.segment = "slotshare"
             node.write_config(cluster.config_of(node))
         return cluster
 
-    def alone(self, limits=ONE_SLOT):
+    def alone(self, limits=ONE_SLOT, node_options=""):
         node = self.cluster(1).nodes[0]
-        node.write_config(f"[node]\ndirectory = {node.directory}\nstate = {node.state}\n{limits}")
+        node.write_config(f"[node]\ndirectory = {node.directory}\nstate = {node.state}\n{node_options}{limits}")
         self.create_segment(node)
         return node
 
@@ -96,15 +107,154 @@ class SingleHost(Case):
         node = self.alone()
         self.succeeds(node, "slotshare drain")
         worker = node.cluster.worker(0)
-        self.assertEqual(worker.take(), 0)
-        self.succeeds(node, appears(node, "drained")["command"])
-        self.assertEqual((worker.take(), problems(node, "drained")), (1, []))
+        for command in (appears(node, "drained")["command"], advised(node, "end that")):
+            self.succeeds(node, "slotshare drain")
+            self.assertEqual(worker.take(), 0)
+            self.succeeds(node, command)
+            self.assertEqual((worker.take(), problems(node, "drained")), (1, []))
+            worker.give_back()
 
     def test_who_has_set_an_override(self):
         node = self.alone()
         self.succeeds(node, f"slotshare override set 5 --host {HOST} --for 1h --reason 'ticket 4711'")
-        node.cluster.worker(0).take()
         self.assertRegex(self.succeeds(node, appears(node, "override")["command"]), rf"(?s){HOST}.*by \S+.*ticket 4711")
+
+    def test_why_mail_waits(self):
+        """No process waits, and no bridge watches: the mail server only tries again and again."""
+        node = self.alone(limit(1) + '[limit "all"]\nhosts = *.example.com\ncluster_max_outbound_connections = 9\n')
+        worker = node.cluster.worker(0)
+        self.assertEqual(worker.take(2), 1)
+        self.assertEqual(problems(node, "mail-waits"), [], "a refusal in the past is no waiting mail")
+        with ThreadPoolExecutor() as pool:
+            found = pool.submit(appears, node, "mail-waits")
+            while not found.done():
+                self.assertEqual(worker.take(), 0)
+                time.sleep(0.1)
+        for command in (found.result()["command"], advised(node, "why", "all")):
+            self.assertIn("is full: 1 of 1 in use", self.succeeds(node, command))
+        self.succeeds(node, advised(node, "allow more").replace("NUMBER", "2"))
+        self.assertEqual(worker.take(2), 1)
+
+    def test_no_mail_waits_once_the_waiter_has_its_slot(self):
+        """The limit is still full then. One host is enough, in case a reading falls between a refusal and its wait."""
+        hosts = (HOST, "other.example")
+        node = self.alone("".join(limit(1, host) for host in hosts), "follow = yes\n").start()
+        workers = [node.cluster.worker(0, host) for host in hosts]
+        for host, worker in zip(hosts, workers):
+            self.assertEqual(worker.take(), 1)
+            waiter = self.enterContext(subprocess.Popen(["slotshare", "run", "--host", host, "--wait", "forever", "cat"],
+                                                        env=environment(node), stdin=subprocess.PIPE))
+            self.addCleanup(waiter.kill)
+        poll("the waiters", lambda: [entry["wait_ms"] > 0 for entry in problems(node, "mail-waits")] == [True, True])
+        for worker in workers:
+            worker.give_back()
+        poll("the end of a note", lambda: len(problems(node, "mail-waits")) < 2)
+
+    def test_the_end_of_an_override(self):
+        node = self.alone(limit(3))
+        self.succeeds(node, f"slotshare override set 1 --host {HOST} --for 1h")
+        worker = node.cluster.worker(0)
+        self.assertEqual(worker.take(9), 1)
+        self.succeeds(node, advised(node, "end that"))
+        self.assertEqual(worker.take(9), 2)
+
+    def test_an_unknown_counter(self):
+        node = self.alone()
+        self.succeeds(node, f"slotshare run --host {HOST} true")
+        command = re.search("'(shmstat .*)' lists all", self.succeeds(node, "slotshare explain nothing:here", (68,)))[1]
+        self.assertIn(f"host:{HOST} ", self.succeeds(node, command))
+
+    def test_a_limit_of_each_node_is_changed_where_it_is_set(self):
+        node = self.alone(f'[host "{HOST}"]\nmax_outbound_connections = 1\n')
+        worker = node.cluster.worker(0)
+        self.assertEqual(worker.take(2), 1)
+        path, line = re.search(r"set at (\S+):(\d+)", explain(node)).groups()
+        text = Path(path).read_text().splitlines()[int(line) - 1]
+        edit(node, text, text.replace("1", "2"))
+        self.succeeds(node, re.search("'(slotshare reload [^']*)'", self.succeeds(node, "slotshare reload", (64,)))[1])
+        self.assertEqual(worker.take(2), 1)
+
+    def test_the_installed_file_needs_no_name(self):
+        node = self.alone()
+        text = Path(node.config).read_text()
+        node.config = f"{node.cluster.directory}/etc/slotshare/slotshare.ini"
+        os.makedirs(os.path.dirname(node.config))
+        node.write_config(text)
+        self.succeeds(node, f"slotshare reload {node.config}")
+        edit(node, limit(1), limit(3))
+        self.succeeds(node, "slotshare reload")
+        self.assertEqual(node.cluster.worker(0).take(9), 3)
+
+    def test_a_file_that_its_bridge_has_refused(self):
+        node = self.alone(node_options="follow = yes\n").start()
+        node.reload(Path(node.config).read_text() + "[host]\n")
+        command = appears(node, "file-refused", "the last good one applies")["command"]
+        edit(node, "= 1\n[host]", "= 3")
+        node.process.send_signal(signal.SIGSTOP)  # so that only the command can load it
+        self.succeeds(node, command)
+        self.assertEqual(node.cluster.worker(0).take(9), 3)
+
+    def test_a_full_table(self):
+        """Sizes belong to the segment, so the advice must say that a reload is not enough."""
+        for small, large, processes, request, slots in (
+                ("owners = 40\n", "owners = 99\n", (40, 45), "take", (1, 1)),
+                ("owners = 8\nslots = 128\n", "owners = 8\nslots = 999\n", (1, 1), "take", (120, 300)),
+                ("counters = 64\ncounters_max = 64\n", "counters = 64\ncounters_max = 999\n", (1, 1), "keep", (64, 80))):
+            option = large.splitlines()[-1].split()[0]
+            with self.subTest(option):
+                node = self.alone("[global]\ncount_per = domain\ncluster_max_outbound_connections = 500\n" + limit(500), small)
+
+                def fill(turn, node=node, processes=processes, request=request, slots=slots):
+                    workers = [node.cluster.worker(0, "" if request == "keep" else HOST) for _ in range(processes[turn])]
+                    self.assertEqual({int(worker.ask(f"{request} {slots[turn]}")) for worker in workers}, {slots[turn]})
+                    return workers
+                workers = fill(0)
+                self.assertIn("next boot", appears(node, "table-full", f"raise {option} in [node]")["advice"])
+                if option == "counters_max":
+                    self.assertRegex(explain(node, "--domain", "new.example"), f"raise {option} in .node.*next boot")
+                edit(node, small, large)
+                for worker in workers:
+                    worker.close()
+                node.reboot()
+                self.create_segment(node)
+                fill(1)
+                self.assertEqual(problems(node, "table-full"), [])
+
+    def test_a_quota_needs_the_bridge(self):
+        node = self.alone(QUOTA).start()
+        worker = node.cluster.worker(0)
+        wait_for("the first", worker.take)
+        node.kill()
+        self.assertLess(worker.take_all(), 50)
+        self.assertIn("start slotshare-bridge if it has ended", explain(node))
+        node.start()
+        node.cluster.take_until([worker], 50, 50)
+
+    def test_state_in_memory(self):
+        """After the move, a boot loses nothing of the quota, and assumes nothing."""
+        node = self.alone(QUOTA)
+        node.prefix = ["unshare", "--map-current-user", "--keep-caps", "--mount", "sh", "-c",
+                       'mount -t tmpfs -o mode=700 tmpfs "$0" && exec "$@"', node.state]
+        if subprocess.run([*node.prefix, "true"], check=False).returncode != 0:
+            self.skipTest("no user namespaces")
+        node.start()
+        appears(node, "state-in-memory", "disk")
+        worker = node.cluster.worker(0)
+        wait_for("a part of the quota", lambda: worker.take_all(30) == 30)
+        worker.close()
+        disk = f"{node.state}.disk"
+        memory = os.open(f"/proc/{node.process.pid}/root{node.state}", os.O_RDONLY)
+        with open(f"/proc/{node.process.pid}/ns/mnt", "rb"):  # keeps the tmpfs
+            node.kill(signal.SIGTERM)
+            shutil.copytree(f"/proc/self/fd/{memory}/", disk)
+        os.close(memory)
+        edit(node, node.state, disk)
+        node.reboot()
+        node.prefix = []
+        node.start(found=False)
+        node.cluster.take_until([node.cluster.worker(0)], 20, 20)
+        self.assertIn("50 of 50", explain(node))
+        self.assertEqual(problems(node, "state-in-memory") + problems(node, "quota-assumed"), [])
 
     def test_a_file_that_is_not_loaded(self):
         node = self.alone()
@@ -143,10 +293,55 @@ class OneMember(Case):
     def test_a_dead_bridge(self):
         node = self.member()
         node.kill()
-        self.assertEqual(appears(node, "bridge-dead")["command"], "systemctl start slotshare-bridge")
+        self.assertRegex(self.succeeds(node, "slotshare status", (69,)), "the bridge is dead.*start it: systemctl start slotshare-bridge")
         node.start()
         ends(node, "bridge-dead")
         node.cluster.wait_sessions([node.cluster.worker(0)])
+
+    def waits_to_start(self, node, advice):
+        node.run()
+        return poll(advice, lambda: re.search(f"(?s)waits to start.*{advice}.*", type_on(node, "slotshare status")[1]))[0]
+
+    def test_the_port_is_in_use(self):
+        node = self.cluster(1).nodes[0]
+        with socket.create_server(("127.0.0.1", int(node.url.rpartition(":")[2]))):
+            self.waits_to_start(node, "stop it, or choose another port")
+        wait_for("its start", lambda: node.says("event=started"))
+
+    def test_the_address_is_not_of_this_host(self):
+        """As behind NAT."""
+        node = self.cluster(1).nodes[0]
+        edit(node, "127.0.0.1", "192.0.2.1")
+        self.waits_to_start(node, "set listen = URL in")
+        edit(node, "[cluster]", f"listen = {node.url}\n[cluster]")
+        wait_for("its start", lambda: node.says("event=started"))
+
+    def test_a_removed_segment(self):
+        node = self.member()
+        worker = node.cluster.worker(0)
+        wait_for("a slot", worker.take)
+        node.kill()
+        os.unlink(f"{node.directory}/slotshare.seg")
+        command = re.search(r"\((grep .*) lists them", self.waits_to_start(node, "or end these processes"))[1]
+        listed = subprocess.run(command, shell=True, capture_output=True, text=True, check=False).stdout
+        self.assertIn(f"/proc/{worker.process.pid}/maps", listed)
+        worker.kill()
+        wait_for("its start", lambda: node.says("event=started"))
+        node.cluster.take_until([node.cluster.worker(0)], 12, 12)
+
+    @unittest.skipUnless(LONG, "needs --long")
+    def test_too_many_overrides(self):
+        node = self.member()
+        wait_for("a session", lambda: node.status()["session"])
+        hosts = [f"mx{number}.example" for number in range(3700)]
+        for host in hosts:
+            self.succeeds(node, f"slotshare override set 2 --host {host} --for 1h --wait 0", (0, 75))
+        appears(node, "table-full", "put them into the file, and clear them")
+        edit(node, Cluster.LIMITS, Cluster.LIMITS + "".join(limit(2, host) for host in hosts))
+        self.succeeds(node, "slotshare reload --wait 150")
+        self.succeeds(node, "slotshare override clear --all --wait 150")
+        ends(node, "table-full")
+        node.cluster.take_until([node.cluster.worker(0, hosts[-1])], 2, 2)
 
     def test_a_file_with_errors(self):
         node = self.member()
@@ -202,6 +397,62 @@ class Members(Case):
         cluster.wait_sessions(workers)
         return cluster.nodes, workers
 
+    def test_a_member_is_down(self):
+        """Either piece of advice lets the others use the whole limit again."""
+        cluster = self.cluster(3)
+        (one, two, three), workers = self.started(cluster)
+        for node in (two, three):
+            node.kill()
+        for node in (two, three):
+            poll("the advice", lambda node=node: node.name in [
+                entry["node"] for entry in problems(one, "down", "no majority is in contact here: start it")])
+        appears(one, "no-session", "needs a majority")
+        self.assertIn("no session", self.succeeds(one, poll("explain", lambda: (
+            workers[0].take_all(), re.search("why: (slotshare status)", explain(one)))[1])[1]))
+        workers[0].give_back()
+        two.start()
+        ends(one, "no-session")
+        command = appears(one, "down", "if its host is off for good")["command"]
+        self.assertEqual(command, "slotshare member remove mta3 --dead")
+        self.succeeds(one, f"{command} --wait 150")
+        cluster.take_until(workers[:2], 12, 12)
+        ends(one, "down")
+
+    def test_a_member_has_missed_a_commit(self):
+        """It was removed as dead, and comes back although the operator has promised otherwise."""
+        cluster = self.cluster(3)
+        (one, two, three), workers = self.started(cluster)
+        three.kill()
+        workers[2].close()
+        for node in (one, two):
+            node.reload(cluster.config_of(node, members=[one, two]))
+        poll("its removal", lambda: type_on(one, "slotshare member remove mta3 --dead --wait 5") and one.status()["epoch"] > 1)
+        three.start()
+        for node in (one, two):
+            node.reload(cluster.config_of(node, limit(15)))
+        poll("the advice", lambda: "copy their file and reload" in type_on(three, "slotshare status")[1])
+        three.write_config(cluster.config_of(three, limit(15)))
+        self.succeeds(three, "slotshare reload --wait 150")
+        cluster.take_until([cluster.worker(2)], 15, 15)
+
+    @unittest.skipUnless(LONG, "needs --long")
+    def test_too_many_contended_counters(self):
+        cluster = self.cluster(2, "[global]\ncount_per = domain\ncluster_max_outbound_connections = 2\n")
+        (one, _), _ = self.started(cluster)
+        worker = cluster.worker(0, "")
+        held = [0]
+
+        def hold_both():
+            held[0] += int(worker.ask("keep 1500"))
+            return held[0] == 3000
+        poll("the advice", lambda: not hold_both() and problems(one, "table-full", "raise counters in [node], and restart"))
+        for node in cluster.nodes:
+            edit(node, "counters = 1024", "counters = 4096")
+            node.kill(signal.SIGTERM)
+            node.start()
+        poll("both slots of each domain", hold_both)
+        self.assertEqual(problems(one, "table-full", "raise counters in"), [])
+
     def test_another_file(self):
         cluster = self.cluster(2)
         (one, two), workers = self.started(cluster)
@@ -239,5 +490,17 @@ class Members(Case):
         ends(one, "cut-link")
 
 
+def run_side_by_side(argv):
+    """The tests mostly wait, and share nothing."""
+    class Suite(unittest.TestSuite):
+        def run(self, result, debug=False):
+            with ThreadPoolExecutor(3) as pool:
+                list(pool.map(lambda test: test(result), self))
+            return result
+    loader = unittest.TestLoader()
+    loader.suiteClass = Suite
+    unittest.main(argv=argv, testLoader=loader)
+
+
 if __name__ == "__main__":
-    unittest.main(verbosity=2)
+    run_side_by_side([word for word in sys.argv if word != "--long"])

@@ -57,6 +57,18 @@ class Apart(unittest.TestCase):
         self.until(f"Start all of them with one volume: -v slotshare:{self.folder}", second)
         self.until("count their connections separately", first)
 
+    def test_one_volume(self):
+        """The third container gets no slot under a limit of 2, and nobody warns."""
+        segment = f"one-{os.path.basename(self.folder)}"
+        limits = os.path.join(self.folder, "limits.ini")
+        with open(limits, "w", encoding="ascii") as out:
+            out.write(f"[node]\nsegment = {segment}\ndirectory = {self.folder}\n{LIMITS}")
+        run = [*NAMESPACE, SLOTSHARE, "run", "--config", limits, "--host", "mx.example.com", "--"]
+        status = subprocess.run([*run, *run, SLOTSHARE, "status", "--directory", self.folder, "--name", segment],
+                                capture_output=True, text=True, check=True).stdout
+        self.assertNotIn("separately", status)
+        self.assertEqual(subprocess.run([*run, *run, *run, "true"], capture_output=True, check=False).returncode, 75)
+
     def test_separate_limits_on_purpose(self):
         first = self.container()
         self.status(first)

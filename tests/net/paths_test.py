@@ -132,6 +132,9 @@ class Paths(unittest.TestCase):
                 "[cluster]", "[cluster]\ntls = off\ninsecure = yes"))
             two.run()
             wait_for("the reason", lambda: two.says("event=start_waits") and two.says("set listen = "))
+            with open(two.config, encoding="ascii") as file:
+                two.write_config(file.read().replace("[cluster]", f"listen = tcp://{self.network.hosts[1].address}:7946\n[cluster]"))
+            wait_for("its start", lambda: two.says("event=started"))
 
     def tls_cluster(self, second):
         """Return two running bridges with certificates. second: the host in the URL of mta2"""
