@@ -89,7 +89,7 @@ static const struct command command = {
              "  78  the configuration has errors, and no good one is stored: correct it",
 };
 
-static int refuse_option(const char *option, const char *words, const char *value) {
+static int report_invalid_option(const char *option, const char *words, const char *value) {
     (void)fprintf(stderr, "slotshare-bridge: --%s is %s, not '%s'\n", option, words, value);
     return EXIT_USAGE;
 }
@@ -112,12 +112,13 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
     out->options.config = text_full_path(out->options.config);
     log->fixed_level = out->level != NULL;
     if (log->fixed_level && !log_level_parse(out->level, &log->level)) {
-        return refuse_option("log-level", "error, warning, notice, info or debug", out->level);
+        return report_invalid_option("log-level", "error, warning, notice, info or debug",
+                                     out->level);
     }
     log->fixed_sink = out->sink != NULL;
     log->to_syslog = log->fixed_sink && strcmp(out->sink, "syslog") == 0;
     if (log->fixed_sink && !log->to_syslog && strcmp(out->sink, "stderr") != 0) {
-        return refuse_option("log", "stderr or syslog", out->sink);
+        return report_invalid_option("log", "stderr or syslog", out->sink);
     }
     return -1;
 }

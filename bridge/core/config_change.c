@@ -20,7 +20,7 @@ static bool membership_is_valid(const struct core_membership *m) {
 }
 
 /* Return true for a member that is no witness. */
-static bool holds_shares(const struct core_membership *membership, uint64_t hash) {
+static bool member_holds_shares(const struct core_membership *membership, uint64_t hash) {
     const struct core_member *member = core_find_member(membership, hash);
     return member != NULL && !member->witness;
 }
@@ -63,7 +63,7 @@ static uint32_t count_members_of_both(const struct core_membership *a,
 }
 
 /* Note which configurations have a peer. Forget it if none has. */
-static void update_peer(const struct core *core, struct peer *peer) {
+static void update_peer_membership(const struct core *core, struct peer *peer) {
     const struct core_member *member = core_find_member(&core->committed, peer->hash);
     ptrdiff_t at = member != NULL ? member - core->committed.member : 64;
 
@@ -72,15 +72,15 @@ static void update_peer(const struct core *core, struct peer *peer) {
     member = core_find_member(&core->pending, peer->hash);
     peer->pending = member != NULL;
     peer->absent = member != NULL && member->absent;
-    peer->holds = holds_shares(&core->committed, peer->hash);
-    peer->pending_holds = holds_shares(&core->pending, peer->hash);
+    peer->holds = member_holds_shares(&core->committed, peer->hash);
+    peer->pending_holds = member_holds_shares(&core->pending, peer->hash);
     if (!peer->committed && !peer->pending) {
         *peer = (struct peer){.hash = 0};
     }
 }
 
 /* Add the members of a configuration to the peers. There is room for those of both. */
-static void add_peers(struct core *core, const struct core_membership *membership) {
+static void add_peers_of_config(struct core *core, const struct core_membership *membership) {
     int at = 0;
 
     for (uint32_t i = 0; i < membership->members; i++) {
@@ -89,7 +89,7 @@ static void add_peers(struct core *core, const struct core_membership *membershi
                 at++;
             }
             core->peer[at].hash = membership->member[i].hash;
-            update_peer(core, &core->peer[at]);
+            update_peer_membership(core, &core->peer[at]);
             core->peers = at >= core->peers ? at + 1 : core->peers;
         }
     }
@@ -100,12 +100,12 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
     fill_holders_of_both_configs(core, &core->slots, false);
     fill_holders_of_both_configs(core, &core->rates, true);
     for (int i = 0; i < core->peers; i++) {
-        update_peer(core, &core->peer[i]);
+        update_peer_membership(core, &core->peer[i]);
     }
-    add_peers(core, &core->committed);
-    add_peers(core, &core->pending);
-    core->holds = holds_shares(&core->committed, core->self);
-    core->pending_holds = holds_shares(&core->pending, core->self);
+    add_peers_of_config(core, &core->committed);
+    add_peers_of_config(core, &core->pending);
+    core->holds = member_holds_shares(&core->committed, core->self);
+    core->pending_holds = member_holds_shares(&core->pending, core->self);
     local_resend_records(core); /* records under the old ones count no more */
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
@@ -199,7 +199,7 @@ enum core_config_result core_config_check(const struct core *core,
 }
 
 /* The caps go down now. The last readings may be old, so count the old cap as used. */
-static void invalidate_readings(struct core *core, uint64_t now) {
+static void invalidate_usage_readings(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
@@ -257,7 +257,7 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
         }
     }
     if (core->held) {
-        invalidate_readings(core, now); /* while the caps are those of the old proposal */
+        invalidate_usage_readings(core, now); /* while the caps are those of the old proposal */
     }
 }
 
@@ -278,7 +278,7 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
         if (core->pending.members != 0) {
             fall_back_to_reserve(core, now); /* the cap of this node may rise */
         }
-        invalidate_readings(core, now);
+        invalidate_usage_readings(core, now);
     }
     core->held = false;
     if (core->pending.members != 0) {
@@ -328,7 +328,8 @@ void config_record_early_raise(struct core *core, uint64_t now, uint64_t digest)
 /* Let the driver commit a configuration. Promises of earlier epochs are kept or obsolete. A dead
  * member can return under the next configuration, as a new node. @return false: not possible now
  * Rule 27. */
-static bool store_commit(struct core *core, uint64_t epoch, const struct core_membership *config) {
+static bool request_commit_from_driver(struct core *core, uint64_t epoch,
+                                       const struct core_membership *config) {
     bool member = core_has_member(config, core->self);
 
     if (!core_push_action(core, (struct core_action){.type = CORE_COMMIT,
@@ -366,13 +367,13 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     if (core->applying != 0 || core->promising) {
         return false; /* others will repeat it */
     }
-    if (!holds_shares(&core->pending, core->self)) {
+    if (!member_holds_shares(&core->pending, core->self)) {
         /* The next configuration may bring this node back, and then counts it without a session.
          * Store that first, because the bridge can be killed after any action. */
         end_session(core, now);
         core_store_if_dirty(core);
     }
-    if (!store_commit(core, epoch, &core->pending)) {
+    if (!request_commit_from_driver(core, epoch, &core->pending)) {
         return false;
     }
     drop_changed_records(core);
@@ -411,8 +412,8 @@ static void record_commit_of_unknown_config(struct core *core, uint64_t now, uin
 }
 
 /* Adopt a later epoch of the committed content. The stored epoch was lost, or is old. */
-static void adopt_epoch(struct core *core, uint64_t now, uint64_t epoch) {
-    if (store_commit(core, epoch, &core->committed)) {
+static void adopt_later_epoch(struct core *core, uint64_t now, uint64_t epoch) {
+    if (request_commit_from_driver(core, epoch, &core->committed)) {
         core->committed.epoch = epoch;
         core->pending.epoch = core->pending.members != 0 ? epoch + 1 : 0;
         quarantine_start(core, now);
@@ -438,7 +439,7 @@ void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, u
         }
     } else if (core->committed.epoch != 0 && core->committed.digest == digest) {
         if (proven || !core->promised) {
-            adopt_epoch(core, now, epoch);
+            adopt_later_epoch(core, now, epoch);
         }
     } else if (core->committed.epoch == 0) {
         coordinator_step_down(core); /* a cluster exists, so this node founds none */

@@ -8,14 +8,14 @@ enum { DIFFER_MS = 10000 /* files can differ for this long while operators load 
 /* ---- heartbeats ---- */
 
 /* Return the digest of the file that a node has loaded. */
-static uint64_t loaded_digest(uint64_t committed, uint64_t proposed) {
+static uint64_t digest_of_loaded_file(uint64_t committed, uint64_t proposed) {
     return proposed != 0 ? proposed : committed;
 }
 
 static void compare_files(struct core *core, uint64_t now, struct peer *peer) {
-    uint64_t theirs = loaded_digest(peer->last.epoch_digest, peer->last.proposed);
+    uint64_t theirs = digest_of_loaded_file(peer->last.epoch_digest, peer->last.proposed);
 
-    if (theirs == loaded_digest(core->committed.digest, core->pending.digest)) {
+    if (theirs == digest_of_loaded_file(core->committed.digest, core->pending.digest)) {
         peer->differs_since = 0;
         peer->warned = 0;
     } else if (peer->differs_since == 0) {
@@ -165,7 +165,8 @@ static bool peer_has_different_file(const struct core *core, const struct peer *
 }
 
 /* Return what another member proposes; 0: nothing, or it is not in contact. */
-static uint64_t proposal_of(const struct core *core, uint64_t now, const struct peer *peer) {
+static uint64_t digest_proposed_by_peer(const struct core *core, uint64_t now,
+                                        const struct peer *peer) {
     return peer->hash != core->self && core_in_contact(core, now, peer) ? peer->last.proposed : 0;
 }
 
@@ -180,14 +181,15 @@ bool peers_outvote_own_proposal(const struct core *core, uint64_t now) {
     /* The majority vote of Boyer and Moore finds the only candidate, which is then counted. */
     for (int i = 0; i < core->peers; i++) {
         if (core->peer[i].committed) {
-            const uint64_t proposed = proposal_of(core, now, &core->peer[i]);
+            const uint64_t proposed = digest_proposed_by_peer(core, now, &core->peer[i]);
             digest = votes == 0 ? proposed : digest;
             votes = proposed == digest ? votes + 1 : votes - 1;
         }
     }
     votes = 0;
     for (int i = 0; i < core->peers; i++) {
-        votes += core->peer[i].committed && proposal_of(core, now, &core->peer[i]) == digest;
+        votes +=
+            core->peer[i].committed && digest_proposed_by_peer(core, now, &core->peer[i]) == digest;
     }
     return digest != 0 && digest != core->pending.digest && 2 * votes > core->committed.members;
 }

@@ -257,7 +257,8 @@ static bool all_unknown_members_are_gone(const struct core *core, const struct a
 }
 
 /* Rule 13. */
-static void shrink_unaccounted(const struct core *core, uint64_t now, struct account *account) {
+static void lower_unaccounted_slots(const struct core *core, uint64_t now,
+                                    struct account *account) {
     bool known = coordinator_knows_all_members(core) || all_unknown_members_are_gone(core, account);
 
     if (known && !usage_may_be_unreported(core, now, account->counter)) {
@@ -271,7 +272,7 @@ static void shrink_unaccounted(const struct core *core, uint64_t now, struct acc
 
 void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->accounts; i++) {
-        shrink_unaccounted(core, now, &core->account[i]);
+        lower_unaccounted_slots(core, now, &core->account[i]);
         account_mark_dirty(core, &core->account[i]);
     }
 }
@@ -279,7 +280,7 @@ void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
 /* Return true if a member can have more than its base share of the lower grant limit, as a loan.
  * Rule
  * 50. */
-static bool has_loans(const struct core *core, const struct account *account) {
+static bool members_may_have_loans(const struct core *core, const struct account *account) {
     bool lowered = local_lowers_without_absent(core, account->counter) &&
                    account->grant_limit == account->counter->pending.slots;
 
@@ -296,12 +297,13 @@ static bool has_loans(const struct core *core, const struct account *account) {
 /* Rules 47, 50. */
 void account_set_grant_limit(struct core *core, uint64_t now, struct account *account, bool fits) {
     int32_t limit = account->counter->limit.slots;
-    int32_t next = has_loans(core, account) ? account->grant_limit
-                                            : account_next_grant_limit(core, account->counter);
+    int32_t next = members_may_have_loans(core, account)
+                       ? account->grant_limit
+                       : account_next_grant_limit(core, account->counter);
 
     if (next > core_max(account->grant_limit, limit)) {
         account_raise_grant_limit(account, next);
-        shrink_unaccounted(core, now, account);
+        lower_unaccounted_slots(core, now, account);
     } else if (fits || account->grant_limit <= limit) {
         account->grant_limit = next;
     }
@@ -332,7 +334,7 @@ void account_expire_usage(struct core *core, uint64_t now, struct account *accou
         }
     }
     if (account->unaccounted > 0 && local_window_ms(account->counter) != 0) {
-        shrink_unaccounted(core, now, account);
+        lower_unaccounted_slots(core, now, account);
     }
 }
 
@@ -411,7 +413,7 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
         }
     }
     account->unaccounted = unaccounted > 0 ? (int32_t)unaccounted : 0;
-    shrink_unaccounted(core, now, account);
+    lower_unaccounted_slots(core, now, account);
     account_mark_dirty(core, account);
     return account;
 }

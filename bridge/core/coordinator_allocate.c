@@ -117,19 +117,19 @@ static void record_use_of_odd_slot(const struct core *core, uint64_t now,
     }
 }
 
-static bool ranks_before(const struct demand *a, const struct demand *b) {
+static bool is_earlier_in_rotation(const struct demand *a, const struct demand *b) {
     return a->entry->rank < b->entry->rank;
 }
 
 /* Give the odd slots of a level to the members that used one the longest ago. Rule 36.
  * @param each  from fill_level_max_min() */
-static void distribute_remainder(const struct account *account, struct table *table, int32_t each) {
+static void distribute_odd_slots(const struct account *account, struct table *table, int32_t each) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
     /* Of equal ranks, another one is first each time, but the same for all counters. All that use
      * an odd slot have equal ranks. */
     uint64_t first = account->turn / TURN_PARTS;
-    int count = sort_demands(table, first, ranks_before, sorted);
+    int count = sort_demands(table, first, is_earlier_in_rotation, sorted);
     for (int i = 0; i < count && table->left > 0; i++) {
         if (sorted[i]->asks > each) {
             sorted[i]->target++;
@@ -161,13 +161,13 @@ static int32_t share_to_keep_of(const struct demand *demand) {
     return core_max(entry->share - entry->headroom, core_min(entry->share, entry->reserve));
 }
 
-static int32_t reserve_of(const struct demand *demand) {
+static int32_t reserve_of_member(const struct demand *demand) {
     return demand->entry->reserve;
 }
 
 /* A burst begins when a share is short, and lasts while the member is refused or wants more of
  * what it got ahead. Rule 18. */
-static void note_burst(uint64_t now, struct demand *demand) {
+static void track_demand_burst(uint64_t now, struct demand *demand) {
     struct account_entry *entry = demand->entry;
     int32_t headroom = core_max(core_min(entry->headroom, entry->share - entry->wants), 0);
     bool lasts = now < entry->burst && (entry->wants > entry->in_use || headroom < entry->headroom);
@@ -220,7 +220,7 @@ static void fill_priority_level(const struct core *core, uint64_t now, struct ac
         large->target = large->entry->first;
         table->left = table->left > large->target ? table->left - large->target : 0;
     }
-    distribute_remainder(account, table, fill_level_max_min(table, priority_demand_of));
+    distribute_odd_slots(account, table, fill_level_max_min(table, priority_demand_of));
     for (int i = 0; i < table->count; i++) {
         table->demand[i].first = table->demand[i].target;
     }
@@ -260,12 +260,12 @@ static void compute_target_shares(const struct core *core, uint64_t now, struct 
     begin_rotation_turn(core, now, account);
     fill_priority_level(core, now, account, table);
     int32_t each = fill_demand_level(table);
-    distribute_remainder(account, table, each);
+    distribute_odd_slots(account, table, each);
     for (int i = 0; i < table->count; i++) {
         struct demand *demand = &table->demand[i];
         int32_t unwanted = demand->ends ? 0 : core_max(each - demand->asks, 0);
         record_use_of_odd_slot(core, now, demand->entry, demand->target - demand->odd + unwanted);
-        note_burst(now, demand);
+        track_demand_burst(now, demand);
         if (demand->target > demand->first && demand->entry->in_use >= demand->target) {
             account->all_first = now;
         }
@@ -278,7 +278,7 @@ static void compute_target_shares(const struct core *core, uint64_t now, struct 
         fill_level_max_min(table, burst_headroom_of);
     }
     fill_level_max_min(table, share_to_keep_of);
-    fill_level_max_min(table, reserve_of);
+    fill_level_max_min(table, reserve_of_member);
 }
 
 /* ---- what is free ---- */
@@ -340,8 +340,8 @@ static bool has_certain_session(const struct peer *peer) {
 }
 
 /* Rules 45, 50. */
-static void gather_demands(const struct core *core, const struct account *account, int64_t left,
-                           struct table *table) {
+static void gather_member_demands(const struct core *core, const struct account *account,
+                                  int64_t left, struct table *table) {
     int32_t limit = account->counter->limit.slots;
 
     int64_t lowered = table->lowered = free_slots_under_lower_limit(core, account);
@@ -380,8 +380,8 @@ static void gather_demands(const struct core *core, const struct account *accoun
 /* Divide only what a reply has left of the limit. No share grows into what a member holds that
  * has just lost its session, as at a restart. Once it is gone, it counts only against the whole
  * limit, because otherwise the reserve of a dead host could stop all mail. Rule 20. */
-static void apply_throttle(const struct core *core, const struct account *account,
-                           struct table *table) {
+static void apply_throttle_to_limit(const struct core *core, const struct account *account,
+                                    struct table *table) {
     int64_t most = account->counter->lowered != 0 ? account->counter->lowered - 1 : INT32_MAX;
 
     table->cap = most < table->cap ? most : table->cap;
@@ -442,8 +442,8 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
 }
 
 /* Queue a grant. For a larger share, `outstanding` was raised before. */
-static void queue_grant(struct core *core, struct account *account, struct account_entry *entry,
-                        int32_t share) {
+static void queue_share_grant(struct core *core, struct account *account,
+                              struct account_entry *entry, int32_t share) {
     entry->share = share;
     account_assign_grant_number(core, account, entry);
     entry->resend = 0;
@@ -470,7 +470,7 @@ static void shrink_shares(struct core *core, struct account *account, struct tab
         int32_t most = slots_above_target(sorted[i]);
         int32_t less = most < missing ? most : (int32_t)missing;
         sorted[i]->entry->headroom -= less;
-        queue_grant(core, account, sorted[i]->entry, sorted[i]->entry->share - less);
+        queue_share_grant(core, account, sorted[i]->entry, sorted[i]->entry->share - less);
         missing -= less;
     }
 }
@@ -528,7 +528,7 @@ static void grow_shares(struct core *core, struct account *account, struct table
                 left -= next - entry->outstanding;
                 entry->outstanding = (int32_t)next;
             }
-            queue_grant(core, account, entry, (int32_t)next);
+            queue_share_grant(core, account, entry, (int32_t)next);
         }
     }
 }
@@ -581,12 +581,12 @@ static void regrant_unstored_shares(struct core *core, struct account *account,
         if ((all && entry->grant <= lead->grant_proposed) ||
             entry->grant_limit != account->grant_limit ||
             (less && entry->confirmed && lead->proposed == 0)) {
-            queue_grant(core, account, entry, entry->share);
+            queue_share_grant(core, account, entry, entry->share);
         }
     }
 }
 
-void account_allocate(struct core *core, uint64_t now, struct account *account) {
+void divide_slots_among_members(struct core *core, uint64_t now, struct account *account) {
     struct table table;
 
     account_expire_usage(core, now, account);
@@ -594,9 +594,9 @@ void account_allocate(struct core *core, uint64_t now, struct account *account) 
                             account->grant_limit != 0 && account_free_slots(core, account) >= 0);
     int64_t left = account_free_slots(core, account), room = account_grantable_slots(core, account);
     count_over_allocated(core, account, left);
-    gather_demands(core, account, left, &table);
+    gather_member_demands(core, account, left, &table);
     account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
-    apply_throttle(core, account, &table);
+    apply_throttle_to_limit(core, account, &table);
     compute_target_shares(core, now, account, &table);
     if (return_to_base_shares(core, now, account, &table)) {
         return;

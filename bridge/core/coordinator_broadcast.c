@@ -7,8 +7,8 @@
 #include "bridge/core/internal.h"
 
 /* @return false: the message is full. */
-static bool add_grant(struct core *core, struct core_part *part, uint32_t *used,
-                      const struct account *account, const struct account_entry *entry) {
+static bool add_grant_to_message(struct core *core, struct core_part *part, uint32_t *used,
+                                 const struct account *account, const struct account_entry *entry) {
     if (*used == 2 * core->keys) {
         return false;
     }
@@ -20,8 +20,8 @@ static bool add_grant(struct core *core, struct core_part *part, uint32_t *used,
 
 /* Add the records of an admission: all counters with a grant in this leadership. The others are at
  * their base shares. */
-static bool fill_admission(struct core *core, const struct peer *peer, struct core_part *part,
-                           uint32_t *used) {
+static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
+                                     struct core_part *part, uint32_t *used) {
     part->admission = true;
     part->grant_floor = peer->lead.grant_floor;
     for (uint32_t i = 0; i < core->accounts; i++) {
@@ -29,7 +29,7 @@ static bool fill_admission(struct core *core, const struct peer *peer, struct co
         if (entry->peer == NULL || entry->grant == 0) {
             continue;
         }
-        if (!add_grant(core, part, used, &core->account[i], entry)) {
+        if (!add_grant_to_message(core, part, used, &core->account[i], entry)) {
             return false;
         }
         entry->resend = CORE_NEVER;
@@ -38,13 +38,13 @@ static bool fill_admission(struct core *core, const struct peer *peer, struct co
 }
 
 /* Rule 15. */
-static void fill_grants(struct core *core, uint64_t now, const struct peer *peer,
-                        struct core_part *part, uint32_t *used) {
+static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struct peer *peer,
+                                    struct core_part *part, uint32_t *used) {
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct account *account = &core->account[i];
         struct account_entry *entry = account_entry(core, account, peer);
         if (account->granting && entry->peer != NULL && !entry->confirmed && entry->resend <= now &&
-            add_grant(core, part, used, account, entry)) {
+            add_grant_to_message(core, part, used, account, entry)) {
             entry->resend = now + RESEND_MS;
         }
     }
@@ -66,12 +66,12 @@ static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *p
                                .session = {core->term, peer->lead.session},
                                .grant = &core->grant[before]};
     if (peer->lead.ack != 0 && peer->lead.admit) {
-        if (!fill_admission(core, peer, part, used)) {
+        if (!fill_grants_of_admission(core, peer, part, used)) {
             *used = before; /* the member joins again */
             return false;
         }
     } else if (peer->lead.state == PEER_LIVE) {
-        fill_grants(core, now, peer, part, used);
+        fill_unconfirmed_grants(core, now, peer, part, used);
     }
     if (peer->lead.ack != 0) {
         peer->lead.last_ack =
@@ -149,7 +149,7 @@ static void check_unconfirmed_grants(struct core *core, uint64_t now, struct acc
     account->granting = waiting;
 }
 
-static void check_accounts(struct core *core, uint64_t now) {
+static void prepare_counter_lists(struct core *core, uint64_t now) {
     core->allocation.whole = now >= core->whole_due;
     core->allocation.contended_key = core->contended_key;
     bool notes = core->allocation.whole && core->allocation.offline.id != 0;
@@ -240,7 +240,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         core->allocation.agreed_digest = core->pending.digest;
     }
     offline_publish(core, now);
-    check_accounts(core, now);
+    prepare_counter_lists(core, now);
     fill_replies_to_members(core, now);
     core->publish_next = next_send_time(core, core->publish_next, now);
     if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,

@@ -49,8 +49,9 @@ static void store_reported_demand(struct core *core, struct account_entry *entry
 /* Return the least slots that a member counts with after its report. Without a proposal, its
  * reserve can be lent. But a proposal can be withdrawn, and then the member has back what it had
  * lowered. Only a promise makes this less. Rule 21. */
-static int32_t min_outstanding(const struct core *core, const struct core_heartbeat *heartbeat,
-                               const struct account *account, const struct peer *peer) {
+static int32_t min_slots_after_report(const struct core *core,
+                                      const struct core_heartbeat *heartbeat,
+                                      const struct account *account, const struct peer *peer) {
     const struct account_entry *entry = account_entry(core, account, peer);
 
     if (heartbeat->proposed == 0) {
@@ -62,8 +63,8 @@ static int32_t min_outstanding(const struct core *core, const struct core_heartb
 
 /* Process the records of a member in its session. @return false: they confirm nothing. Rules 15,
  * 21, 23, 45. */
-static bool process_report(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                           const struct peer *peer) {
+static bool process_member_report(struct core *core, uint64_t now,
+                                  const struct core_heartbeat *heartbeat, const struct peer *peer) {
     if (heartbeat->epoch != core->committed.epoch) {
         return false; /* sent under another configuration */
     }
@@ -90,7 +91,7 @@ static bool process_report(struct core *core, uint64_t now, const struct core_he
             } else if (held > entry->pending_cap) {
                 entry->pending_cap = INT32_MAX;
             }
-            int32_t floor = min_outstanding(core, heartbeat, account, peer);
+            int32_t floor = min_slots_after_report(core, heartbeat, account, peer);
             if (usage_may_predate_segment(now, counter, peer)) {
                 floor = entry->outstanding; /* all of it can be in use */
             }
@@ -170,7 +171,7 @@ static void account_for_joining_member(struct core *core, uint64_t now,
                                   : entry->reserve;
     int32_t has = record != NULL ? held : valid ? account_base_share(core, account, peer) : 0;
 
-    int32_t floor = valid ? min_outstanding(core, heartbeat, account, peer) : entry->reserve;
+    int32_t floor = valid ? min_slots_after_report(core, heartbeat, account, peer) : entry->reserve;
     bool behind = valid && heartbeat->epoch != core->committed.epoch;
     if (behind && floor < entry->base_share) {
         floor = entry->base_share; /* it has promised this configuration, and goes to its base share
@@ -255,8 +256,8 @@ static void assume_usage_of_lost_state(const struct account *account, struct acc
 }
 
 /* Rules 17, 39. */
-static void start_session(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                          struct peer *peer) {
+static void start_member_session(struct core *core, uint64_t now,
+                                 const struct core_heartbeat *heartbeat, struct peer *peer) {
     peer->lead.state = PEER_LIVE;
     peer->lead.last_ack = now;
     peer->lead.left = false;
@@ -350,8 +351,9 @@ static bool may_be_reported_gone(const struct core *core, uint64_t now, const st
     return false;
 }
 
-static void process_join(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
-                         struct peer *peer, bool new_boot) {
+static void process_join_request(struct core *core, uint64_t now,
+                                 const struct core_heartbeat *heartbeat, struct peer *peer,
+                                 bool new_boot) {
     bool valid = heartbeat->join == CORE_JOIN_VALID;
     enum peer_state was = peer->lead.state;
 
@@ -395,7 +397,7 @@ static void process_join(struct core *core, uint64_t now, const struct core_hear
     }
     bool given_up = was == PEER_UNKNOWN_GONE || was == PEER_LOST || was == PEER_GONE;
     core->stats.valid_gone += valid && given_up ? 1 : 0;
-    start_session(core, now, heartbeat, peer);
+    start_member_session(core, now, heartbeat, peer);
 }
 
 /* ---- configurations of the sender, and the whole heartbeat ---- */
@@ -443,7 +445,8 @@ static void store_reported_configs(struct core *core, uint64_t now,
 
 /* Return true if the member has committed or promised the configuration that is committed here.
  * Rule 25. */
-static bool same_config(const struct core *core, const struct core_heartbeat *heartbeat) {
+static bool member_has_same_config(const struct core *core,
+                                   const struct core_heartbeat *heartbeat) {
     return heartbeat->epoch == core->committed.epoch ||
            (heartbeat->ready == core->committed.epoch &&
             heartbeat->ready_digest == core->committed.digest);
@@ -490,7 +493,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     if (peer->lead.state == PEER_NONE) {
         return;
     }
-    if (!same_config(core, heartbeat)) {
+    if (!member_has_same_config(core, heartbeat)) {
         note_config_mismatch(core, now, heartbeat, peer);
         refuse_join(core, heartbeat, 25, "it has committed another configuration");
         return;
@@ -517,7 +520,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         peer->lead.contact = heartbeat->echo_time;
     }
     if (joins) {
-        process_join(core, now, heartbeat, peer, known && !same_boot);
+        process_join_request(core, now, heartbeat, peer, known && !same_boot);
         return;
     }
     struct core_session session = {core->term, peer->lead.session};
@@ -525,7 +528,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         core_same_session(&session, &heartbeat->session)) {
         peer->lead.contact = heartbeat->echo_time;
         peer->lead.reported = true;
-        peer->lead.processed |= process_report(core, now, heartbeat, peer) ? 1 : 0;
+        peer->lead.processed |= process_member_report(core, now, heartbeat, peer) ? 1 : 0;
         if (heartbeat->all_rates && !heartbeat->incomplete) {
             peer->lead.rates_epoch = heartbeat->epoch;
         }

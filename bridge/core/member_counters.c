@@ -118,8 +118,8 @@ void local_compute_base_shares(struct core *core, struct counter *counter) {
 /* Return what the node can take without a session: the part of its reserve that is not lent. It
  * regains the rest when no other node can have it any more. After a boot, all of it may be lent.
  * Rule 38. */
-static int32_t sessionless_share(const struct core *core, uint64_t now,
-                                 const struct counter *counter, int32_t share) {
+static int32_t share_without_session(const struct core *core, uint64_t now,
+                                     const struct counter *counter, int32_t share) {
     uint64_t end = core->persistent.session_end;
     bool fresh = end == 0;
     uint64_t regain = core_regain_ms(&core->timers) + local_window_ms(counter);
@@ -134,7 +134,7 @@ static int32_t sessionless_share(const struct core *core, uint64_t now,
 static int32_t cap_for_share(const struct core *core, uint64_t now, const struct counter *counter,
                              int32_t share, uint64_t grant) {
     bool valid = core_in_session(core, now);
-    int32_t cap = valid ? share : sessionless_share(core, now, counter, share);
+    int32_t cap = valid ? share : share_without_session(core, now, counter, share);
 
     /* A pending limit that is only observed lowers nothing. */
     if (local_limit_changes(core, counter) && pending_config_enforces(core, counter)) {

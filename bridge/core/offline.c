@@ -43,7 +43,7 @@ void offline_on_message_from(struct core *core, const struct peer *peer) {
 }
 
 /* Return true if no message of these members has arrived since that time. */
-static bool silent_since(const struct core *core, uint64_t members, uint64_t since) {
+static bool members_are_silent_since(const struct core *core, uint64_t members, uint64_t since) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (is_in_member_set(members, peer) &&
@@ -63,7 +63,7 @@ void offline_on_allocation(struct core *core, uint64_t now,
         return;
     }
     if (note->id != core->offline.id) {
-        if (answered == 0 || !silent_since(core, note->members, answered)) {
+        if (answered == 0 || !members_are_silent_since(core, note->members, answered)) {
             return;
         }
         forget_offline_bounds(core);
@@ -190,7 +190,8 @@ static bool unknown_are_at_base_share(const struct core *core, uint64_t now) {
 }
 
 /* Return true if the accounts say what this member can hold, and it gets no more. */
-static bool is_offline(const struct core *core, uint64_t now, const struct peer *peer) {
+static bool member_counts_as_offline(const struct core *core, uint64_t now,
+                                     const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
 
     if (lead->state == PEER_NONE) { /* it holds nothing, but it could not confirm the note */
@@ -211,7 +212,7 @@ void offline_publish(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
         const struct peer *peer = &core->peer[i];
         const struct coordinator_view *lead = &peer->lead;
-        if (!is_offline(core, now, peer)) {
+        if (!member_counts_as_offline(core, now, peer)) {
             continue;
         }
         note.members |= peer->bit;

@@ -20,7 +20,7 @@ static uint64_t clamped_age_ms(uint64_t now, int64_t since) {
     return core_earlier((uint64_t)((int64_t)now - since), for_ever);
 }
 
-static int find_quarantined(const struct core_membership *membership, uint64_t hash) {
+static int find_quarantined_node(const struct core_membership *membership, uint64_t hash) {
     for (uint32_t i = 0; i < membership->quarantined; i++) {
         if (membership->quarantined_hash[i] == hash) {
             return (int)i;
@@ -73,7 +73,8 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
 
     for (uint32_t i = 0; i < core->pending.quarantined; i++) {
         const uint64_t hash = core->pending.quarantined_hash[i];
-        const int was = find_quarantined(&core->committed, hash), at = core_find_peer(core, hash);
+        const int was = find_quarantined_node(&core->committed, hash),
+                  at = core_find_peer(core, hash);
         const struct peer *peer = at >= 0 ? &core->peer[at] : NULL;
         const bool leaves = peer != NULL && peer->holds && !peer->pending_holds;
         next[i] = was >= 0 ? core->quarantine[was]

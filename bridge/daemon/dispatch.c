@@ -22,8 +22,8 @@ static void log_refused_message(struct daemon *daemon, struct member *member,
     }
 }
 
-static void handle_message(struct daemon *daemon, struct member *member,
-                           const struct wire_message *message) {
+static void dispatch_member_message(struct daemon *daemon, struct member *member,
+                                    const struct wire_message *message) {
     switch (message->kind) {
     case WIRE_HEARTBEAT:
         core_on_heartbeat(daemon->core, daemon->now, &message->heartbeat);
@@ -82,7 +82,7 @@ void daemon_receive(struct daemon *daemon, struct member *member) {
             control_set_member_contact(daemon->control, (uint32_t)member->position, daemon->now);
         }
         if (result == WIRE_OK && !daemon->broken) {
-            handle_message(daemon, member, &message);
+            dispatch_member_message(daemon, member, &message);
         }
     }
 }

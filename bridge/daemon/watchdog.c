@@ -72,7 +72,7 @@ static void log_last_line(const struct watchdog *dog, bool to_syslog) {
 }
 
 /* Log to standard error first, because syslog(3) can block. The timer then ends the process. */
-static _Noreturn void end_process(const struct watchdog *dog) {
+static _Noreturn void abort_hung_process(const struct watchdog *dog) {
     const struct itimerspec soon = {.it_value = {.tv_sec = ABORT_DELAY_S}};
     (void)timer_settime(dog->timer, 0, &soon, NULL);
     log_last_line(dog, false);
@@ -95,7 +95,7 @@ static void *run_watchdog_thread(void *arg) {
     do {
         (void)poll(NULL, 0, (int)dog->tick_ms);
     } while (!watchdog_tick(dog));
-    end_process(dog);
+    abort_hung_process(dog);
 }
 
 int watchdog_start(struct watchdog *dog, uint32_t ticks_max, uint32_t tick_ms, int fd) {

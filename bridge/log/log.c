@@ -62,7 +62,7 @@ static bool needs_no_quoting(unsigned char c) {
     return c > ' ' && c < 0x7f && c != '"' && c != '\\' && c != '=';
 }
 
-static void append_value(struct line *line, const char *value) {
+static void append_quoted_value(struct line *line, const char *value) {
     bool plain = *value != '\0';
     for (const char *c = value; *c != '\0'; c++) {
         plain = plain && needs_no_quoting((unsigned char)*c);
@@ -118,14 +118,14 @@ static struct log_rate *find_log_rate_limit(struct log_limits *limits, const cha
 }
 
 /* Add key=value. A value of NULL omits the pair. */
-static void append_pair(struct line *line, const char *key, const char *value) {
+static void append_key_value(struct line *line, const char *key, const char *value) {
     if (value != NULL) {
         append(line, " %s=", key);
-        append_value(line, value);
+        append_quoted_value(line, value);
     }
 }
 
-static void begin_line(struct line *line) {
+static void begin_log_line(struct line *line) {
     const struct log *log = line->log;
     const bool limited =
         log->limits != NULL && line->level <= log->level && line->level < LOG_LEVEL_DEBUG;
@@ -139,8 +139,8 @@ static void begin_line(struct line *line) {
     append(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000), level_name[line->level],
            line->event);
     line->head = line->length;
-    append_pair(line, "left_out",
-                rate != NULL && rate->before > 0 ? log_uint(rate->before).text : NULL);
+    append_key_value(line, "left_out",
+                     rate != NULL && rate->before > 0 ? log_uint(rate->before).text : NULL);
 }
 
 struct log_number log_int(int64_t value) {
@@ -160,7 +160,7 @@ static void write_line(struct line *line) {
     const struct log *log = line->log;
     const uint64_t lost = log->limits != NULL ? log->limits->lost : 0;
     const size_t from = log->to_syslog ? TIME_LENGTH + 1 : 0;
-    append_pair(line, "lost", lost > 0 ? log_uint(lost).text : NULL);
+    append_key_value(line, "lost", lost > 0 ? log_uint(lost).text : NULL);
     line->text[line->length] = '\n';
     struct writer_line out = {.fd = log->to_syslog ? -1 : log->fd,
                               .priority = LOG_DAEMON | priority[line->level],
@@ -172,7 +172,7 @@ static void write_line(struct line *line) {
     }
 }
 
-static void end_line(struct line *line) {
+static void finish_log_line(struct line *line) {
     if (is_kept_in_ring(line->log, line->level, line->event)) {
         const size_t from = line->length > line->head ? line->head + 1 : line->head;
         event_ring_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
@@ -190,12 +190,12 @@ void log_event(const struct log *log, enum log_level level, const char *event, .
     }
     struct line line = {.log = log, .level = level, .event = event};
     va_list pairs;
-    begin_line(&line);
+    begin_log_line(&line);
     va_start(pairs, event);
     for (const char *key = va_arg(pairs, const char *); key != NULL;
          key = va_arg(pairs, const char *)) {
-        append_pair(&line, key, va_arg(pairs, const char *));
+        append_key_value(&line, key, va_arg(pairs, const char *));
     }
     va_end(pairs);
-    end_line(&line);
+    finish_log_line(&line);
 }

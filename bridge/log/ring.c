@@ -43,14 +43,14 @@ void event_ring_add(struct event_ring *events, bool often, int64_t time_ms, cons
 }
 
 /* A value may be cut within a character; text_json() repairs that. */
-static json_t *json_event(const struct event *event) {
+static json_t *log_event_to_json(const struct event *event) {
     return json_pack("{s:I, s:I, s:s, s:s, s:o}", "number", (json_int_t)event->number, "time_ms",
                      (json_int_t)event->time_ms, "level", event->level, "event", event->event,
                      "text", text_json(event->text));
 }
 
 /* @return the oldest event after `after`; NULL: there is none. */
-static const struct event *next_event(const struct event_ring *events, uint64_t after) {
+static const struct event *find_next_log_event(const struct event_ring *events, uint64_t after) {
     const struct event *found = NULL;
     for (size_t i = 0; i < sizeof events->event / sizeof *events->event; i++) {
         const struct event *event = &events->event[i];
@@ -67,9 +67,9 @@ json_t *event_ring_json(struct event_ring *events, uint64_t after) {
         return out;
     }
     (void)pthread_mutex_lock(&events->lock);
-    for (const struct event *event = next_event(events, after); event != NULL;
-         event = next_event(events, event->number)) {
-        (void)json_array_append_new(out, json_event(event));
+    for (const struct event *event = find_next_log_event(events, after); event != NULL;
+         event = find_next_log_event(events, event->number)) {
+        (void)json_array_append_new(out, log_event_to_json(event));
     }
     (void)pthread_mutex_unlock(&events->lock);
     return out;

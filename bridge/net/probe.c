@@ -98,7 +98,7 @@ static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
     return false;
 }
 
-static bool dial(struct net_probe *probe, const struct addrinfo *to) {
+static bool dial_tcp(struct net_probe *probe, const struct addrinfo *to) {
     const struct timeval patience = {.tv_sec = NET_PROBE_TIMEOUT_MS / 1000};
     const int fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC, 0);
     mbedtls_net_free(&probe->socket);
@@ -136,7 +136,8 @@ static bool send_greeting(struct net_probe *probe) {
 }
 
 /* Find the addresses of the member. @return NULL: none; else call freeaddrinfo() */
-static struct addrinfo *resolve(const struct net_probe *probe, int family, int flags) {
+static struct addrinfo *resolve_member_address(const struct net_probe *probe, int family,
+                                               int flags) {
     const struct addrinfo hints = {
         .ai_family = family, .ai_socktype = SOCK_STREAM, .ai_flags = flags};
     struct addrinfo *list = NULL;
@@ -147,7 +148,7 @@ static struct addrinfo *resolve(const struct net_probe *probe, int family, int f
 }
 
 static void fail_with_dns_error(struct net_probe *probe) {
-    struct addrinfo *hidden = resolve(probe, AF_UNSPEC, 0);
+    struct addrinfo *hidden = resolve_member_address(probe, AF_UNSPEC, 0);
     if (hidden == NULL) {
         (void)fail_probe(probe, "the host in its URL is not known: check the name and the DNS");
         return;
@@ -169,15 +170,16 @@ static void try_addresses(struct net_probe *probe) {
     struct net_probe_result *result = &probe->result;
     int tried = AF_UNSPEC;
     for (size_t i = 0; i < 3 && !result->reached && result->why == REFUSALS; i++) {
-        struct addrinfo *to =
-            i == 0 || family[i] != tried ? resolve(probe, family[i], AI_ADDRCONFIG) : NULL;
+        struct addrinfo *to = i == 0 || family[i] != tried
+                                  ? resolve_member_address(probe, family[i], AI_ADDRCONFIG)
+                                  : NULL;
         if (to == NULL && i == 0) {
             fail_with_dns_error(probe);
             return;
         }
         if (to != NULL) {
             tried = i == 0 ? to->ai_family : tried;
-            result->reached = dial(probe, to) && tls_handshake(probe) && send_greeting(probe);
+            result->reached = dial_tcp(probe, to) && tls_handshake(probe) && send_greeting(probe);
             result->family = family[i];
             freeaddrinfo(to);
         }
@@ -187,7 +189,7 @@ static void try_addresses(struct net_probe *probe) {
 static void *run_thread(void *arg) {
     struct net_probe *probe = arg;
     if (probe->member.name[0] == '\0') {
-        probe->result.addresses = resolve(probe, AF_UNSPEC, 0);
+        probe->result.addresses = resolve_member_address(probe, AF_UNSPEC, 0);
     } else {
         try_addresses(probe);
     }

@@ -145,7 +145,7 @@ static void admit_subscriber(struct net *net, struct connection *c, uint64_t now
 
 /* Find the member that the connection's certificate names, and whether one of its names may join.
  */
-static void identify_member(struct net *net, struct connection *c) {
+static void identify_member_by_certificate(struct net *net, struct connection *c) {
     const mbedtls_x509_crt *certificate = mbedtls_ssl_get_peer_cert(&c->session);
     char name[REFUSAL_NAME_MAX + 1];
     if (certificate == NULL) {
@@ -167,7 +167,7 @@ static void identify_member(struct net *net, struct connection *c) {
 }
 
 /* Return true if the connection is from a node that may join, but is no member yet. */
-static bool awaits_membership(const struct connection *c) {
+static bool peer_awaits_membership(const struct connection *c) {
     return c->visitor[0] != '\0' && c->member == CONNECTION_NO_MEMBER;
 }
 
@@ -177,9 +177,9 @@ static void continue_handshake(struct net *net, struct connection *c, uint64_t n
         if (!connection_handshake(c)) {
             return;
         }
-        identify_member(net, c);
+        identify_member_by_certificate(net, c);
         if (c->member == CONNECTION_NO_MEMBER) {
-            if (!awaits_membership(c)) {
+            if (!peer_awaits_membership(c)) {
                 connection_refuse(c, REFUSAL_WRONG_NAME);
             }
             return;
@@ -199,7 +199,7 @@ static bool watch_fd(const struct net *net, int fd, uint32_t events, struct conn
 }
 
 /* from: of any family; those of IPv4 are smaller */
-static void write_address(const struct sockaddr_in6 *from, char *out) {
+static void format_peer_address(const struct sockaddr_in6 *from, char *out) {
     const struct sockaddr_in *four = (const void *)from;
     if (from->sin6_family == AF_INET6 && IN6_IS_ADDR_V4MAPPED(&from->sin6_addr)) {
         (void)inet_ntop(AF_INET, from->sin6_addr.s6_addr + 12, out, INET6_ADDRSTRLEN);
@@ -211,7 +211,7 @@ static void write_address(const struct sockaddr_in6 *from, char *out) {
 }
 
 /* @return false: no connection waits, or none can be accepted now */
-static bool accept_one(struct net *net, uint64_t now) {
+static bool accept_one_connection(struct net *net, uint64_t now) {
     struct sockaddr_in6 from = {0};
     socklen_t size = sizeof from;
     char address[INET6_ADDRSTRLEN] = "?";
@@ -222,7 +222,7 @@ static bool accept_one(struct net *net, uint64_t now) {
         return (used_up && evict_oldest_handshake(net, now)) || code == ECONNABORTED ||
                code == EINTR;
     }
-    write_address(&from, address);
+    format_peer_address(&from, address);
     if (count_in_handshake(net, NULL) >= GREETING_MAX) {
         (void)evict_oldest_handshake(net, now);
     }
@@ -244,10 +244,10 @@ static bool accept_one(struct net *net, uint64_t now) {
 static void serve_connection(struct net *net, struct connection *c, uint32_t events, uint64_t now) {
     if (c->admitted) {
         serve_admitted_connection(c);
-    } else if (!awaits_membership(c)) {
+    } else if (!peer_awaits_membership(c)) {
         continue_handshake(net, c, now);
     }
-    if (awaits_membership(c) && (events & ENDED) != 0) {
+    if (peer_awaits_membership(c) && (events & ENDED) != 0) {
         c->ended = true;
     }
 }
@@ -256,11 +256,11 @@ static void serve_connection(struct net *net, struct connection *c, uint32_t eve
 static void check_pending_handshakes(struct net *net, uint64_t now) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
-        if (!c->admitted && awaits_membership(c)) {
+        if (!c->admitted && peer_awaits_membership(c)) {
             continue_handshake(net, c, now);
         }
         if (!c->admitted && !c->ended && now >= c->since_ms + GREETING_MS) {
-            connection_refuse(c, awaits_membership(c) ? REFUSALS : REFUSAL_SILENT);
+            connection_refuse(c, peer_awaits_membership(c) ? REFUSALS : REFUSAL_SILENT);
         }
     }
 }
@@ -273,7 +273,7 @@ void publisher_serve(struct net *net, uint64_t now) {
     }
     check_pending_handshakes(net, now);
     close_ended_connections(net, now);
-    for (unsigned n = 0; n < BACKLOG && accept_one(net, now); n++) {
+    for (unsigned n = 0; n < BACKLOG && accept_one_connection(net, now); n++) {
         ;
     }
 }
@@ -285,7 +285,7 @@ void publisher_serve(struct net *net, uint64_t now) {
  * Then small messages arrive and large ones never do. */
 enum { SEGMENT_MAX = 1220 };
 
-static bool set_option(int fd, int level, int name, int value) {
+static bool set_socket_option(int fd, int level, int name, int value) {
     return setsockopt(fd, level, name, &value, sizeof value) == 0;
 }
 
@@ -295,14 +295,14 @@ static int listen_on_address(struct net *net, const struct addrinfo *to) {
     socklen_t size = sizeof bound;
     int fd = socket(to->ai_family, SOCK_STREAM | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_TCP);
     if (to->ai_family == AF_INET6) { /* "::" includes IPv4, whatever the system's default is */
-        (void)set_option(fd, IPPROTO_IPV6, IPV6_V6ONLY, 0);
+        (void)set_socket_option(fd, IPPROTO_IPV6, IPV6_V6ONLY, 0);
     }
     /* Accepted connections inherit these. */
-    if (fd < 0 || !set_option(fd, SOL_SOCKET, SO_REUSEADDR, 1) ||
-        !set_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1) ||
-        !set_option(fd, IPPROTO_TCP, TCP_NODELAY, 1) ||
-        !set_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS) ||
-        !set_option(fd, IPPROTO_TCP, TCP_MAXSEG, SEGMENT_MAX) ||
+    if (fd < 0 || !set_socket_option(fd, SOL_SOCKET, SO_REUSEADDR, 1) ||
+        !set_socket_option(fd, SOL_SOCKET, SO_KEEPALIVE, 1) ||
+        !set_socket_option(fd, IPPROTO_TCP, TCP_NODELAY, 1) ||
+        !set_socket_option(fd, IPPROTO_TCP, TCP_USER_TIMEOUT, UNACKNOWLEDGED_MS) ||
+        !set_socket_option(fd, IPPROTO_TCP, TCP_MAXSEG, SEGMENT_MAX) ||
         bind(fd, to->ai_addr, to->ai_addrlen) != 0 || listen(fd, BACKLOG) != 0 ||
         getsockname(fd, (struct sockaddr *)&bound, &size) != 0 ||
         !watch_fd(net, fd, EPOLLIN | EPOLLET, NULL)) {
@@ -314,7 +314,7 @@ static int listen_on_address(struct net *net, const struct addrinfo *to) {
     close(net->listener);
     net->listener = fd;
     net->port = ntohs(bound.sin6_port); /* IPv4 has it at the same place */
-    write_address(&bound, net->address);
+    format_peer_address(&bound, net->address);
     return 0;
 }
 
@@ -380,20 +380,20 @@ static bool is_loopback(const char *address) {
 
 /* Listen on one of these addresses, unless the listener serves one already. Do not follow a name to
  * loopback, where no member can reach this node. @return false: none is of this host */
-static bool move_listener(struct net *net, const struct addrinfo *list) {
+static bool rebind_listener(struct net *net, const struct addrinfo *list) {
     const bool everywhere = strcmp(net->address, "::") == 0 || strcmp(net->address, "0.0.0.0") == 0;
     char address[INET6_ADDRSTRLEN];
     for (const struct addrinfo *to = list; to != NULL; to = to->ai_next) {
         const struct sockaddr_in *any =
             (const void *)to->ai_addr; /* IPv6 has the port there, too */
-        write_address((const void *)to->ai_addr, address);
+        format_peer_address((const void *)to->ai_addr, address);
         if (ntohs(any->sin_port) == net->port &&
             (everywhere || strcmp(address, net->address) == 0)) {
             return true;
         }
     }
     for (const struct addrinfo *to = list; to != NULL; to = to->ai_next) {
-        write_address((const void *)to->ai_addr, address);
+        format_peer_address((const void *)to->ai_addr, address);
         if ((!is_loopback(address) || is_loopback(net->address)) &&
             listen_on_address(net, to) == 0) {
             log_event(net->log, LOG_LEVEL_NOTICE, "address_changed", "address", net->address,
@@ -408,7 +408,7 @@ void publisher_rebind_if_moved(struct net *net, uint64_t now) {
     struct net_own *own = &net->own;
     const struct net_probe_result *found = net_probe_read(own->probe);
     if (found != NULL) {
-        if (move_listener(net, found->addresses)) {
+        if (rebind_listener(net, found->addresses)) {
             own->changed = false;
         } else if (found->addresses != NULL && log_rate_ok(&own->rate, now, COMPLAIN_MS)) {
             log_event(net->log, LOG_LEVEL_WARNING, "address_not_changed", "url", own->url,

@@ -59,7 +59,7 @@ struct connection *connection_open(int fd, const char *address, struct tls_side 
 
 /* Read what is there, because close() with unread bytes makes the kernel discard what was sent
  * last, for example the TLS alert that says why we refuse. */
-static void discard_received(const struct connection *c) {
+static void discard_unread_input(const struct connection *c) {
     char bytes[4096];
     (void)shutdown(c->socket.fd, SHUT_WR);
     for (unsigned i = 0; i < READS_MAX && recv(c->socket.fd, bytes, sizeof bytes, 0) > 0; i++) {
@@ -68,7 +68,7 @@ static void discard_received(const struct connection *c) {
 }
 
 void connection_close(struct connection *c) {
-    discard_received(c);
+    discard_unread_input(c);
     if (c->has_session) {
         mbedtls_ssl_free(&c->session);
     }
@@ -89,7 +89,7 @@ void connection_refuse(struct connection *c, enum refusal why) {
 
 /* Receive with or without TLS. @return the number; 0: the other side has closed; an error of
  * mbedTLS */
-static int receive(struct connection *c, unsigned char *bytes, size_t size) {
+static int receive_bytes(struct connection *c, unsigned char *bytes, size_t size) {
     return c->tls != NULL ? mbedtls_ssl_read(&c->session, bytes, size)
                           : mbedtls_net_recv(&c->socket, bytes, size);
 }
@@ -103,7 +103,7 @@ static bool tls_would_block(int code) {
 
 /* Begin a session when the first byte is there and looks like TLS. Not earlier, because a session
  * takes 40 kB. */
-static void begin_session(struct connection *c) {
+static void begin_tls_session(struct connection *c) {
     unsigned char first;
     ssize_t got = recv(c->socket.fd, &first, 1, MSG_PEEK);
     if (got < 0 && (errno == EAGAIN || errno == EINTR)) {
@@ -125,7 +125,7 @@ static void begin_session(struct connection *c) {
 
 bool connection_handshake(struct connection *c) {
     if (!c->has_session) {
-        begin_session(c);
+        begin_tls_session(c);
     }
     if (c->ended || !c->has_session) {
         return false;
@@ -139,7 +139,8 @@ bool connection_handshake(struct connection *c) {
 
 bool connection_greet(struct connection *c) {
     while (c->greeting_size < sizeof c->greeting) {
-        int got = receive(c, c->greeting + c->greeting_size, sizeof c->greeting - c->greeting_size);
+        int got =
+            receive_bytes(c, c->greeting + c->greeting_size, sizeof c->greeting - c->greeting_size);
         if (got <= 0) {
             if (!tls_would_block(got)) {
                 connection_refuse(c, REFUSAL_LEFT);
@@ -198,7 +199,7 @@ void connection_send(struct connection *c) {
 
 void connection_check(struct connection *c) {
     unsigned char byte;
-    int got = receive(c, &byte, 1);
+    int got = receive_bytes(c, &byte, 1);
     if (got > 0) {
         connection_refuse(c, REFUSAL_NOT_A_BRIDGE);
     } else if (!tls_would_block(got)) {

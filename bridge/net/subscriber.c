@@ -89,7 +89,8 @@ static void mark_dialer_outdated(struct subscriber *subscriber, bool outdated) {
 /* Dial with the current certificates, and stop dialing with others. nng dials only the first
  * address of a name, and the member may be reachable only at one of the other family. So use the
  * URL for addresses of that family: tcp4:// or tcp6://. @return 0; -1: error says why. */
-static int dial(struct net *net, struct subscriber *subscriber, char *error, size_t error_size) {
+static int dial_member(struct net *net, struct subscriber *subscriber, char *error,
+                       size_t error_size) {
     const struct conf_member *member = &subscriber->member;
     const bool outdated = atomic_load_explicit(&subscriber->outdated, memory_order_relaxed);
     const char *rest = strstr(member->url, "://");
@@ -124,7 +125,7 @@ static int open_subscriber(struct net *net, struct subscriber *subscriber,
         .used = true, .member = *member, .event_fd = net->event_fd, .fd = -1, .family = AF_UNSPEC};
     publisher_allow_member(net, member->name);
     const int rc = open_socket(subscriber);
-    return rc == 0 ? dial(net, subscriber, error, error_size)
+    return rc == 0 ? dial_member(net, subscriber, error, error_size)
                    : text_error(error, error_size, "cannot connect to member %s: %s", member->name,
                                 nng_strerror(rc));
 }
@@ -281,7 +282,7 @@ static void reset_timeouts_after_pause(struct net *net, uint64_t now) {
 /* Dial again, with new certificates, or because nng has lost the dialer. */
 static void renew_dialer(struct net *net, struct subscriber *subscriber) {
     char error[512];
-    if (dial(net, subscriber, error, sizeof error) != 0) {
+    if (dial_member(net, subscriber, error, sizeof error) != 0) {
         log_member_event(net, LOG_LEVEL_ERROR, "member_not_connected", subscriber, error);
     }
 }
@@ -300,8 +301,8 @@ static void log_unreachable_reason(struct net *net, struct subscriber *subscribe
 }
 
 /* Use what a probe has found. */
-static void end_probe(struct net *net, struct subscriber *subscriber,
-                      const struct net_probe_result *result, uint64_t now) {
+static void apply_probe_result(struct net *net, struct subscriber *subscriber,
+                               const struct net_probe_result *result, uint64_t now) {
     subscriber->next_probe_ms = now + PROBE_EVERY_MS;
     subscriber->lost = result->reached ? subscriber->lost + 1 : 0;
     if (result->reached) {
@@ -322,7 +323,7 @@ static void probe_member(struct net *net, struct subscriber *subscriber, uint64_
         subscriber->next_probe_ms = now + PROBE_FIRST_MS;
     }
     if (result != NULL) {
-        end_probe(net, subscriber, result, now);
+        apply_probe_result(net, subscriber, result, now);
     }
     if (subscriber->probe == NULL && now >= subscriber->next_probe_ms) {
         subscriber->probe = net_probe_start(&subscriber->member, &net->files);

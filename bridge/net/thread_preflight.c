@@ -22,14 +22,14 @@ enum {
     TABLES = 4 << 20 /* bytes that the bridge needs besides, at least */
 };
 
-static void *wait_for_end(void *gate) {
+static void *run_idle_test_thread(void *gate) {
     (void)pthread_mutex_lock(gate);
     (void)pthread_mutex_unlock(gate);
     return NULL;
 }
 
 /* Run `count` threads at once. @return 0; an errno */
-static int try_threads(size_t count) {
+static int try_starting_threads(size_t count) {
     pthread_mutex_t gate = PTHREAD_MUTEX_INITIALIZER;
     pthread_t *thread = calloc(count, sizeof *thread);
     void *tables = malloc(TABLES);
@@ -37,7 +37,7 @@ static int try_threads(size_t count) {
     size_t started = 0;
     (void)pthread_mutex_lock(&gate);
     while (why == 0 && started < count) {
-        why = pthread_create(&thread[started], NULL, wait_for_end, &gate);
+        why = pthread_create(&thread[started], NULL, run_idle_test_thread, &gate);
         started += why == 0 ? 1 : 0;
     }
     (void)pthread_mutex_unlock(&gate);
@@ -57,7 +57,7 @@ int net_check_threads(char *error, size_t error_size) {
     /* Otherwise each new thread that allocates memory reserves 64 MB of addresses, as long as there
      * are so many, and there is no room for the next thread. */
     (void)mallopt(M_ARENA_MAX, 1);
-    const int why = try_threads(threads);
+    const int why = try_starting_threads(threads);
     if (why != 0) {
         return text_error(
             error, error_size,

@@ -46,7 +46,7 @@ const char *wire_reason(enum wire_result result) {
 
 /* ---- create and destroy ---- */
 
-static void *allocate_memory(void *arena, size_t size) {
+static void *allocate_from_arena(void *arena, size_t size) {
     return arena_alloc(arena, 1, size);
 }
 
@@ -62,7 +62,8 @@ struct wire_decoder *wire_decoder_create(const char *cluster, const char *from, 
         return NULL;
     }
     decoder->arena.max = WIRE_MEMORY_MAX;
-    decoder->allocator = (ProtobufCAllocator){allocate_memory, arena_free_noop, &decoder->arena};
+    decoder->allocator =
+        (ProtobufCAllocator){allocate_from_arena, arena_free_noop, &decoder->arena};
     strncpy(decoder->cluster, cluster, sizeof decoder->cluster - 1);
     strncpy(decoder->from, from, sizeof decoder->from - 1);
     decoder->from_hash = name_hash_text(from);

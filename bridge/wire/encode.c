@@ -14,8 +14,8 @@ static void envelope_init(struct wire_encoder *encoder, Wire__Envelope *envelope
 }
 
 /* Send a message that is too large for the network in parts. */
-static int send_parts(struct wire_encoder *encoder, struct arena *arena, uint8_t *whole,
-                      size_t size, wire_send send, void *context) {
+static int send_in_fragments(struct wire_encoder *encoder, struct arena *arena, uint8_t *whole,
+                             size_t size, wire_send send, void *context) {
     enum { SLICE = WIRE_PART_MAX - 1024 }; /* leave room for names and numbers */
     Wire__Fragment fragment;
     Wire__Envelope envelope;
@@ -49,8 +49,9 @@ int wire_encode(struct wire_encoder *encoder, const struct wire_message *message
     uint8_t *bytes = size <= WIRE_WHOLE_MAX ? arena_alloc(&arena, 1, size) : NULL;
     if (bytes != NULL) {
         wire__envelope__pack(&envelope, bytes);
-        result = size <= WIRE_PART_MAX ? send(context, bytes, size)
-                                       : send_parts(encoder, &arena, bytes, size, send, context);
+        result = size <= WIRE_PART_MAX
+                     ? send(context, bytes, size)
+                     : send_in_fragments(encoder, &arena, bytes, size, send, context);
     }
     arena_free(&arena);
     return result;

@@ -59,7 +59,7 @@ const char reply_legacy_rules[] =
          "maximum number of connections\n" FAST "connection rate limit\n" FAST "unusual rate\n" FAST
          "receiving mail at a rate\n" FAST "[tss04]\n" FAST "rl0000\n" FAST "ofr_\n" FAST "ofr0\n";
 
-static bool has_code(const char *text) {
+static bool starts_with_error_code(const char *text) {
     return (text[0] == '4' || text[0] == '5') && isdigit((unsigned char)text[1]) &&
            isdigit((unsigned char)text[2]);
 }
@@ -72,7 +72,7 @@ static void to_lower_case(char *text) {
 
 int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *text) {
     const bool former = meaning == REPLY_TOO_MANY || meaning == REPLY_TOO_FAST;
-    const bool code = former && has_code(text) && (text[3] == ' ' || text[3] == '\0');
+    const bool code = former && starts_with_error_code(text) && (text[3] == ' ' || text[3] == '\0');
     const char *words = code ? text + 3 + strspn(text + 3, " ") : text;
     char *replies = NULL;
     if (asprintf(&replies, "%c%.3s%s\n%s", kinds[meaning],
@@ -127,7 +127,7 @@ static bool is_space(char c) {
     return (unsigned char)c <= ' ' || c == '\x7f';
 }
 
-static void read_words(struct reply *reply) {
+static void extract_reply_words(struct reply *reply) {
     const char *at = reply->raw;
     const char *end = at + reply->raw_length;
     bool new_line = true;
@@ -218,7 +218,7 @@ static bool text_contains_phrase(const char *at, const char *end, const char *wo
 }
 
 /* Return the length of a code in which x can stand for a digit; 0: none. */
-static size_t code_length(const char *text, size_t length) {
+static size_t reply_code_pattern_length(const char *text, size_t length) {
     if (length < 3 || (text[0] != '4' && text[0] != '5') || (length > 3 && text[3] != ' ')) {
         return 0;
     }
@@ -252,9 +252,9 @@ static bool begins_with_plain_word(const char *line, size_t length) {
 }
 
 /* Return whether a line "[CODE] [STATUS] WORDS" fits. */
-static bool pattern_matches(const struct reply *reply, const char *line, size_t length,
-                            enum anchor anchor) {
-    if (!parse_code(&line, &length, code_length(line, length), reply->code) ||
+static bool rule_matches_reply(const struct reply *reply, const char *line, size_t length,
+                               enum anchor anchor) {
+    if (!parse_code(&line, &length, reply_code_pattern_length(line, length), reply->code) ||
         !parse_code(&line, &length, enhanced_status_length(line, length), reply->status)) {
         return false;
     }
@@ -272,7 +272,7 @@ static bool rule_line_matches(const struct reply *reply, const char *line, size_
     if (line[CODE] != ' ' && line[CODE] != NEW[0] && memcmp(line + CODE, reply->raw, 3) != 0) {
         return false;
     }
-    return pattern_matches(reply, words, length - WORDS, ANYWHERE) ||
+    return rule_matches_reply(reply, words, length - WORDS, ANYWHERE) ||
            (line[CODE] != NEW[0] &&
             memmem(reply->raw, reply->raw_length, words, length - WORDS) != NULL);
 }
@@ -311,19 +311,19 @@ enum reply_meaning reply_classify(const struct ruleset *rules, const char *text,
     struct reply_rule unused;
     rule = rule != NULL ? rule : &unused;
     memcpy(reply.raw, text, reply.raw_length);
-    if (!has_code(reply.raw)) {
+    if (!starts_with_error_code(reply.raw)) {
         return REPLY_UNKNOWN;
     }
     to_lower_case(reply.raw);
     memcpy(reply.code, reply.raw, 3);
-    read_words(&reply);
+    extract_reply_words(&reply);
     enum reply_meaning meaning =
         rules != NULL ? match_configured_rules(rules, &reply, rule) : REPLY_UNKNOWN;
     for (size_t i = BUILT_IN; i > 0 && meaning == REPLY_UNKNOWN; i--) {
         /* Block lists are known by their host names. */
         const enum anchor anchor = built_in[i - 1].meaning == REPLY_BLOCKED ? AT_WORD : IN_PROSE;
-        if (pattern_matches(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length,
-                            anchor)) {
+        if (rule_matches_reply(&reply, built_in[i - 1].rule.text, built_in[i - 1].rule.length,
+                               anchor)) {
             *rule = built_in[i - 1].rule;
             meaning = built_in[i - 1].meaning;
         }

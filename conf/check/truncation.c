@@ -6,19 +6,19 @@
 #include "conf/base/parser.h"
 
 /* Return whether the file limits something here. */
-static bool is_limited(const struct conf_limit *limit) {
+static bool config_still_has_limit(const struct conf_limit *limit) {
     return limit->line != 0 && (limit->overridden ? limit->base : limit->limit) >= 0;
 }
 
 bool conf_loses_limits(const struct conf *now, const struct conf *next) {
     bool any = false;
     for (size_t i = 0; i < next->limits; i++) {
-        if (is_limited(&next->limit[i])) {
+        if (config_still_has_limit(&next->limit[i])) {
             return false;
         }
     }
     for (size_t i = 0; i < now->limits; i++) {
-        const bool limited = is_limited(&now->limit[i]);
+        const bool limited = config_still_has_limit(&now->limit[i]);
         if (limited && section_find(next, next->limits, &now->limit[i]) != NULL) {
             return false;
         }

@@ -10,7 +10,7 @@
 #include "conf/base/value.h"
 
 /* Write a URL, with this text in place of each '*'. @return false: it is not valid */
-static bool fill_url(const char *pattern, const char *text, size_t length, char *out) {
+static bool expand_url_wildcard(const char *pattern, const char *text, size_t length, char *out) {
     char url[CONF_URL_MAX + 1];
     size_t size = 0;
     for (const char *from = pattern; *from != '\0'; from++) {
@@ -34,7 +34,8 @@ bool conf_may_join(const struct conf_join *join, uint32_t joins, const char *nam
         const size_t fixed = before + strlen(after);
         if (length > fixed && strncmp(name, join[i].name, before) == 0 &&
             strcmp(name + length - strlen(after), after) == 0 &&
-            fill_url(join[i].url, name + before, length - fixed, url != NULL ? url : ignored)) {
+            expand_url_wildcard(join[i].url, name + before, length - fixed,
+                                url != NULL ? url : ignored)) {
             return true;
         }
     }
@@ -50,7 +51,7 @@ void parse_member_pattern(struct parse *parse, const char *name, const char *url
         parse_error(parse,
                     "member %s: write one \"*\" in the name of nodes that may join by themselves",
                     name);
-    } else if (strlen(url) > CONF_URL_MAX || !fill_url(url, "1", 1, example) ||
+    } else if (strlen(url) > CONF_URL_MAX || !expand_url_wildcard(url, "1", 1, example) ||
                !value_url_tls(example)) {
         parse_error(parse,
                     "%s is not an address of nodes that may join by themselves: write "

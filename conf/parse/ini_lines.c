@@ -45,7 +45,7 @@ static int on_ini_option(void *user, const char *section, const char *name, cons
     return 1;
 }
 
-static void read_option(struct parse *parse, char *text) {
+static void parse_option_line(struct parse *parse, char *text) {
     char *separator = strpbrk(text, "=:");
     const bool fits = strlen(text) <= OPTION_MAX;
     if (!fits && is_config_file_section(parse)) {
@@ -74,7 +74,7 @@ static void read_option(struct parse *parse, char *text) {
 }
 
 /* @param whole  `text` is not only the beginning of the line */
-static void read_line(struct parse *parse, char *text, bool whole) {
+static void parse_config_line(struct parse *parse, char *text, bool whole) {
     if (is_config_file_section(parse)) { /* up to a value or name, which can have any character */
         const size_t length = strcspn(text, "=\"");
         unicode_normalize(text, length, text[length] == '\0');
@@ -91,7 +91,7 @@ static void read_line(struct parse *parse, char *text, bool whole) {
         }
         section_begin(parse, whole ? text : NULL);
     } else if (*text != '\0' && *text != ';' && *text != '#' && !parse->errors.quiet) {
-        read_option(parse, text);
+        parse_option_line(parse, text);
     }
 }
 
@@ -130,7 +130,7 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         parse->errors.quiet =
             parse->source == SOURCE_LOCATION && !sets_segment_location(parse, copy);
         if (has_no_control_characters(parse, copy, copied)) {
-            read_line(parse, copy, whole);
+            parse_config_line(parse, copy, whole);
         }
         text = newline != NULL ? newline + 1 : end;
     }

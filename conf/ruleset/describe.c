@@ -10,7 +10,7 @@
 
 enum { MEMBER_SHOWN = 60, PATH_SHOWN = 200, TIME_TEXT = 32 };
 
-static const char *write_utc(int64_t seconds, char out[TIME_TEXT]) {
+static const char *format_utc_time(int64_t seconds, char out[TIME_TEXT]) {
     const time_t when = (time_t)seconds;
     struct tm utc;
     return gmtime_r(&when, &utc) != NULL &&
@@ -54,7 +54,7 @@ void describe_cause(const struct slotshare_detail *detail, const char *until,
     }
     (void)snprintf(
         out, DESCRIBE_CAUSE_TEXT, "%s until %.*s%s%.*s%s%s", lowered ? "lowered" : "override",
-        TIME_TEXT, until != NULL ? until : write_utc(detail->until, utc),
+        TIME_TEXT, until != NULL ? until : format_utc_time(detail->until, utc),
         lowered ? " by reply \"" : "", CONF_REPLY_MAX, detail->reply, lowered ? "\"" : "", waits);
 }
 

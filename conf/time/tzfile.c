@@ -36,7 +36,7 @@ static bool skip_character(const char **text, char mark) {
     return there;
 }
 
-static void skip_name(const char **text) {
+static void skip_zone_abbreviation(const char **text) {
     *text += **text == '<' ? strcspn(*text, ">") : strcspn(*text, "+-,0123456789");
     (void)skip_character(text, '>');
 }
@@ -75,12 +75,12 @@ static int64_t transition_time_in_year(const struct yearly *rule, int year) {
 }
 
 /* Add the steps of summer time after the last one that the file lists. */
-static void add_rule(struct zone *zone, const char *text, int64_t last) {
+static void add_future_dst_transitions(struct zone *zone, const char *text, int64_t last) {
     struct yearly change[2];
     int64_t utc_offset_min[2]; /* before each change */
-    skip_name(&text);
+    skip_zone_abbreviation(&text);
     utc_offset_min[0] = -parse_time(&text, 0);
-    skip_name(&text);
+    skip_zone_abbreviation(&text);
     utc_offset_min[1] = -parse_time(&text, -utc_offset_min[0] - 3600);
     if (!parse_yearly_rule(&text, &change[0]) || !parse_yearly_rule(&text, &change[1])) {
         return;
@@ -96,7 +96,7 @@ static void add_rule(struct zone *zone, const char *text, int64_t last) {
 
 /* ---- the file ---- */
 
-static uint64_t big_endian(const unsigned char *bytes, int length) {
+static uint64_t read_big_endian(const unsigned char *bytes, int length) {
     uint64_t number = 0;
     for (int i = 0; i < length; i++) {
         number = number << 8 | bytes[i];
@@ -114,7 +114,7 @@ static uint64_t end_of_data_block(const unsigned char *file, uint64_t size, uint
         return size + 1;
     }
     for (size_t i = 0; i < 6; i++) {
-        end += bytes[i] * big_endian(file + at + 20 + 4 * i, 4);
+        end += bytes[i] * read_big_endian(file + at + 20 + 4 * i, 4);
     }
     return end;
 }
@@ -126,22 +126,22 @@ static bool parse_tzfile(const unsigned char *file, size_t size, struct zone *ou
     if (end >= size) {
         return false;
     }
-    const uint64_t times = big_endian(file + second + 32, 4);
-    const uint64_t types = big_endian(file + second + 36, 4);
+    const uint64_t times = read_big_endian(file + second + 32, 4);
+    const uint64_t types = read_big_endian(file + second + 36, 4);
     const unsigned char *time = file + second + HEADER;
     const unsigned char *type = time + 9 * times;
     int64_t at = INT64_MIN;
     for (uint64_t i = 0; i <= times; i++) { /* type 0 applies before the first time */
         const size_t which = i > 0 ? time[8 * times + i - 1] : 0;
         const int32_t utc_offset_min =
-            which < types ? (int32_t)big_endian(type + 6 * which, 4) : DAY_S;
+            which < types ? (int32_t)read_big_endian(type + 6 * which, 4) : DAY_S;
         if (utc_offset_min <= -DAY_S || utc_offset_min >= DAY_S) {
             return false;
         }
-        at = i > 0 ? (int64_t)big_endian(time + 8 * (i - 1), 8) : at;
+        at = i > 0 ? (int64_t)read_big_endian(time + 8 * (i - 1), 8) : at;
         add_transition(out, at, utc_offset_min);
     }
-    add_rule(out, (const char *)file + end + 1, at);
+    add_future_dst_transitions(out, (const char *)file + end + 1, at);
     return true;
 }
 

@@ -212,8 +212,8 @@ static uint64_t slot_turnover_count(const slotshare *handle, const struct thread
     return sum;
 }
 
-static uint64_t window_ms(const slotshare *handle, const slotshare_counters *counters,
-                          uint32_t at) {
+static uint64_t rate_window_ms(const slotshare *handle, const slotshare_counters *counters,
+                               uint32_t at) {
     return conf_rate_ms((uint32_t)rate_span(&handle->segment, counters->counter[at].index));
 }
 
@@ -232,20 +232,20 @@ static void note_large_message(const slotshare *handle, const struct thread *sel
         return;
     }
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
-    rate_claim_refused(claim, entry, weight, pause, window_ms(handle, counters, at),
+    rate_claim_refused(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
                        slot_turnover_count(handle, self, counters));
     /* Its other rate limits must have room at the same moment, which takes up to their window. */
     for (uint32_t i = slots_of(counters); i < counters->count; i++) {
         if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
-            pause <= window_ms(handle, counters, i) + RATE_CLAIM_MS) {
+            pause <= rate_window_ms(handle, counters, i) + RATE_CLAIM_MS) {
             rate_claim_extra_counter(claim, entry_of(handle, counters, i));
         }
     }
 }
 
 /* Choose the counter that has refused the caller, and tell the other callers what it waits for. */
-static void note_refusal(const slotshare *handle, struct thread *self,
-                         const slotshare_counters *counters, struct waiter *waiter) {
+static void record_blocking_counter(const slotshare *handle, struct thread *self,
+                                    const slotshare_counters *counters, struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
         if (weight > 1) {
@@ -279,7 +279,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
         /* Remove overrides that have ended. */
     } while (result == SLOTSHARE_FULL && reload_is_due(&handle->segment) && reload_expire(handle));
     if (result == SLOTSHARE_FULL) {
-        note_refusal(handle, self, counters, waiter);
+        record_blocking_counter(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK) {
         record_caller_served(handle, counters, waiter);
     }

@@ -86,7 +86,7 @@ static const char *const usual[] = {"/etc/slotshare/slotshare.ini",
                                     "/usr/local/etc/slotshare/slotshare.ini"};
 
 /* Does this host have limits? out: what to do about the missing segment */
-static bool has_limits(const char *path, char *out, size_t size) {
+static bool host_has_limits(const char *path, char *out, size_t size) {
     static const struct conf none;
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
@@ -129,12 +129,12 @@ static int fail_no_segment(const struct segment *segment, const char *config, bo
                   segment->path, waits);
         return SLOTSHARE_EGONE;
     }
-    bool limits = config != NULL && has_limits(config, what, sizeof what);
+    bool limits = config != NULL && host_has_limits(config, what, sizeof what);
     for (size_t i = 0; !limits && i < sizeof usual / sizeof *usual; i++) {
         /* A process that has changed its root directory can reach the host's only by relative
          * paths. */
-        limits = has_limits(usual[i], what, sizeof what) ||
-                 (segment->path[0] != '/' && has_limits(usual[i] + 1, what, sizeof what));
+        limits = host_has_limits(usual[i], what, sizeof what) ||
+                 (segment->path[0] != '/' && host_has_limits(usual[i] + 1, what, sizeof what));
     }
     error_set(error, "%s: %s. %s", segment->path,
               stale ? "is from before the last boot of this host" : "there is no such segment",
@@ -159,8 +159,8 @@ static bool segment_has_config(const struct segment *segment, const struct conf 
 
 /* Map what is there, and find out whether a new segment must replace it.
  * @return as segment_map(); with USABLE, it cannot be replaced */
-static int map_existing(struct segment *segment, const struct config_source *source, bool read_only,
-                        enum state *state, const struct error_text *error) {
+static int map_existing_segment(struct segment *segment, const struct config_source *source,
+                                bool read_only, enum state *state, const struct error_text *error) {
     const int result = segment_map(segment, read_only, error);
     *state = result == SLOTSHARE_ENOSEGMENT                                   ? MISSING
              : result == SLOTSHARE_ELAYOUT && segment->header != NULL         ? OTHER_LAYOUT
@@ -229,7 +229,7 @@ static int fail_segment_in_use(const struct segment *old, enum state state, cons
 static int create_if_missing(struct segment *segment, const struct config_source *source,
                              struct conf **conf, int lock, const struct error_text *error) {
     enum state state;
-    int result = map_existing(segment, source, false, &state, error);
+    int result = map_existing_segment(segment, source, false, &state, error);
     if (state == USABLE) {
         return result;
     }
@@ -271,7 +271,7 @@ int config_source_open_segment(struct segment *segment, const struct config_sour
                                bool read_only, const struct error_text *error) {
     struct conf *conf = NULL;
     enum state state;
-    int result = map_existing(segment, source, read_only, &state, error);
+    int result = map_existing_segment(segment, source, read_only, &state, error);
     if (state == USABLE || (read_only && state == OTHER_LAYOUT)) {
         return result;
     }

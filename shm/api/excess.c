@@ -15,11 +15,11 @@
 #include "shm/table/counter.h"
 
 /* Has the first slot been held longer than the second? */
-static bool is_older(struct slot_age a, struct slot_age b) {
+static bool slot_is_older(struct slot_age a, struct slot_age b) {
     return a.since != b.since ? a.since < b.since : a.slot < b.slot;
 }
 
-static struct slot_age age_of(const struct segment *segment, uint32_t slot) {
+static struct slot_age age_of_slot(const struct segment *segment, uint32_t slot) {
     return (struct slot_age){
         .since = atomic_load_explicit(&segment->slots[slot].since, memory_order_relaxed),
         .slot = slot};
@@ -35,7 +35,7 @@ static uint32_t collect_slot_ages(const struct segment *segment, uint32_t counte
         const struct slot *slot = &segment->slots[i];
         if (slot_state(atomic_load_explicit(&slot->word, memory_order_relaxed)) != SLOT_FREE &&
             atomic_load_explicit(&slot->counter, memory_order_relaxed) == counter) {
-            age[found++] = age_of(segment, i);
+            age[found++] = age_of_slot(segment, i);
         }
     }
     return found;
@@ -49,9 +49,9 @@ static struct slot_age quickselect_by_age(struct slot_age *age, int64_t count, i
         int64_t i = low;
         int64_t j = high;
         while (i <= j) {
-            for (; is_older(age[i], middle); i++) {
+            for (; slot_is_older(age[i], middle); i++) {
             }
-            for (; is_older(middle, age[j]); j--) {
+            for (; slot_is_older(middle, age[j]); j--) {
             }
             if (i <= j) {
                 const struct slot_age other = age[i];
@@ -110,7 +110,7 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
     }
     int result = find_excess_slots(segment, index, excess, known);
     if (result != SLOTSHARE_OK || known->count == 0 ||
-        is_older(known->last, age_of(segment, slot))) {
+        slot_is_older(known->last, age_of_slot(segment, slot))) {
         return result;
     }
     *deadline = excess_deadline(segment, counter);

@@ -148,8 +148,9 @@ bool find_is_too_small(const struct segment *segment, const struct ruleset_match
 }
 
 /* Look for a limit that never has room for so many recipients, and note it as a refusal. */
-static int check_recipients(slotshare *handle, const struct slotshare_connection *connection,
-                            uint32_t recipients) {
+static int check_recipients_fit_limits(slotshare *handle,
+                                       const struct slotshare_connection *connection,
+                                       uint32_t recipients) {
     struct ruleset_matches matches;
     struct thread *self;
     int result = caps_resolve(&handle->segment, connection, true, &matches, NULL);
@@ -172,7 +173,7 @@ int find_message_counters(slotshare *handle, const struct slotshare_connection *
                           uint32_t recipients, slotshare_counters *counters) {
     const int result = find_counters(handle, connection, true, counters);
     return result == SLOTSHARE_OK && recipients > 1 && counters->count > 0
-               ? check_recipients(handle, connection, recipients)
+               ? check_recipients_fit_limits(handle, connection, recipients)
                : result;
 }
 

@@ -21,7 +21,8 @@ struct holder {
 
 /* Find the first open connection from slot record *next on, and advance *next. A kept slot is none,
  * because only the last slot of a connection has a generation of limits. */
-static bool next_holder(const struct segment *segment, uint32_t *next, struct holder *out) {
+static bool next_open_connection(const struct segment *segment, uint32_t *next,
+                                 struct holder *out) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     while (*next < slot_count(segment)) {
         const struct slot *slot = &segment->slots[*next];
@@ -42,7 +43,7 @@ static bool next_holder(const struct segment *segment, uint32_t *next, struct ho
     return false;
 }
 
-static bool holds_counter(const struct holder *holder, uint32_t index) {
+static bool connection_holds_counter(const struct holder *holder, uint32_t index) {
     for (uint32_t i = 0; i < holder->count; i++) {
         if (holder->counter[i] == index) {
             return true;
@@ -51,17 +52,18 @@ static bool holds_counter(const struct holder *holder, uint32_t index) {
     return false;
 }
 
-bool should_reserve_slots(const struct segment *segment, const slotshare_counters *counters,
-                          uint32_t at, uint32_t kept) {
+bool should_keep_slot_while_waiting(const struct segment *segment,
+                                    const slotshare_counters *counters, uint32_t at,
+                                    uint32_t kept) {
     uint32_t open[SLOTSHARE_COUNTERS_MAX] = {0};
     uint32_t outside = 0; /* bit i: a holder of the awaited counter has no slot of number i */
     bool held = false;
     struct holder holder;
-    for (uint32_t next = 0; next_holder(segment, &next, &holder);) {
-        const bool awaited = holds_counter(&holder, counters->counter[at].index);
+    for (uint32_t next = 0; next_open_connection(segment, &next, &holder);) {
+        const bool awaited = connection_holds_counter(&holder, counters->counter[at].index);
         held = held || awaited;
         for (uint32_t i = 0; i < at; i++) {
-            const bool has = holds_counter(&holder, counters->counter[i].index);
+            const bool has = connection_holds_counter(&holder, counters->counter[i].index);
             open[i] += has;
             outside |= (uint32_t)(awaited && !has) << i;
         }
@@ -95,14 +97,15 @@ static bool rate_limit_counts_connection(const struct segment *segment,
     return false;
 }
 
-bool should_reserve_rate(const struct segment *segment, uint32_t awaited, uint32_t rate) {
+bool should_keep_rate_while_waiting(const struct segment *segment, uint32_t awaited,
+                                    uint32_t rate) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection connection;
     struct holder holder;
     uint32_t left = counter_name(segment, rate, name) > 0 ? RESOLVED_MAX : 0;
-    for (uint32_t next = 0; left > 0 && next_holder(segment, &next, &holder);) {
-        if (holds_counter(&holder, awaited) &&
+    for (uint32_t next = 0; left > 0 && next_open_connection(segment, &next, &holder);) {
+        if (connection_holds_counter(&holder, awaited) &&
             recount_read_names(segment, holder.slot, text, &connection)) {
             if (!rate_limit_counts_connection(segment, &connection, name)) {
                 return true;

@@ -15,7 +15,8 @@ enum { FORGET_MS = 24 * 60 * 60 * 1000, FAMILY_DOTS = 3 };
 
 /* Write the name of a receiver. Large ones have a host for each customer, so a long name stands for
  * all names of its parent domain. */
-static void write_receiver(const struct slotshare_connection *connection, char *out, size_t size) {
+static void format_receiver_name(const struct slotshare_connection *connection, char *out,
+                                 size_t size) {
     char usual[SLOTSHARE_DOMAIN_MAX + 1] = "";
     if (name_normalize_domain(connection->host, usual, SLOTSHARE_DOMAIN_MAX) <= 0) {
         (void)name_normalize_domain(connection->domain, usual, SLOTSHARE_DOMAIN_MAX);
@@ -40,7 +41,7 @@ void blocked_add(const struct segment *segment, const struct slotshare_connectio
     struct blocked_words *place = NULL;
     struct blocked row = {0};
     char name[sizeof row.name] = "";
-    write_receiver(connection, name, sizeof name);
+    format_receiver_name(connection, name, sizeof name);
     const uint64_t key = hash_name(name, strlen(name)) | 1;
     const uint64_t now = clock_boot();
     for (int i = 0; i < BLOCKED && row.key != key; i++) {

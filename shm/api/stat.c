@@ -93,8 +93,8 @@ static int open_lock_file_readonly(const struct segment *segment) {
     return open(segment->lock_path, O_RDONLY | O_CLOEXEC);
 }
 
-static void cluster_stat(const struct segment *segment, const struct ruleset *rules,
-                         struct slotshare_segment_stat *out) {
+static void fill_cluster_stat(const struct segment *segment, const struct ruleset *rules,
+                              struct slotshare_segment_stat *out) {
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
     int fd = open_lock_file_readonly(segment);
     out->bridge_alive = fd >= 0 && lock_probe(fd, LOCK_BRIDGE, 1) == 1;
@@ -133,7 +133,7 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
     memcpy(out->name, segment->name, sizeof out->name);
     memcpy(out->path, segment->path, sizeof out->path);
     struct ruleset rules = segment_rules(segment, &out->rules);
-    cluster_stat(segment, &rules, out);
+    fill_cluster_stat(segment, &rules, out);
     return READ(header->closed) || !segment_still_there(segment) ? SLOTSHARE_EGONE : SLOTSHARE_OK;
 }
 
@@ -147,8 +147,8 @@ int slotshare_file(slotshare *handle, char *path, size_t size) {
     return SLOTSHARE_OK;
 }
 
-static bool fill_counter(const struct readonly_view *view, uint32_t index,
-                         struct slotshare_counter_stat *out, struct slotshare_detail *detail) {
+static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
+                              struct slotshare_counter_stat *out, struct slotshare_detail *detail) {
     const struct segment *segment = &view->segment;
     const struct counter *counter = &segment->counters[index];
     *out = (struct slotshare_counter_stat){.index = index};
@@ -201,7 +201,7 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
         struct slotshare_detail detail;
         /* Check this first, because most entries of a large table are free. */
         if (use_kind(READ(segment->counters[i].use)) == ENTRY_FREE ||
-            !fill_counter(&view, i, &counter, &detail)) {
+            !fill_counter_stat(&view, i, &counter, &detail)) {
             continue;
         }
         counter.waiting = sleepers[i].count;
@@ -233,8 +233,8 @@ int slotshare_stat_counters(slotshare *handle, slotshare_counter_visitor visit, 
                          : SLOTSHARE_EINVAL;
 }
 
-static void fill_owner(const struct segment *segment, uint32_t index, uint64_t state, int fd,
-                       struct slotshare_owner_stat *out) {
+static void fill_owner_stat(const struct segment *segment, uint32_t index, uint64_t state, int fd,
+                            struct slotshare_owner_stat *out) {
     const struct owner *owner = &segment->owners[index];
     uint32_t leader = owner_leader(state);
     *out = (struct slotshare_owner_stat){.index = index,
@@ -264,7 +264,7 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
             continue;
         }
         struct slotshare_owner_stat owner;
-        fill_owner(segment, i, state, fd, &owner);
+        fill_owner_stat(segment, i, state, fd, &owner);
         if (visit(&owner, arg)) {
             break;
         }

@@ -89,8 +89,8 @@ static bool acquire_stays_valid(const slotshare *handle, struct thread *self,
 
 /* After all takes: link the slots. The caller gets the last one. Its word has the number of the
  * others. */
-static void link_slots(const struct segment *segment, const struct acquired_slots *acquired,
-                       slotshare_slot *out) {
+static void link_slots_of_connection(const struct segment *segment,
+                                     const struct acquired_slots *acquired, slotshare_slot *out) {
     uint32_t last = acquired->count - 1;
     for (uint32_t i = 1; i <= last; i++) {
         /* relaxed: read by the thread that releases the slot, which has the tag from here */
@@ -161,9 +161,10 @@ uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *
 }
 
 /* Take a slot of counter number `at`. If it is a rate limit, count `weight` events. */
-static int acquire_one(const struct segment *segment, struct thread *self,
-                       const slotshare_counters *counters, uint32_t at, uint32_t weight,
-                       uint64_t now, struct acquired_slots *acquired, struct rate_event *start) {
+static int acquire_from_one_counter(const struct segment *segment, struct thread *self,
+                                    const slotshare_counters *counters, uint32_t at,
+                                    uint32_t weight, uint64_t now, struct acquired_slots *acquired,
+                                    struct rate_event *start) {
     const uint32_t index = counters->counter[at].index;
     const uint32_t generation = counters->counter[at].generation;
     if (at >= slots_of(counters)) {
@@ -215,8 +216,8 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
     uint32_t taken = first;
     while (result == SLOTSHARE_OK && taken < counters->count) {
         const uint32_t weight = rate_cost_of_message(handle, counters, taken, waiter->recipients);
-        result =
-            acquire_one(segment, self, counters, taken, weight, asked, acquired, &start[taken]);
+        result = acquire_from_one_counter(segment, self, counters, taken, weight, asked, acquired,
+                                          &start[taken]);
         taken += result == SLOTSHARE_OK;
     }
     const uint64_t tick = clock_tick();
@@ -241,7 +242,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
             }
         }
         if (slots > 0) {
-            link_slots(segment, acquired, out);
+            link_slots_of_connection(segment, acquired, out);
         }
         count_acquires(handle, counters, acquired);
         acquired->count = 0;

@@ -51,7 +51,7 @@ static bool owns_slot_record(const slotshare *handle, uint32_t record) {
                                 memory_order_relaxed) == handle->state;
 }
 
-static bool has_slots(const slotshare *handle) {
+static bool process_has_slots(const slotshare *handle) {
     for (uint32_t i = 0; i < slot_count(&handle->segment); i++) {
         if (owns_slot_record(handle, i) &&
             slot_state(atomic_load_explicit(&handle->segment.slots[i].word,
@@ -99,7 +99,7 @@ static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uin
 /* lock: from peek_lock_descriptor() */
 static int take_over_leader(slotshare *handle, uint32_t leader, int lock) {
     if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
-        has_slots(handle)) {
+        process_has_slots(handle)) {
         return SLOTSHARE_EINVAL;
     }
     const int own = segment_lock_open(&handle->segment);

@@ -17,8 +17,8 @@ enum {
 };
 
 /* End the wait at this counter. */
-static void leave_counter(slotshare *handle, const slotshare_counters *counters,
-                          struct waiter *waiter) {
+static void stop_waiting_at_counter(slotshare *handle, const slotshare_counters *counters,
+                                    struct waiter *waiter) {
     struct counter *entry = entry_of(handle, counters, waiter->at);
     if (waiter->at < slots_of(counters)) { /* no release wakes the waiters of a rate limit */
         wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
@@ -29,7 +29,7 @@ static void leave_counter(slotshare *handle, const slotshare_counters *counters,
 
 void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                   struct waiter *waiter) {
-    leave_counter(handle, counters, waiter);
+    stop_waiting_at_counter(handle, counters, waiter);
     release_acquired_slots(handle, self, &waiter->acquired, 0);
     if (waiter->patient && counters->rates > 0) {
         rate_claim_withdraw(waiter->claim);
@@ -56,7 +56,8 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
         waiter->keeps_until != 0 && waiter->at >= slots_of(counters) &&
         waiter->refused < slots_of(counters) &&
         classify_shortage(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
-        (claims || should_reserve_rate(segment, counters->counter[waiter->refused].index, from));
+        (claims ||
+         should_keep_rate_while_waiting(segment, counters->counter[waiter->refused].index, from));
     if (claims && !keeps_rate) {
         rate_claim_withdraw(waiter->claim);
     }
@@ -65,7 +66,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
         priority_withdraw(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
                           fairness_count_priority(segment, from) > 0);
     }
-    leave_counter(handle, counters, waiter);
+    stop_waiting_at_counter(handle, counters, waiter);
     if (turn != priority_turn(entry) && counter_may_admit(handle, entry)) {
         wait_wake_all(segment, entry); /* the others were passed over for this caller */
     }
@@ -74,8 +75,8 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
 }
 
 /* Decide what the waiter reserves from now on, and release the rest. */
-static void update_reservation(slotshare *handle, struct thread *self,
-                               const slotshare_counters *counters, struct waiter *waiter) {
+static void update_slots_kept_by_waiter(slotshare *handle, struct thread *self,
+                                        const slotshare_counters *counters, struct waiter *waiter) {
     if (waiter->keeps_until != 0 && ms_until(waiter->keeps_until) == 0) {
         waiter->lapsed += waiter->lapsed < DOUBLINGS && (waiter->keeps | waiter->keeps_rate) != 0;
         if (waiter->keeps_rate != 0) {
@@ -90,9 +91,10 @@ static void update_reservation(slotshare *handle, struct thread *self,
         rate_claim_immediately(waiter->claim, entry_of(handle, counters, rate),
                                rate_cost_of_message(handle, counters, rate, waiter->recipients));
     }
-    const bool keeps =
-        waiter->keeps_until != 0 && waiter->at > 0 && waiter->at < slots_of(counters) &&
-        should_reserve_slots(&handle->segment, counters, waiter->at, waiter->acquired.count);
+    const bool keeps = waiter->keeps_until != 0 && waiter->at > 0 &&
+                       waiter->at < slots_of(counters) &&
+                       should_keep_slot_while_waiting(&handle->segment, counters, waiter->at,
+                                                      waiter->acquired.count);
     waiter->keeps = keeps ? waiter->at : 0;
     release_acquired_slots(handle, self, &waiter->acquired, waiter->keeps);
 }
@@ -108,7 +110,7 @@ int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters 
     if (*moved) {
         move_to_refusing_counter(handle, self, counters, waiter);
     }
-    update_reservation(handle, self, counters, waiter);
+    update_slots_kept_by_waiter(handle, self, counters, waiter);
     return result;
 }
 

@@ -28,7 +28,7 @@ bool control_is_single(const struct control *control) {
 }
 
 /* On a single host any process may change the limits, so exclude them as reload.c does. */
-static bool lock_limits(slotshare *handle) {
+static bool lock_limits_for_change(slotshare *handle) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
@@ -41,7 +41,7 @@ static bool lock_limits(slotshare *handle) {
     return false;
 }
 
-static void copy_changes(const struct segment *segment, struct conf_changes *out) {
+static void copy_runtime_changes(const struct segment *segment, struct conf_changes *out) {
     struct conf *conf = NULL;
     if (incompatible_restore_conf(segment, true, &conf)) {
         *out = conf->changes;
@@ -55,7 +55,7 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
     const struct segment *segment = &handle->segment;
     struct header *header = segment->header;
     caps_commit(segment); /* of a process that died in a change */
-    copy_changes(segment, changes);
+    copy_runtime_changes(segment, changes);
     const int result = reload_publish(segment, handle->leader, conf, error);
     if (result != SLOTSHARE_OK) {
         return result;
@@ -89,7 +89,7 @@ int control_convert(struct control *control, const struct conf *conf, struct con
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (lock_limits(handle)) {
+    if (lock_limits_for_change(handle)) {
         result = convert_to_member(handle, conf, changes, &error);
         liveness_unlock(&handle->segment.header->changing);
     } else {

@@ -18,7 +18,7 @@
  * so read again. Reloads are rare, so many failed tries mean damage. */
 enum { TRIES = 100 };
 
-static struct ruleset ceiling_rules(const struct segment *segment) {
+static struct ruleset ceiling_rule_set(const struct segment *segment) {
     const uint32_t ceiling = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
     return ceiling % 2 != 0 ? segment_rules_in(segment, 2) : (struct ruleset){.size = 0};
 }
@@ -70,7 +70,7 @@ int caps_resolve(const struct segment *segment, const struct slotshare_connectio
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
         struct ruleset set = segment_rules(segment, rules);
         struct ruleset pending = caps_pending_rules(segment);
-        struct ruleset ceiling = ceiling_rules(segment);
+        struct ruleset ceiling = ceiling_rule_set(segment);
         int result = ruleset_resolve(&set, connection, message, matches);
         if (result == SLOTSHARE_OK) {
             add_pending_counters(&set, &pending, connection, message, matches);
@@ -88,7 +88,7 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
     const struct ruleset now = segment_rules(segment, rules);
     int result = ruleset_counter(&now, name, match);
     for (int i = 0; result == SLOTSHARE_ENAME && i < 2; i++) {
-        struct ruleset set = i == 0 ? caps_pending_rules(segment) : ceiling_rules(segment);
+        struct ruleset set = i == 0 ? caps_pending_rules(segment) : ceiling_rule_set(segment);
         struct ruleset_match found;
         if (ruleset_counter(&set, name, &found) == SLOTSHARE_OK) {
             result = match_in_active_rules(&now, &found, match);
@@ -191,9 +191,10 @@ static bool limit_is_lower(int32_t limit, int32_t than) {
 
 /* Set counter_setup.ceiling: what the third rule set lowers this counter to. If that is an
  * override, set its end. */
-static void find_ceiling(const struct segment *segment, const char *name,
-                         const struct ruleset *in_force, struct counter_setup *setup) {
-    struct ruleset rules = ceiling_rules(segment);
+static void find_locally_lowered_limit(const struct segment *segment, const char *name,
+                                       const struct ruleset *in_force,
+                                       struct counter_setup *setup) {
+    struct ruleset rules = ceiling_rule_set(segment);
     struct ruleset_match lower;
     struct computed computed;
     if (!compute_node_limit_by_name(segment, &rules, name, &lower, &computed) ||
@@ -262,7 +263,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         return SLOTSHARE_EDAMAGED;
     }
     setup->now = now.part;
-    find_ceiling(segment, match->counter, &set, setup);
+    find_locally_lowered_limit(segment, match->counter, &set, setup);
     find_throttle_ceiling(segment, match, setup);
     struct ruleset pending = segment_rules_at(segment, setup->pending);
     /* If the pending set does not have this counter, no connection will take its slots. Until then,
@@ -397,7 +398,7 @@ struct recomputation {
 };
 
 /* Return the time of a rate limit. While the next set has another time, the longer one applies. */
-static uint32_t current_window(const struct counter_setup *setup) {
+static uint32_t longer_of_rate_windows(const struct counter_setup *setup) {
     const uint32_t next = setup->changes ? setup->next.seconds : 0;
     return next > setup->now.seconds ? next : setup->now.seconds;
 }
@@ -418,7 +419,8 @@ static bool store_cap(const struct segment *segment, uint32_t index,
         return false;
     }
     if (counter_is_rate(segment, counter) &&
-        !rate_set_seconds(segment, index, from->span, from->limits_gen, current_window(setup))) {
+        !rate_set_seconds(segment, index, from->span, from->limits_gen,
+                          longer_of_rate_windows(setup))) {
         return false;
     }
     next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
@@ -565,7 +567,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
     uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
     /* This set may be in use while its bytes change. Then the reader notices the new limits
      * generation at its end. */
-    const bool needs = changes_counter_set(segment, ceiling_rules(segment));
+    const bool needs = changes_counter_set(segment, ceiling_rule_set(segment));
     ceiling += ceiling % 2;
     atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
     advance_limits_gen(segment, needs);
@@ -574,7 +576,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
         memcpy(segment->rules[2], rules, size);
         atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
         atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
-        advance_limits_gen(segment, changes_counter_set(segment, ceiling_rules(segment)));
+        advance_limits_gen(segment, changes_counter_set(segment, ceiling_rule_set(segment)));
     }
     (void)recount_run_if_due(segment, me);
 }
@@ -633,7 +635,7 @@ struct ruleset caps_pending_rules(const struct segment *segment) {
 bool caps_node_is_drained(const struct segment *segment) {
     struct ruleset now = segment_rules(segment, NULL);
     struct ruleset next = caps_pending_rules(segment);
-    struct ruleset ceiling = ceiling_rules(segment);
+    struct ruleset ceiling = ceiling_rule_set(segment);
     return ruleset_summary(&now).drained || ruleset_summary(&next).drained ||
            ruleset_summary(&ceiling).drained;
 }

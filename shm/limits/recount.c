@@ -64,8 +64,8 @@ void recount_write_names(struct slot_names *names, const slotshare_counters *cou
 }
 
 /* Copy the names of a slot's connection. @return false: they have changed, or are damaged */
-static bool read_names(const struct segment *segment, uint32_t slot, char *text,
-                       struct slotshare_connection *connection) {
+static bool copy_connection_names(const struct segment *segment, uint32_t slot, char *text,
+                                  struct slotshare_connection *connection) {
     const struct slot_names *names = &segment->names[slot];
     const uint64_t key = atomic_load_explicit(&names->key, memory_order_acquire);
     atomic_copy_load(text, names->text, SLOTSHARE_NAMES_MAX);
@@ -81,7 +81,7 @@ static bool read_names(const struct segment *segment, uint32_t slot, char *text,
 bool recount_read_names(const struct segment *segment, slotshare_slot slot, char *text,
                         struct slotshare_connection *connection) {
     return slot_is_held(segment, slot) &&
-           read_names(segment, (uint32_t)slot.record, text, connection) &&
+           copy_connection_names(segment, (uint32_t)slot.record, text, connection) &&
            slot_is_held(segment, slot);
 }
 
@@ -102,7 +102,7 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
     struct ruleset_matches matches;
     uint64_t rules;
     out->count = 0;
-    if (!read_names(segment, slot, text, &names)) {
+    if (!copy_connection_names(segment, slot, text, &names)) {
         return false;
     }
     if (caps_resolve(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
@@ -129,7 +129,8 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
 }
 
 /* Does the connection of this slot have a slot of the counter, or has it ended? */
-static bool holds_counter(const struct segment *segment, uint32_t slot, uint32_t counter) {
+static bool connection_holds_counter(const struct segment *segment, uint32_t slot,
+                                     uint32_t counter) {
     const struct slot *slots = segment->slots;
     const uint64_t word = atomic_load_explicit(&slots[slot].word, memory_order_acquire);
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
@@ -184,7 +185,7 @@ static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_
         }
     }
     for (uint32_t i = 0; i < needs->count; i++) {
-        if (holds_counter(segment, slot, needs->counter[i])) {
+        if (connection_holds_counter(segment, slot, needs->counter[i])) {
             continue;
         }
         struct miss *miss = array_add(&pass->miss, &pass->misses, &pass->room, sizeof *miss);
@@ -233,13 +234,13 @@ static bool is_later_pass(uint32_t bits, uint32_t number) {
 }
 
 /* Was this pass stopped for so long that the bits are ambiguous? */
-static bool is_outdated(const struct pass *pass) {
+static bool recount_pass_is_outdated(const struct pass *pass) {
     return atomic_load_explicit(&pass->segment->header->pass, memory_order_relaxed) - pass->number >
            1000;
 }
 
 /* Store the result in the counter. @return true: it counts fewer connections than before */
-static bool store_count(const struct pass *pass, uint32_t index, uint32_t count) {
+static bool store_carried_over_count(const struct pass *pass, uint32_t index, uint32_t count) {
     struct counter *counter = &pass->segment->counters[index];
     uint32_t before = atomic_load_explicit(&counter->carried_over, memory_order_relaxed);
     if (before == 0 && count == 0) {
@@ -277,10 +278,10 @@ static void mark_oldest_as_excess(const struct pass *pass, const struct miss *mi
 /* @return true: a counter counts fewer than before */
 static bool update_carried_over_count(const struct pass *pass, uint32_t index, size_t first,
                                       size_t count) {
-    if (is_outdated(pass)) {
+    if (recount_pass_is_outdated(pass)) {
         return false;
     }
-    bool fewer = store_count(pass, index, (uint32_t)count);
+    bool fewer = store_carried_over_count(pass, index, (uint32_t)count);
     if (fewer) {
         wait_wake_all(pass->segment, &pass->segment->counters[index]);
     }

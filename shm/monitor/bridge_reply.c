@@ -25,7 +25,7 @@ bool field_equals(const json_t *object, const char *key, const char *text) {
 }
 
 /* Make a table of the rows in an array of the answer. */
-static bool index_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
+static bool index_json_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
     const json_t *array = json_object_get(answer, key);
     json_t **row = calloc(json_array_size(array) + 1, sizeof(json_t *));
 
@@ -51,9 +51,9 @@ bool snapshot_add_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
     }
     snapshot->answered =
         answer != NULL &&
-        index_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
-        index_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
-        index_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
+        index_json_rows(snapshot->answer, "nodes", &snapshot->node, &snapshot->nodes) &&
+        index_json_rows(snapshot->answer, "waits", &snapshot->wait, &snapshot->waits) &&
+        index_json_rows(snapshot->answer, "events", &snapshot->event, &snapshot->events);
     for (size_t i = 0; i < snapshot->nodes; i++) {
         if (field_number(snapshot->node[i], "oldest_ms") <= 0) { /* it holds none */
             (void)json_object_set_new(snapshot->node[i], "oldest_ms", json_integer(-1));

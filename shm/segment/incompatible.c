@@ -11,7 +11,7 @@
 enum { USERS_MAX = 1000 };
 
 /* Count the processes that use the segment, up to USERS_MAX. fd: of the lock file */
-static uint32_t count_users(const struct segment *old, int fd) {
+static uint32_t count_attached_processes(const struct segment *old, int fd) {
     /* If the owners are not known, any lock means that there may be one. */
     uint32_t users =
         old->owner_max == 0 && lock_probe(fd, LOCK_OWNERS, LOCK_FAMILIES - LOCK_OWNERS) != 0;
@@ -24,11 +24,11 @@ static uint32_t count_users(const struct segment *old, int fd) {
 }
 
 uint32_t incompatible_close_if_unused(const struct segment *old, int fd) {
-    uint32_t users = count_users(old, fd);
+    uint32_t users = count_attached_processes(old, fd);
     if (users == 0 && old->owner_max > 0) {
         segment_mark_closed(old);
         /* A process may have begun to use it just before. Its further takes fail. */
-        users = count_users(old, fd);
+        users = count_attached_processes(old, fd);
     }
     return users;
 }

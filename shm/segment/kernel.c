@@ -12,7 +12,7 @@
 #include <unistd.h>
 
 /* Return the time in nanoseconds. */
-static uint64_t clock_read(clockid_t clock) {
+static uint64_t read_clock_ns(clockid_t clock) {
     struct timespec now;
     if (clock_gettime(clock, &now) != 0) {
         return 0;
@@ -23,14 +23,14 @@ static uint64_t clock_read(clockid_t clock) {
 /* Return for how long the host was suspended, in nanoseconds. This is the difference between two
  * clocks of the same rate. If the thread is interrupted between the two readings, the difference is
  * too large, so read them again. */
-static uint64_t clock_suspended(void) {
+static uint64_t time_suspended_ns(void) {
     enum { TRIES = 16, CLOSE_NS = 100000 };
     uint64_t least = UINT64_MAX;
     for (int i = 0; i < TRIES; i++) {
-        uint64_t before = clock_read(CLOCK_MONOTONIC);
-        uint64_t apart = clock_read(CLOCK_BOOTTIME) - before;
+        uint64_t before = read_clock_ns(CLOCK_MONOTONIC);
+        uint64_t apart = read_clock_ns(CLOCK_BOOTTIME) - before;
         least = apart < least ? apart : least;
-        if (clock_read(CLOCK_MONOTONIC) - before < CLOSE_NS) {
+        if (read_clock_ns(CLOCK_MONOTONIC) - before < CLOSE_NS) {
             break;
         }
     }
@@ -38,19 +38,19 @@ static uint64_t clock_suspended(void) {
 }
 
 uint64_t clock_boot(void) {
-    uint64_t suspended = clock_suspended();
-    return clock_read(CLOCK_MONOTONIC_RAW) / 1000000 + suspended / 1000000;
+    uint64_t suspended = time_suspended_ns();
+    return read_clock_ns(CLOCK_MONOTONIC_RAW) / 1000000 + suspended / 1000000;
 }
 
 uint64_t clock_to_boottime_deadline(uint64_t until) {
     uint64_t theirs =
-        clock_read(CLOCK_BOOTTIME) / 1000000; /* first, so that the result is not late */
+        read_clock_ns(CLOCK_BOOTTIME) / 1000000; /* first, so that the result is not late */
     uint64_t now = clock_boot();
     return until > now ? theirs + (until - now) / 12 * 11 : theirs - (now - until);
 }
 
 uint64_t clock_coarse(void) {
-    return clock_read(CLOCK_MONOTONIC_COARSE) / 1000000;
+    return read_clock_ns(CLOCK_MONOTONIC_COARSE) / 1000000;
 }
 
 uint64_t clock_tick(void) {

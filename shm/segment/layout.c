@@ -10,7 +10,7 @@ static uint64_t round_up(uint64_t value, uint64_t to) {
 
 /* When the table has its largest size, a chain has about four entries. At the start, with a
  * sixteenth of that size, it has a quarter of one. */
-static uint32_t buckets_for(uint32_t counters) {
+static uint32_t hash_bucket_count_for(uint32_t counters) {
     uint32_t buckets = 64; /* a power of two */
     while (buckets < counters / 4) {
         buckets *= 2;
@@ -55,7 +55,7 @@ void layout_plan(struct segment_parts *parts, uint32_t owners, uint32_t slots, u
     parts->slots = (uint32_t)round_up(slots > least ? slots : least, SLOTS_PER_CHUNK);
     parts->chunks = parts->slots / SLOTS_PER_CHUNK;
     parts->counters = layout_round_counters(counters);
-    parts->buckets = buckets_for(parts->counters);
+    parts->buckets = hash_bucket_count_for(parts->counters);
     /* Twice the present size, so that a larger rule set can be loaded later. Also room for
      * overrides with names of up to 64 characters. */
     enum { SPARE = 65536 + CONF_OVERRIDES_MAX * 336 + THROTTLES_BYTES };
@@ -68,8 +68,9 @@ static int table_sizes_are_valid(const struct segment_parts *parts) {
            parts->slots <= UINT32_C(1) << 27 && parts->slots % SLOTS_PER_CHUNK == 0 &&
            parts->chunks == parts->slots / SLOTS_PER_CHUNK && parts->counters > 0 &&
            parts->counters <= UINT32_C(1) << 27 && parts->counters % 64 == 0 &&
-           parts->buckets == buckets_for(parts->counters) && parts->rules_bytes > THROTTLES_BYTES &&
-           parts->rules_bytes <= UINT32_C(1) << 30 && parts->rules_bytes % CACHE_LINE == 0;
+           parts->buckets == hash_bucket_count_for(parts->counters) &&
+           parts->rules_bytes > THROTTLES_BYTES && parts->rules_bytes <= UINT32_C(1) << 30 &&
+           parts->rules_bytes % CACHE_LINE == 0;
 }
 
 int layout_check(const struct header *header, size_t size, struct segment_parts *out,

@@ -22,7 +22,7 @@ uint64_t liveness_process_id(const struct segment *segment) {
 }
 
 /* Read /proc/PID/stat. @return false: it cannot be read. */
-static bool read_stat(pid_t pid, char *state, long *threads, unsigned long long *start) {
+static bool read_proc_stat(pid_t pid, char *state, long *threads, unsigned long long *start) {
     enum { STATE = 0, THREADS = 17, START = 19, WORDS }; /* after the name; proc(5) adds 3 */
     char path[32], text[1024], *word[WORDS];
     (void)snprintf(path, sizeof path, "/proc/%d/stat", (int)pid);
@@ -47,7 +47,7 @@ static bool proc_shows_own_pid_namespace(void) {
 }
 
 /* Return the CLOCK_BOOTTIME in ticks, as /proc has it; 0: unknown. */
-static uint64_t ticks_now(void) {
+static uint64_t boot_time_in_ticks(void) {
     struct timespec now;
     const long ticks = sysconf(_SC_CLK_TCK);
     if (ticks <= 0 || clock_gettime(CLOCK_BOOTTIME, &now) != 0) {
@@ -61,8 +61,8 @@ static uint64_t ticks_now(void) {
 
 struct description {
     uint64_t process, attached, family;
-    uint64_t
-        started; /* ticks_now() when it was described: a later process with its pid started later */
+    uint64_t started; /* boot_time_in_ticks() when it was described: a later process with its pid
+                         started later */
 };
 
 static uint64_t identity_checksum(const struct description *description) {
@@ -82,7 +82,7 @@ static bool read_process_identity(const struct owner *owner, struct description 
 
 void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family) {
     struct description mine;
-    atomic_store_explicit(&owner->started, ticks_now(), memory_order_relaxed);
+    atomic_store_explicit(&owner->started, boot_time_in_ticks(), memory_order_relaxed);
     atomic_store_explicit(&owner->family, family ? segment->family : 0, memory_order_relaxed);
     (void)read_process_identity(owner, &mine);
     atomic_store_explicit(&owner->seal, identity_checksum(&mine), memory_order_relaxed);
@@ -129,7 +129,7 @@ bool liveness_check_pid(const struct segment *segment, int fd, const struct owne
     if (kill(pid, 0) != 0 && errno == ESRCH) {
         return false;
     }
-    if (!proc_shows_own_pid_namespace() || !read_stat(pid, &state, &threads, &start)) {
+    if (!proc_shows_own_pid_namespace() || !read_proc_stat(pid, &state, &threads, &start)) {
         return true;
     }
     /* A zombie closes its files when its last thread ends. */

@@ -16,8 +16,9 @@
 enum { REPLY_BYTES = 32768, ANSWER_S = 5 };
 
 /* @return 1: more to come; 0: that was all; -1: an error, and errno */
-static int read_reply(const void *reply, size_t length,
-                      bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
+static int read_netlink_reply(const void *reply, size_t length,
+                              bool (*take)(const struct inet_diag_msg *found, void *arg),
+                              void *arg) {
     for (const struct nlmsghdr *head = reply; NLMSG_OK(head, length);
          head = NLMSG_NEXT(head, length)) {
         if (head->nlmsg_type == NLMSG_DONE) {
@@ -53,8 +54,9 @@ struct question {
 };
 
 /* Send a question, with its filter if it has one. */
-static bool send_query(struct question *question, bool all,
-                       bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
+static bool send_netlink_query(struct question *question, bool all,
+                               bool (*take)(const struct inet_diag_msg *found, void *arg),
+                               void *arg) {
     const uint32_t size = offsetof(struct question, filter) + question->filter.rta_len;
     const struct timeval patience = {.tv_sec = ANSWER_S};
     _Alignas(struct nlmsghdr) char reply[REPLY_BYTES];
@@ -73,7 +75,7 @@ static bool send_query(struct question *question, bool all,
     while (more > 0) {
         const ssize_t length = recv(netlink, reply, sizeof reply, 0);
         if (length >= 0) {
-            more = read_reply(reply, (size_t)length, take, arg);
+            more = read_netlink_reply(reply, (size_t)length, take, arg);
         } else if (errno != EINTR) {
             more = -1;
         }
@@ -86,7 +88,7 @@ static bool send_query(struct question *question, bool all,
 
 bool sock_diag_query(const struct inet_diag_req_v2 *wanted, bool all,
                      bool (*take)(const struct inet_diag_msg *found, void *arg), void *arg) {
-    return send_query(&(struct question){.body = *wanted}, all, take, arg);
+    return send_netlink_query(&(struct question){.body = *wanted}, all, take, arg);
 }
 
 bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct ports *further,
@@ -102,11 +104,11 @@ bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct po
             .port.no = ports_get(further, i),
             .accept = {INET_DIAG_BC_JMP, STEP, STEP + rest}};
     }
-    return send_query(&question, true, take, arg);
+    return send_netlink_query(&question, true, take, arg);
 }
 
 bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {
-    /* read_reply() has found the message behind its head. */
+    /* read_netlink_reply() has found the message behind its head. */
     const struct nlmsghdr *head = (const void *)((const char *)found - NLMSG_HDRLEN);
     const size_t needed = offsetof(struct tcp_info, tcpi_bytes_received) + sizeof(uint64_t);
     size_t at = NLMSG_LENGTH(sizeof *found);

@@ -30,7 +30,7 @@
  *  2. Its generation becomes odd. Handles and look-ups no longer use it.
  *  3. It is removed from its chain, and the chain's version is raised.
  *  4. Its parts and then the entry itself become free, and can be claimed again. */
-static void finish_retiring(const struct segment *segment, uint32_t index) {
+static void finish_counter_removal(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (generation % 2 == 0) {
@@ -46,7 +46,7 @@ static void finish_retiring(const struct segment *segment, uint32_t index) {
     atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
 }
 
-static bool is_idle(const struct segment *segment, struct counter *counter) {
+static bool counter_is_idle(const struct segment *segment, struct counter *counter) {
     uint64_t takes = atomic_load_explicit(&counter->takes, memory_order_relaxed);
     uint64_t refusals = atomic_load_explicit(&counter->refusals, memory_order_relaxed);
     uint32_t sum = (uint32_t)(takes + refusals);
@@ -68,13 +68,13 @@ static bool retire_idle_counter(const struct segment *segment, uint32_t me, uint
         return false;
     }
     bool turned = word_count(word) == COUNT_RETIRED; /* by a process that died */
-    if (!turned && is_idle(segment, counter) &&
+    if (!turned && counter_is_idle(segment, counter) &&
         (counter_is_rate(segment, counter) ? rate_is_idle(segment, me, index)
                                            : word_count(word) == 0)) {
         turned = slot_replace(segment, me, counter, word, COUNT_RETIRED) != 0;
     }
     if (turned) {
-        finish_retiring(segment, index);
+        finish_counter_removal(segment, index);
     }
     return turned;
 }
@@ -153,7 +153,7 @@ bool capacity_allocate(const struct segment *segment, void *from, void *to) {
     return why == 0;
 }
 
-static uint32_t next_size(uint32_t now, uint32_t max) {
+static uint32_t next_table_size(uint32_t now, uint32_t max) {
     return now > max / 2 ? max : 2 * now;
 }
 
@@ -165,7 +165,7 @@ static void raise_table_size(_Atomic uint32_t *now, uint32_t before, uint32_t ne
 }
 
 bool capacity_add_counters(const struct segment *segment, uint32_t before) {
-    uint32_t next = next_size(before, segment->counter_max);
+    uint32_t next = next_table_size(before, segment->counter_max);
     if (counter_count(segment) == before && next > before &&
         capacity_allocate(segment, &segment->counters[before], &segment->counters[next])) {
         raise_table_size(&segment->header->counters_now, before, next);
@@ -174,7 +174,7 @@ bool capacity_add_counters(const struct segment *segment, uint32_t before) {
 }
 
 bool capacity_add_owners(const struct segment *segment, uint32_t before) {
-    uint32_t next = next_size(before, segment->owner_max);
+    uint32_t next = next_table_size(before, segment->owner_max);
     if (owner_count(segment) == before && next > before &&
         capacity_allocate(segment, &segment->owners[before], &segment->owners[next])) {
         raise_table_size(&segment->header->owners_now, before, next);
@@ -183,7 +183,7 @@ bool capacity_add_owners(const struct segment *segment, uint32_t before) {
 }
 
 bool capacity_add_chunks(const struct segment *segment, uint32_t before) {
-    uint32_t next = next_size(before, segment->chunk_max);
+    uint32_t next = next_table_size(before, segment->chunk_max);
     if (chunk_count(segment) == before && next > before &&
         capacity_allocate(segment, &segment->chunks[before], &segment->chunks[next]) &&
         capacity_allocate(segment, &segment->slots[(size_t)before * SLOTS_PER_CHUNK],

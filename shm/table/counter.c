@@ -20,7 +20,7 @@ enum { CLAIM_TRIES = 4096 };
 /* Claim a free entry, as number `number` of the caller (0: the counter itself, 1..: parts of its
  * name). Checks a limited number of entries.
  * @return its index, or UINT32_MAX: none found. */
-static uint32_t entry_claim(const struct segment *segment, uint32_t me, uint32_t number) {
+static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uint32_t number) {
     struct header *header = segment->header;
     uint32_t count = counter_count(segment);
     uint32_t tries = count < CLAIM_TRIES ? count : CLAIM_TRIES;
@@ -48,8 +48,8 @@ static uint32_t entry_claim(const struct segment *segment, uint32_t me, uint32_t
 }
 
 /* Reset a claimed entry: this count, and an odd generation. */
-static void entry_reset(const struct segment *segment, uint32_t me, struct counter *counter,
-                        uint32_t count) {
+static void reset_claimed_entry(const struct segment *segment, uint32_t me, struct counter *counter,
+                                uint32_t count) {
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (generation % 2 == 0) {
         /* release fence: a reader that sees a part of the new name also sees the new generation */
@@ -65,7 +65,7 @@ static void entry_reset(const struct segment *segment, uint32_t me, struct count
 
 /* Make the generation even, because the entry is in the table. *generation: changed from the odd to
  * the even one. */
-static void entry_publish(struct counter *counter, uint32_t *generation) {
+static void publish_entry(struct counter *counter, uint32_t *generation) {
     uint32_t odd = *generation;
     /* release: the next take sees the whole entry. If this fails, another process has done it. */
     atomic_compare_exchange_strong_explicit(&counter->generation, &odd, *generation + 1,
@@ -101,8 +101,8 @@ struct words {
     uint64_t hash;
 };
 
-static void pack_name(const struct segment *segment, const char *name, size_t length,
-                      struct words *out) {
+static void pack_name_into_words(const struct segment *segment, const char *name, size_t length,
+                                 struct words *out) {
     out->length = (uint32_t)length;
     out->count = (uint32_t)((length + 3) / 4);
     out->word[out->count ? out->count - 1 : 0] = 0;
@@ -111,7 +111,7 @@ static void pack_name(const struct segment *segment, const char *name, size_t le
                                        sizeof segment->header->secret);
 }
 
-static _Atomic uint64_t *bucket_of(const struct segment *segment, uint64_t hash) {
+static _Atomic uint64_t *hash_bucket_of(const struct segment *segment, uint64_t hash) {
     return &segment->buckets[hash & (segment->bucket_count - 1)];
 }
 
@@ -168,16 +168,16 @@ static bool entry_has_name(const struct segment *segment, struct counter *counte
 /* Is this entry being removed from the table? There can already be another one with its name.
  * acquire: a process that finds the word reset for the next name sees the chain without the
  * entry. */
-static bool is_retired(const struct counter *counter) {
+static bool entry_is_being_removed(const struct counter *counter) {
     return word_count(atomic_load_explicit(&counter->word, memory_order_acquire)) == COUNT_RETIRED;
 }
 
 /* Search a chain once.
  * @return SLOTSHARE_OK: found; SLOTSHARE_FULL: not in this chain, whose head was *head all the
  *         time; SLOTSHARE_ESTALE: the chain has changed, search again; SLOTSHARE_EDAMAGED. */
-static int search_chain(const struct segment *segment, const struct words *name, uint64_t *head,
-                        uint32_t *index, uint32_t *generation) {
-    _Atomic uint64_t *bucket = bucket_of(segment, name->hash);
+static int search_hash_chain(const struct segment *segment, const struct words *name,
+                             uint64_t *head, uint32_t *index, uint32_t *generation) {
+    _Atomic uint64_t *bucket = hash_bucket_of(segment, name->hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
     uint32_t next = bucket_first(*head);
     for (uint32_t steps = 0; next != NONE; steps++) {
@@ -187,7 +187,8 @@ static int search_chain(const struct segment *segment, const struct words *name,
             return atomic_load_explicit(bucket, memory_order_acquire) == *head ? SLOTSHARE_EDAMAGED
                                                                                : SLOTSHARE_ESTALE;
         }
-        if (entry_has_name(segment, counter, name, generation) && !is_retired(counter)) {
+        if (entry_has_name(segment, counter, name, generation) &&
+            !entry_is_being_removed(counter)) {
             *index = next - 1;
             if (*generation % 2 == 0) {
                 return SLOTSHARE_OK;
@@ -201,7 +202,7 @@ static int search_chain(const struct segment *segment, const struct words *name,
             if (segment->read_only) {
                 *generation += 1; /* as another process will publish it */
             } else {
-                entry_publish(counter, generation);
+                publish_entry(counter, generation);
             }
             return SLOTSHARE_OK;
         }
@@ -216,7 +217,7 @@ static int find_by_packed_name(const struct segment *segment, const struct words
                                uint64_t *head, uint32_t *index, uint32_t *generation) {
     int result;
     do {
-        result = search_chain(segment, name, head, index, generation);
+        result = search_hash_chain(segment, name, head, index, generation);
     } while (result == SLOTSHARE_ESTALE); /* another process has made progress: lock-free */
     return result;
 }
@@ -225,14 +226,14 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
                  uint32_t *generation) {
     struct words words;
     uint64_t head;
-    pack_name(segment, name, length, &words);
+    pack_name_into_words(segment, name, length, &words);
     return find_by_packed_name(segment, &words, &head, index, generation);
 }
 
 /* ---- inserting ------------------------------------------------------------------------------- */
 
 /* relaxed throughout: published by the compare-and-swap on the bucket (release) */
-static void fill_entry(struct counter *counter, const struct words *name) {
+static void fill_counter_entry(struct counter *counter, const struct words *name) {
     /* Values that the entry has not had before: see struct dealing in caps.c. */
     uint64_t life = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     atomic_store_explicit(&counter->cap, CAP_UNSET | (life / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
@@ -259,7 +260,7 @@ static void fill_entry(struct counter *counter, const struct words *name) {
     atomic_store_explicit(&counter->needed, 0, memory_order_relaxed);
 }
 
-/* relaxed: as fill_entry() */
+/* relaxed: as fill_counter_entry() */
 static void set_rate_flag(const struct segment *segment, uint32_t index, bool rate) {
     const uint64_t bit = UINT64_C(1) << index % 64;
     if (rate) {
@@ -270,9 +271,9 @@ static void set_rate_flag(const struct segment *segment, uint32_t index, bool ra
 }
 
 /* Claim an entry and as many parts as the name needs. @return SLOTSHARE_OK, SLOTSHARE_ECOUNTERS. */
-static int build_entry(const struct segment *segment, uint32_t me, const struct words *name,
-                       bool rate, uint32_t *out) {
-    uint32_t index = entry_claim(segment, me, 0);
+static int build_counter_entry(const struct segment *segment, uint32_t me, const struct words *name,
+                               bool rate, uint32_t *out) {
+    uint32_t index = claim_free_entry(segment, me, 0);
     if (index == UINT32_MAX) {
         return SLOTSHARE_ECOUNTERS;
     }
@@ -283,13 +284,13 @@ static int build_entry(const struct segment *segment, uint32_t me, const struct 
         return SLOTSHARE_ECOUNTERS;
     }
     set_rate_flag(segment, index, rate);
-    entry_reset(segment, me, counter, start);
-    fill_entry(counter, name);
+    reset_claimed_entry(segment, me, counter, start);
+    fill_counter_entry(counter, name);
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     _Atomic uint32_t *link = &counter->part;
     uint32_t number = 1;
     for (uint32_t done = NAME_INLINE; done < name->count; done += NAME_PART) {
-        uint32_t part = entry_claim(segment, me, number++);
+        uint32_t part = claim_free_entry(segment, me, number++);
         if (part == UINT32_MAX) {
             release_claimed_entries(segment, me, false);
             return SLOTSHARE_ECOUNTERS;
@@ -312,7 +313,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
                    bool rate, uint32_t *index, uint32_t *generation) {
     struct words words;
     uint64_t head;
-    pack_name(segment, name, length, &words);
+    pack_name_into_words(segment, name, length, &words);
     uint32_t mine = UINT32_MAX; /* not built yet */
     uint32_t odd = 0;
     do {
@@ -323,7 +324,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
             return result;
         }
         if (mine == UINT32_MAX) {
-            result = build_entry(segment, me, &words, rate, &mine);
+            result = build_counter_entry(segment, me, &words, rate, &mine);
             if (result != SLOTSHARE_OK) {
                 return result;
             }
@@ -335,11 +336,11 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
                               memory_order_relaxed);
         /* release: a search of the chain sees the whole entry */
     } while (!atomic_compare_exchange_strong_explicit(
-        bucket_of(segment, words.hash), &head, bucket_make(bucket_version(head) + 1, mine + 1),
+        hash_bucket_of(segment, words.hash), &head, bucket_make(bucket_version(head) + 1, mine + 1),
         memory_order_acq_rel, memory_order_relaxed));
     *index = mine;
     *generation = odd;
-    entry_publish(&segment->counters[mine], generation);
+    publish_entry(&segment->counters[mine], generation);
     release_claimed_entries(segment, me, true);
     return SLOTSHARE_OK;
 }
@@ -423,7 +424,7 @@ uint32_t counter_set_next(const struct segment *segment, const _Atomic uint64_t 
 static int locate_in_chain(const struct segment *segment, uint32_t index, uint64_t *head,
                            _Atomic uint32_t **previous) {
     uint64_t hash = atomic_load_explicit(&segment->counters[index].hash, memory_order_relaxed);
-    _Atomic uint64_t *bucket = bucket_of(segment, hash);
+    _Atomic uint64_t *bucket = hash_bucket_of(segment, hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
     *previous = NULL;
     uint32_t next = bucket_first(*head);
@@ -444,7 +445,7 @@ static int locate_in_chain(const struct segment *segment, uint32_t index, uint64
 
 bool counter_unlink(const struct segment *segment, uint32_t index) {
     uint64_t hash = atomic_load_explicit(&segment->counters[index].hash, memory_order_relaxed);
-    _Atomic uint64_t *bucket = bucket_of(segment, hash);
+    _Atomic uint64_t *bucket = hash_bucket_of(segment, hash);
     for (uint32_t tries = 0; tries < 1000000; tries++) {
         uint64_t head;
         _Atomic uint32_t *previous;
@@ -519,7 +520,7 @@ void counter_recover(const struct segment *segment, uint32_t victim) {
     const bool linked = found > 0;
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     if (linked && generation % 2 != 0) {
-        entry_publish(counter, &generation);
+        publish_entry(counter, &generation);
     }
     release_claimed_entries(segment, victim, linked);
 }

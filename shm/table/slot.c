@@ -21,7 +21,7 @@
  * - a slot's word: HELD is stored with release after the CAS. Other processes read it only for
  *   recovery, after the kernel has reported the death of its writer, which orders everything. */
 
-static uint32_t announce_start(struct owner *self, uint32_t slot, enum announce_what what) {
+static uint32_t announce_operation(struct owner *self, uint32_t slot, enum announce_what what) {
     /* relaxed: only this thread changes seq; helpers change only ack */
     uint64_t last = atomic_load_explicit(&self->announce, memory_order_relaxed);
     uint32_t seq = (announce_seq(last) + 1) & SEQ_MAX;
@@ -29,7 +29,7 @@ static uint32_t announce_start(struct owner *self, uint32_t slot, enum announce_
     return seq;
 }
 
-static void announce_end(struct owner *self, uint32_t seq) {
+static void mark_operation_finished(struct owner *self, uint32_t seq) {
     /* release: the slot's word was stored before. A plain store is enough, because a late ack is a
      * compare-and-swap that expects the old announcement. */
     atomic_store_explicit(&self->announce, announce_make(seq, 0, ANNOUNCE_IDLE),
@@ -58,8 +58,8 @@ static struct proof *proof_entry_for(struct owner *self, uint64_t word) {
 
 /* Replace a proof of another owner or counter. It names its counter only while that is certain, so
  * that recovery after a death in here does not rely on it. */
-COLD static void replace_operation_proof(const struct segment *segment, struct proof *proof,
-                                         uint64_t word, uint32_t index) {
+COLD static void replace_recovery_proof(const struct segment *segment, struct proof *proof,
+                                        uint64_t word, uint32_t index) {
     acknowledge_operation(segment, atomic_load_explicit(&proof->tag, memory_order_relaxed));
     atomic_store_explicit(&proof->counter, NONE, memory_order_relaxed);
     /* release, in this order: a thread that sees that the old proof is gone also sees the ack */
@@ -69,8 +69,8 @@ COLD static void replace_operation_proof(const struct segment *segment, struct p
 
 /* Rule 1: before the tag in the word of counter `index` is overwritten, keep it as a proof.
  * relaxed: only this thread, or its recovery, writes here; the next CAS releases it. */
-static inline void save_operation_proof(const struct segment *segment, uint32_t me, uint64_t word,
-                                        uint32_t index) {
+static inline void save_recovery_proof(const struct segment *segment, uint32_t me, uint64_t word,
+                                       uint32_t index) {
     uint32_t other = word_owner(word);
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
@@ -78,7 +78,7 @@ static inline void save_operation_proof(const struct segment *segment, uint32_t 
     struct proof *proof = proof_entry_for(&segment->owners[me], word);
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) != other)) {
-        replace_operation_proof(segment, proof, word, index);
+        replace_recovery_proof(segment, proof, word, index);
     } else {
         atomic_store_explicit(&proof->tag, word_tag(word), memory_order_relaxed);
     }
@@ -86,20 +86,21 @@ static inline void save_operation_proof(const struct segment *segment, uint32_t 
 
 /* relaxed: the counter of a slot is stored before the announcement (release) that names the slot.
  * Only the thread that releases it, or its recovery, reads it. */
-static inline struct counter *counter_of(const struct segment *segment, const struct slot *slot) {
+static inline struct counter *counter_of_slot(const struct segment *segment,
+                                              const struct slot *slot) {
     return counter_at(segment, atomic_load_explicit(&slot->counter, memory_order_relaxed));
 }
 
 /* Why a take fails: the count has reached the cap, or the counter was retired, whose count is above
  * any cap. */
-static int refusal_result(uint64_t word) {
+static int result_code_of_refusal(uint64_t word) {
     return word_count(word) == COUNT_RETIRED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
 }
 
 /* Is there a free slot above `count`? *cover: why. */
-static inline bool cap_admits(const struct segment *segment, const struct counter *counter,
-                              uint64_t cap, uint32_t count, uint64_t known,
-                              enum slot_cover *cover) {
+static inline bool share_has_free_slot(const struct segment *segment, const struct counter *counter,
+                                       uint64_t cap, uint32_t count, uint64_t known,
+                                       enum slot_cover *cover) {
     if (count >= counter_apply_ceiling(counter, cap, COUNT_MAX)) {
         return false;
     }
@@ -124,10 +125,10 @@ bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t g
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     enum slot_cover cover;
-    return refusal_result(word) != SLOTSHARE_FULL ||
+    return result_code_of_refusal(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
-           cap_admits(segment, counter, cap, word_count(word) + counter_carried_over(counter),
-                      known, &cover);
+           share_has_free_slot(segment, counter, cap,
+                               word_count(word) + counter_carried_over(counter), known, &cover);
 }
 
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
@@ -146,24 +147,24 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
         }
         uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
         uint32_t count = word_count(word);
-        if (!cap_admits(segment, counter, cap, count + counter_carried_over(counter), known,
-                        &out->cover)) {
-            return refusal_result(word);
+        if (!share_has_free_slot(segment, counter, cap, count + counter_carried_over(counter),
+                                 known, &out->cover)) {
+            return result_code_of_refusal(word);
         }
-        save_operation_proof(segment, me, word, index);
+        save_recovery_proof(segment, me, word, index);
         atomic_store_explicit(&record->counter, index, memory_order_relaxed);
-        uint32_t seq = announce_start(self, slot, ANNOUNCE_ACQUIRE);
+        uint32_t seq = announce_operation(self, slot, ANNOUNCE_ACQUIRE);
         uint64_t held = slot_make(me, seq, SLOT_HELD);
         out->before = word;
         if (LIKELY(atomic_compare_exchange_strong_explicit(
                 &counter->word, &word, word_make(count + 1, me, seq), memory_order_seq_cst,
                 memory_order_relaxed))) {
             atomic_store_explicit(&record->word, held, memory_order_release);
-            announce_end(self, seq);
+            mark_operation_finished(self, seq);
             out->tag = held;
             return SLOTSHARE_OK;
         }
-        announce_end(self, seq);
+        mark_operation_finished(self, seq);
     }
 }
 
@@ -188,12 +189,12 @@ int slot_find_all(const struct segment *segment, slotshare_slot slot,
  * @return SLOTSHARE_OK; SLOTSHARE_EDAMAGED: the count was not positive. */
 static int finish_release(const struct segment *segment, uint32_t me, uint32_t seq,
                           struct slot *record, struct counter **out) {
-    struct counter *counter = *out = counter_of(segment, record);
+    struct counter *counter = *out = counter_of_slot(segment, record);
     int result = SLOTSHARE_EDAMAGED;
     uint64_t word =
         counter != NULL ? atomic_load_explicit(&counter->word, memory_order_acquire) : 0;
     while (result != SLOTSHARE_OK && word_count(word) != 0 && word_count(word) != COUNT_RETIRED) {
-        save_operation_proof(segment, me, word, (uint32_t)(counter - segment->counters));
+        save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
         if (LIKELY(atomic_compare_exchange_strong_explicit(
                 &counter->word, &word, word_make(word_count(word) - 1, me, seq),
                 memory_order_seq_cst, memory_order_acquire))) {
@@ -201,7 +202,7 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
         }
     }
     atomic_store_explicit(&record->word, slot_make(me, seq, SLOT_FREE), memory_order_release);
-    announce_end(&segment->owners[me], seq);
+    mark_operation_finished(&segment->owners[me], seq);
     return result;
 }
 
@@ -212,13 +213,13 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
         atomic_load_explicit(&record->word, memory_order_acquire) != tag) {
         return SLOTSHARE_ESTALE;
     }
-    uint32_t seq = announce_start(&segment->owners[me], slot, ANNOUNCE_RELEASE);
+    uint32_t seq = announce_operation(&segment->owners[me], slot, ANNOUNCE_RELEASE);
     /* acq_rel: the winner sees the counter's index, which the take stored before HELD. Recovery
      * sees the announcement that this word names. */
     if (!atomic_compare_exchange_strong_explicit(&record->word, &tag,
                                                  slot_make(me, seq, SLOT_RELEASING),
                                                  memory_order_acq_rel, memory_order_relaxed)) {
-        announce_end(&segment->owners[me], seq);
+        mark_operation_finished(&segment->owners[me], seq);
         return SLOTSHARE_ESTALE;
     }
     return finish_release(segment, me, seq, record, counter);
@@ -227,8 +228,8 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
 uint64_t slot_replace(const struct segment *segment, uint32_t me, struct counter *counter,
                       uint64_t word, uint32_t count) {
     /* Nothing to recover: an IDLE announcement, only a fresh tag. */
-    uint32_t seq = announce_start(&segment->owners[me], 0, ANNOUNCE_IDLE);
-    save_operation_proof(segment, me, word, (uint32_t)(counter - segment->counters));
+    uint32_t seq = announce_operation(&segment->owners[me], 0, ANNOUNCE_IDLE);
+    save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
     const uint64_t after = word_make(count, me, seq);
     return atomic_compare_exchange_strong_explicit(&counter->word, &word, after,
                                                    memory_order_seq_cst, memory_order_relaxed)
@@ -246,7 +247,7 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 }
 
 /* Does a proof or an ack show this operation? Rule 4: read the proofs before the ack. */
-static bool operation_has_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
+static bool has_recovery_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
     uint64_t tag = word_make(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         if (atomic_load_explicit(&proof_entry_for(&segment->owners[i], tag)->tag,
@@ -265,28 +266,28 @@ static bool operation_took_effect(const struct segment *segment, uint32_t victim
     if (word_owner(word) == victim && word_seq(word) == seq) {
         return true;
     }
-    return operation_has_proof(segment, victim, seq);
+    return has_recovery_proof(segment, victim, seq);
 }
 
 static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,
                             struct slot *record) {
     struct owner *self = &segment->owners[victim];
     uint64_t held = slot_make(victim, seq, SLOT_HELD);
-    struct counter *counter = counter_of(segment, record);
+    struct counter *counter = counter_of_slot(segment, record);
     if (atomic_load_explicit(&record->word, memory_order_acquire) != held && counter != NULL &&
         operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, held, memory_order_release);
     }
-    announce_end(self, seq);
+    mark_operation_finished(self, seq);
 }
 
 static void recover_release(const struct segment *segment, uint32_t victim, uint32_t seq,
                             uint32_t slot, struct slot *record) {
     struct owner *self = &segment->owners[victim];
     uint64_t word = atomic_load_explicit(&record->word, memory_order_acquire);
-    struct counter *counter = counter_of(segment, record);
+    struct counter *counter = counter_of_slot(segment, record);
     if (slot_state(word) != SLOT_RELEASING || slot_owner(word) != victim) {
-        announce_end(self, seq); /* it had not begun, or was complete */
+        mark_operation_finished(self, seq); /* it had not begun, or was complete */
         return;
     }
     /* RELEASING under an older seq: an earlier recovery found that operation not done, announced
@@ -296,10 +297,10 @@ static void recover_release(const struct segment *segment, uint32_t victim, uint
         operation_took_effect(segment, victim, seq, counter)) {
         atomic_store_explicit(&record->word, slot_make(victim, seq, SLOT_FREE),
                               memory_order_release);
-        announce_end(self, seq);
+        mark_operation_finished(self, seq);
         return;
     }
-    uint32_t next = announce_start(self, slot, ANNOUNCE_RELEASE);
+    uint32_t next = announce_operation(self, slot, ANNOUNCE_RELEASE);
     atomic_store_explicit(&record->word, slot_make(victim, next, SLOT_RELEASING),
                           memory_order_release);
     (void)finish_release(segment, victim, next, record, &counter);
@@ -317,7 +318,7 @@ void slot_recover(const struct segment *segment, uint32_t victim) {
         return;
     }
     if (record == NULL) {
-        announce_end(self, seq); /* damaged */
+        mark_operation_finished(self, seq); /* damaged */
     } else if (announce_what(announce) == ANNOUNCE_ACQUIRE) {
         recover_acquire(segment, victim, seq, record);
     } else {

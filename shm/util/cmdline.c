@@ -16,7 +16,7 @@ enum { OPTIONS_MAX = 24, LONG_ONLY = 256, HELP_COLUMN = 26 };
 
 /* ---- parsing ---- */
 
-static void print_range(FILE *out, const struct option_row *row) {
+static void print_valid_range(FILE *out, const struct option_row *row) {
     if (row->kind == OPTION_NUMBER) {
         fprintf(out, "a whole number from %" PRId64 " to %" PRId64, row->low, row->high);
         return;
@@ -44,8 +44,8 @@ static bool parse_value(const struct option_row *row, const char *text, int64_t 
     return !number || (double)*out == value;
 }
 
-static bool store_option(const char *program, const struct option_row *row, const char *text,
-                         void *settings) {
+static bool store_option_value(const char *program, const struct option_row *row, const char *text,
+                               void *settings) {
     void *place = (char *)settings + row->offset;
 
     if (row->kind == OPTION_FLAG) {
@@ -58,7 +58,7 @@ static bool store_option(const char *program, const struct option_row *row, cons
         *(const char **)place = text;
     } else if (!parse_value(row, text, place)) {
         fprintf(stderr, "%s: --%s: '%s' is not ", program, row->name, text);
-        print_range(stderr, row);
+        print_valid_range(stderr, row);
         fputc('\n', stderr);
         return false;
     }
@@ -134,7 +134,7 @@ int command_parse(const struct command *self, int argc, char **argv, void *setti
         if (row->kind == OPTION_HELP) {
             return command_help(self);
         }
-        if (!store_option(self->program, row, optarg, settings)) {
+        if (!store_option_value(self->program, row, optarg, settings)) {
             return EX_USAGE;
         }
     }

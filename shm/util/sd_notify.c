@@ -10,7 +10,7 @@
 
 #include "shm/system/fd_passing.h"
 
-static void send_state(const char *state, int fd, int flags) {
+static void send_to_service_manager(const char *state, int fd, int flags) {
     const char *path = getenv("NOTIFY_SOCKET");
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     if (path == NULL || (*path != '/' && *path != '@') || strlen(path) >= sizeof address.sun_path) {
@@ -36,9 +36,9 @@ static void send_state(const char *state, int fd, int flags) {
 }
 
 void notify_send(const char *state) {
-    send_state(state, -1, MSG_DONTWAIT);
+    send_to_service_manager(state, -1, MSG_DONTWAIT);
 }
 
 void notify_manager(const char *state, int fd) {
-    send_state(state, fd, 0);
+    send_to_service_manager(state, fd, 0);
 }

@@ -26,7 +26,7 @@ int text_error(char *out, size_t size, const char *format, ...) {
 
 /* Return the size of the next character of `in` in bytes (1 if it is invalid), and its columns (0:
  * unprintable). */
-static size_t next_character(const char *in, mbstate_t *state, int *columns) {
+static size_t decode_next_character(const char *in, mbstate_t *state, int *columns) {
     wchar_t wide = 0;
     size_t length = mbrtowc(&wide, in, strlen(in), state);
 
@@ -48,7 +48,7 @@ int text_width(const char *in) {
 
     while (*in != '\0') {
         int columns = 0;
-        in += next_character(in, &state, &columns);
+        in += decode_next_character(in, &state, &columns);
         total += columns > 0 ? columns : 1;
     }
     return total;
@@ -67,7 +67,7 @@ int text_fit(char *out, size_t size, const char *in, int columns, const char *mo
     }
     while (*in != '\0') {
         int width = 0;
-        size_t length = next_character(in, &state, &width);
+        size_t length = decode_next_character(in, &state, &width);
         size_t bytes = width > 0 ? length : 1;
         int wide = width > 0 ? width : 1;
 
@@ -108,7 +108,7 @@ struct short_text text_age(int64_t ms) {
     return out;
 }
 
-static struct short_text time_text(const struct tm *time, const char *format) {
+static struct short_text format_time(const struct tm *time, const char *format) {
     struct short_text out = {"?"};
     if (time != NULL) {
         (void)strftime(out.text, sizeof out.text, format, time);
@@ -118,12 +118,12 @@ static struct short_text time_text(const struct tm *time, const char *format) {
 
 struct short_text text_local(int64_t seconds, const char *format) {
     struct tm local;
-    return time_text(localtime_r(&(time_t){seconds}, &local), format);
+    return format_time(localtime_r(&(time_t){seconds}, &local), format);
 }
 
 struct short_text text_utc(int64_t seconds) {
     struct tm utc;
-    return time_text(gmtime_r(&(time_t){seconds}, &utc), "%Y-%m-%dT%H:%M:%SZ");
+    return format_time(gmtime_r(&(time_t){seconds}, &utc), "%Y-%m-%dT%H:%M:%SZ");
 }
 
 /* Return the bytes of the UTF-8 character at `in`; 0: there is none. */
@@ -255,13 +255,13 @@ static bool is_printable(const char *text) {
     mbstate_t state = {0};
     int columns = 1;
     while (*text != '\0' && columns > 0) {
-        text += next_character(text, &state, &columns);
+        text += decode_next_character(text, &state, &columns);
     }
     return columns > 0;
 }
 
 /* Write $'...', which a shell reads as the same bytes although all of it is printable. */
-static void quote_bytes(FILE *out, const char *word) {
+static void shell_quote_bytes(FILE *out, const char *word) {
     fputs("$'", out);
     for (; *word != '\0'; word++) {
         const unsigned char byte = (unsigned char)*word;
@@ -275,7 +275,7 @@ void text_quote(FILE *out, const char *word) {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                 "._:-@%+/,";
     if (!is_printable(word)) {
-        quote_bytes(out, word);
+        shell_quote_bytes(out, word);
         return;
     }
     const char *quote = word[strspn(word, plain)] != '\0' ? "'" : "";

@@ -22,7 +22,7 @@ static uint32_t stamp_with_current_time(uint32_t word) {
     return (uint32_t)(clock_coarse() / TIME_MS) << TIME_SHIFT | word % (1u << TIME_SHIFT);
 }
 
-static uint32_t age_ms(uint32_t word) {
+static uint32_t priority_mark_age_ms(uint32_t word) {
     return ((stamp_with_current_time(word) - word) >> TIME_SHIFT) * TIME_MS;
 }
 
@@ -40,26 +40,26 @@ bool priority_lists_binding(const struct segment *segment, uint32_t index, const
 
 enum priority_turn priority_turn(const struct counter *counter) {
     const uint32_t word = priority_word(counter);
-    return !(word & WAITS) || age_ms(word) >= PRIORITY_MS ? PRIORITY_ANYBODY
-           : is_turn_of_ordinary_callers(word)            ? PRIORITY_OTHERS
-                                                          : PRIORITY_LISTED;
+    return !(word & WAITS) || priority_mark_age_ms(word) >= PRIORITY_MS ? PRIORITY_ANYBODY
+           : is_turn_of_ordinary_callers(word)                          ? PRIORITY_OTHERS
+                                                                        : PRIORITY_LISTED;
 }
 
 bool priority_is_wanted(const struct counter *counter) {
     const uint32_t word = priority_word(counter);
-    return word & WAITS && age_ms(word) < WANTED_MS;
+    return word & WAITS && priority_mark_age_ms(word) < WANTED_MS;
 }
 
 /* The callers that have the turn renew it. If they do not, they are gone. */
 static uint32_t word_after_refusal(uint32_t word, bool listed) {
-    const bool over = age_ms(word) >= PRIORITY_MS;
+    const bool over = priority_mark_age_ms(word) >= PRIORITY_MS;
     if (listed) {
         word &=
             is_turn_of_ordinary_callers(word) && over ? ~(uint32_t)(ROW_FULL | OTHERS) : UINT32_MAX;
         return is_turn_of_ordinary_callers(word) ? word | WAITS
                                                  : stamp_with_current_time(word | WAITS);
     }
-    word &= age_ms(word) >= WANTED_MS ? ~(uint32_t)WAITS : UINT32_MAX;
+    word &= priority_mark_age_ms(word) >= WANTED_MS ? ~(uint32_t)WAITS : UINT32_MAX;
     return word == 0                           ? 0
            : is_turn_of_ordinary_callers(word) ? stamp_with_current_time(word)
                                                : word | OTHERS;
@@ -72,9 +72,9 @@ static uint32_t word_after_acquire(uint32_t word, bool listed, bool more) {
         return word & (WAITS | OTHERS) ? stamp_with_current_time(word) : 0;
     }
     const uint32_t rest = word & ~(uint32_t)(ROW_FULL | OTHERS);
-    return !(word & WAITS) || age_ms(word) >= WANTED_MS ? 0
-           : is_turn_of_ordinary_callers(word)          ? stamp_with_current_time(rest)
-                                                        : rest;
+    return !(word & WAITS) || priority_mark_age_ms(word) >= WANTED_MS ? 0
+           : is_turn_of_ordinary_callers(word) ? stamp_with_current_time(rest)
+                                               : rest;
 }
 
 /* Replace a word. @return false: it has changed, and *word is the new one */

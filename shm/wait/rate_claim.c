@@ -18,7 +18,7 @@ static bool swap_claim_word(struct counter *counter, uint32_t word, uint32_t nex
                                                    memory_order_relaxed, memory_order_relaxed);
 }
 
-static uint32_t claimed_count(uint32_t word) {
+static uint32_t count_in_claim_word(uint32_t word) {
     const uint32_t count = word % (1u << TIME_SHIFT);
     return word != 0 && count <= CONF_RATE_MAX &&
                    ((make_claim_word(count) - word) >> TIME_SHIFT) * TIME_MS < RATE_CLAIM_MS
@@ -27,7 +27,7 @@ static uint32_t claimed_count(uint32_t word) {
 }
 
 uint32_t rate_claimed(const struct counter *counter) {
-    return claimed_count(atomic_load_explicit(&counter->yield, memory_order_relaxed));
+    return count_in_claim_word(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
 /* Return the index of a further claim; RATE_CLAIMS_ALSO: there is none on this counter. */
@@ -52,7 +52,7 @@ uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *
     if (also < RATE_CLAIMS_ALSO && own->also[also].word == word) {
         return 0;
     }
-    const uint32_t count = claimed_count(word);
+    const uint32_t count = count_in_claim_word(word);
     if (count == 0) {
         (void)swap_claim_word(counter, word, 0);
     }
@@ -78,8 +78,8 @@ void rate_claim_end(struct rate_claim *own) {
 }
 
 /* Make `own` describe this message. @return true: it is a new one */
-static bool track_message(struct rate_claim *own, struct counter *counter, uint32_t count,
-                          uint64_t now) {
+static bool bind_claim_to_message(struct rate_claim *own, struct counter *counter, uint32_t count,
+                                  uint64_t now) {
     const uint32_t also = find_extra_claim(own, counter);
     if (also < RATE_CLAIMS_ALSO) { /* it keeps its claims, and waits for another one of them */
         const uint32_t word = own->also[also].word;
@@ -102,7 +102,7 @@ static uint32_t make_or_renew_claim(struct counter *counter, uint32_t before, ui
     return swap_claim_word(counter, before, word) || swap_claim_word(counter, 0, word) ? word : 0;
 }
 
-static void store_claim(struct rate_claim *own) {
+static void publish_rate_claim(struct rate_claim *own) {
     own->word = make_or_renew_claim(own->counter, own->word, own->count);
 }
 
@@ -119,17 +119,17 @@ void rate_claim_extra_counter(struct rate_claim *own, struct counter *counter) {
 
 void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uint32_t count) {
     const uint64_t now = clock_boot();
-    (void)track_message(own, counter, count, now);
+    (void)bind_claim_to_message(own, counter, count, now);
     own->expires = now + RATE_CLAIM_MS;
     (void)rate_claim_of_others(counter, own); /* clears a lapsed one */
-    store_claim(own);
+    publish_rate_claim(own);
 }
 
 void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_t count,
                         uint64_t pause_ms, uint64_t window_ms, uint64_t turnover) {
     const uint64_t now = clock_boot();
     const uint64_t pause = pause_ms < window_ms ? pause_ms : window_ms;
-    if (track_message(own, counter, count, now)) {
+    if (bind_claim_to_message(own, counter, count, now)) {
         own->due = now + pause + SLACK_MS;
         own->turnover = turnover;
     }
@@ -143,6 +143,6 @@ void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_
         rate_claim_withdraw(own);
         own->due = later > own->due ? later : own->due;
     } else if (now >= own->due && (own->word != 0 || turnover == 0 || turnover != own->turnover)) {
-        store_claim(own);
+        publish_rate_claim(own);
     }
 }

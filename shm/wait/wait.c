@@ -34,7 +34,7 @@ static long futex(_Atomic uint32_t *word, int operation, uint32_t value,
     return syscall(FUTEX_CALL, word, operation, value, timeout, NULL, bits);
 }
 
-static uint32_t round_number(uint32_t value) {
+static uint32_t waiter_round_number(uint32_t value) {
     return value / ROUND % ROUNDS;
 }
 
@@ -44,13 +44,13 @@ bool wait_saw_release(uint32_t before, uint32_t now) {
 
 /* Return the bit of waiters that have their turn so many rounds after this one. */
 static uint32_t futex_bit_for_round(uint32_t value, uint32_t rounds) {
-    return UINT32_C(1) << (round_number(value) + rounds) % 32;
+    return UINT32_C(1) << (waiter_round_number(value) + rounds) % 32;
 }
 
 /* Was the thread served here, but not in this round? */
 static bool was_served_in_earlier_round(const struct counter *counter, uint32_t value,
                                         const struct wait_pass *last) {
-    return last->counter == counter && last->round != round_number(value);
+    return last->counter == counter && last->round != waiter_round_number(value);
 }
 
 /* Return the CLOCK_MONOTONIC in QUARTERS of a millisecond. */
@@ -135,7 +135,7 @@ static bool next_slot_is_for_queue(uint32_t value) {
 
 /* Clear some of the bits. stay: those that remain set if the slot is for a queue.
  * @return the word before; if it had the bits, the caller must do the wake-ups. */
-static uint32_t clear_bits(struct counter *counter, uint32_t which, uint32_t stay) {
+static uint32_t clear_wake_flags(struct counter *counter, uint32_t which, uint32_t stay) {
     /* seq_cst, here and below: after the caller's release or the removal of a claim, and before the
      * sleeper's next read of it */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
@@ -153,7 +153,7 @@ static uint32_t clear_bits(struct counter *counter, uint32_t which, uint32_t sta
 }
 
 /* Wake the next waiter. value: the word before. @return false: there is no sleeper. */
-static bool wake_next(struct counter *counter, uint32_t value) {
+static bool wake_next_waiter(struct counter *counter, uint32_t value) {
     uint32_t later = futex_bit_for_round(value, 1);
     fairness_unmark_wakeup(counter);
     if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~later) > 0) {
@@ -184,20 +184,21 @@ static bool wake_next_binding(const struct segment *segment, struct counter *cou
 }
 
 /* Wake a waiter, if `value`, the word before, says that there may be one. */
-static void wake_waiter(const struct segment *segment, struct counter *counter, uint32_t value) {
+static void wake_waiter_if_any(const struct segment *segment, struct counter *counter,
+                               uint32_t value) {
     const enum priority_turn turn = priority_turn(counter);
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
         wait_claim_freed_slot(counter);
         if (wake_next_binding(segment, counter, turn) ||
-            (turn == PRIORITY_ANYBODY && wake_next(counter, value))) {
+            (turn == PRIORITY_ANYBODY && wake_next_waiter(counter, value))) {
             return;
         }
         /* There is no sleeper. But a caller that has seen the claim is going to sleep, and has set
          * its bit before it read the claim. seq_cst: either it sees no claim, or its bit is visible
          * here. */
         atomic_store_explicit(&counter->yield, 0, memory_order_seq_cst);
-        value = clear_bits(counter, WAIT_SLEEPERS, 0);
+        value = clear_wake_flags(counter, WAIT_SLEEPERS, 0);
     }
     if (turn != PRIORITY_ANYBODY) { /* it is for a queue, or for a caller that only tries */
         (void)wait_register(counter, WAIT_SLEEPERS); /* for those that sleep on */
@@ -217,11 +218,11 @@ static void wake_queues_and_bridge(const struct segment *segment, const struct c
 }
 
 COLD void wait_wake_slow(const struct segment *segment, struct counter *counter) {
-    uint32_t bits = clear_bits(counter, ALL_BITS, WAIT_SLEEPERS);
+    uint32_t bits = clear_wake_flags(counter, ALL_BITS, WAIT_SLEEPERS);
     if (next_slot_is_for_queue(bits)) {
         wait_claim_freed_slot(counter);
     } else {
-        wake_waiter(segment, counter, bits);
+        wake_waiter_if_any(segment, counter, bits);
     }
     wake_queues_and_bridge(segment, counter, bits);
 }
@@ -232,7 +233,7 @@ void wait_wake_all(const struct segment *segment, struct counter *counter) {
     atomic_thread_fence(memory_order_seq_cst);
     /* A waiter can sleep while the bit is clear: an earlier waiter was woken and will set the bit
      * again, or was killed. So wake sleepers without reading the bit. */
-    uint32_t bits = clear_bits(counter, ALL_BITS, 0);
+    uint32_t bits = clear_wake_flags(counter, ALL_BITS, 0);
     wake_queues_and_bridge(segment, counter, bits);
     (void)futex(&counter->wait, FUTEX_WAKE, INT_MAX, NULL, 0);
 }
@@ -270,7 +271,7 @@ void wait_leave(const struct segment *segment, struct counter *counter, uint32_t
         return;
     }
     if (room && now & WAIT_SLEEPERS) {
-        wake_waiter(segment, counter, clear_bits(counter, WAIT_SLEEPERS, 0));
+        wake_waiter_if_any(segment, counter, clear_wake_flags(counter, WAIT_SLEEPERS, 0));
     } else if (wait_yields(counter) != 0) {
         atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
     }
@@ -290,7 +291,7 @@ COLD bool wait_is_claimed(struct counter *counter) {
 }
 
 uint32_t wait_current_round(const struct counter *counter) {
-    return round_number(atomic_load_explicit(&counter->wait, memory_order_relaxed));
+    return waiter_round_number(atomic_load_explicit(&counter->wait, memory_order_relaxed));
 }
 
 void wait_record_served(const struct counter *counter, struct wait_pass *last) {

@@ -37,7 +37,7 @@ struct stream {
 };
 
 /* Connect. No later step waits longer than the time-out either. @return false: errno says why */
-static bool connect_to(struct stream *stream, const char *path, int timeout_ms) {
+static bool connect_to_admin_socket(struct stream *stream, const char *path, int timeout_ms) {
     const struct timeval patience = {.tv_sec = timeout_ms / 1000,
                                      .tv_usec = (timeout_ms % 1000) * 1000L};
     struct sockaddr_un address = {.sun_family = AF_UNIX};
@@ -50,13 +50,13 @@ static bool connect_to(struct stream *stream, const char *path, int timeout_ms) 
 }
 
 /* Send a part of the question, for jansson. */
-static int send_part(const char *bytes, size_t size, void *arg) {
+static int send_json_chunk(const char *bytes, size_t size, void *arg) {
     const struct stream *stream = arg;
     return send(stream->fd, bytes, size, MSG_NOSIGNAL) == (ssize_t)size ? 0 : -1;
 }
 
 /* Receive a part of the answer, for jansson. */
-static size_t receive_part(void *buffer, size_t size, void *arg) {
+static size_t receive_json_chunk(void *buffer, size_t size, void *arg) {
     struct stream *stream = arg;
     ssize_t got;
     do {
@@ -75,10 +75,10 @@ static json_t *send_request_and_receive(struct stream *stream, const char *path,
                                         int timeout_ms) {
     json_t *answer = NULL;
     errno = ENOMEM; /* jansson sets none */
-    if (connect_to(stream, path, timeout_ms) &&
-        json_dump_callback(question, send_part, stream, JSON_COMPACT) == 0 &&
-        send_part("\n", 1, stream) == 0) {
-        answer = json_load_callback(receive_part, stream,
+    if (connect_to_admin_socket(stream, path, timeout_ms) &&
+        json_dump_callback(question, send_json_chunk, stream, JSON_COMPACT) == 0 &&
+        send_json_chunk("\n", 1, stream) == 0) {
+        answer = json_load_callback(receive_json_chunk, stream,
                                     JSON_REJECT_DUPLICATES | JSON_DISABLE_EOF_CHECK, NULL);
     } else {
         stream->error = errno;
@@ -87,7 +87,7 @@ static json_t *send_request_and_receive(struct stream *stream, const char *path,
     return answer;
 }
 
-static void explain_error(char *error, size_t size, const char *path, int why) {
+static void explain_connection_error(char *error, size_t size, const char *path, int why) {
     const char *hint =
         "the bridge that made it is not running: start slotshare-bridge; if it runs, its log says "
         "what it waits for";
@@ -121,7 +121,7 @@ enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms
         return field_is_true(*answer, "ok") ? BRIDGE_ANSWERED : BRIDGE_REFUSED;
     }
     if (stream.error != 0) {
-        explain_error(error, error_size, path, stream.error);
+        explain_connection_error(error, error_size, path, stream.error);
     } else {
         (void)snprintf(error, error_size,
                        "%s: the answer is of another version: use the programs that belong to "

@@ -47,8 +47,8 @@ static int find_next_older_entry(const struct dns_cache *facts, const char *key,
 
 /* Several MX hosts of a domain can have one address. Then the one that the domain prefers is the
  * first, because mail servers connect to that first. @return as dns_cache_find() */
-static size_t find_entry(const struct dns_cache *facts, const char *key, struct names *out,
-                         size_t room) {
+static size_t find_names_for_key(const struct dns_cache *facts, const char *key, struct names *out,
+                                 size_t room) {
     size_t count = 0;
     unsigned age = 0;
     for (int at; (at = find_next_older_entry(facts, key, &age)) >= 0;) {
@@ -71,7 +71,7 @@ static size_t find_entry(const struct dns_cache *facts, const char *key, struct 
 }
 
 /* A fact is there once, so that a repeated answer does not replace the others. */
-static void add_entry(struct dns_cache *facts, const char *key, const struct names *names) {
+static void add_cache_entry(struct dns_cache *facts, const char *key, const struct names *names) {
     struct dns_cache_entry fact = {.names = *names};
     unsigned age = 0;
     bool is_newest = true;
@@ -110,8 +110,8 @@ const unsigned char *dns_find_answer(const unsigned char *data, size_t *size) {
 }
 
 /* Read a name in a record's data. @return false: there is none. */
-static bool read_name(const ns_msg *message, const ns_rr *record, size_t before,
-                      char out[NS_MAXDNAME]) {
+static bool read_name_from_record(const ns_msg *message, const ns_rr *record, size_t before,
+                                  char out[NS_MAXDNAME]) {
     return ns_rr_rdlen(*record) > before &&
            dn_expand(ns_msg_base(*message), ns_msg_end(*message), ns_rr_rdata(*record) + before,
                      out, NS_MAXDNAME) >= 0;
@@ -128,8 +128,8 @@ static const char *domain_of_srv_name(const char *name) {
 }
 
 /* asked: what the question's name stands for. @return false: the record has no host or address. */
-static bool learn_record(struct dns_cache *facts, const ns_msg *message, const ns_rr *record,
-                         const struct names *asked) {
+static bool cache_dns_record(struct dns_cache *facts, const ns_msg *message, const ns_rr *record,
+                             const struct names *asked) {
     enum { SRV_HOST = 3 * NS_INT16SZ }; /* after priority, weight and port */
     char text[NS_MAXDNAME];
     const ns_type type = (ns_type)ns_rr_type(*record);
@@ -138,28 +138,29 @@ static bool learn_record(struct dns_cache *facts, const ns_msg *message, const n
                          : type == ns_t_srv ? domain_of_srv_name(asked->host)
                                             : NULL;
     if (domain != NULL &&
-        read_name(message, record, type == ns_t_mx ? NS_INT16SZ : SRV_HOST, text)) {
+        read_name_from_record(message, record, type == ns_t_mx ? NS_INT16SZ : SRV_HOST, text)) {
         struct names names = {.preference = (uint16_t)ns_get16(ns_rr_rdata(*record))};
         copy_name(names.domain, domain);
         copy_name(names.host, text);
-        add_entry(facts, text, &names);
+        add_cache_entry(facts, text, &names);
         return true;
     }
     if ((type == ns_t_a && size == NS_INADDRSZ) || (type == ns_t_aaaa && size == NS_IN6ADDRSZ)) {
         ip_write(type == ns_t_a ? AF_INET : AF_INET6, ns_rr_rdata(*record), text);
-        add_entry(facts, text, asked);
+        add_cache_entry(facts, text, asked);
         return true;
     }
     return false;
 }
 
-static bool is_loopback(const ns_rr *record) {
+static bool is_loopback_record(const ns_rr *record) {
     return (ns_type)ns_rr_type(*record) == ns_t_a && ns_rr_rdlen(*record) == NS_INADDRSZ &&
            ns_rr_rdata(*record)[0] == IN_LOOPBACKNET;
 }
 
 /* An address also stands for the targets of the CNAME records that lead to it. */
-static void learn_aliases(struct dns_cache *facts, ns_msg *message, const struct names *asked) {
+static void cache_cname_aliases(struct dns_cache *facts, ns_msg *message,
+                                const struct names *asked) {
     enum { ALIASES_MAX = 4 };
     char target[NS_MAXDNAME];
     struct names alias[ALIASES_MAX];
@@ -167,7 +168,7 @@ static void learn_aliases(struct dns_cache *facts, ns_msg *message, const struct
     ns_rr record;
     for (int i = 0; ns_parserr(message, ns_s_an, i, &record) == 0; i++) {
         const ns_type type = (ns_type)ns_rr_type(record);
-        if (type == ns_t_cname && read_name(message, &record, 0, target)) {
+        if (type == ns_t_cname && read_name_from_record(message, &record, 0, target)) {
             count -= count == ALIASES_MAX; /* keep the end of a long chain */
             alias[count] = *asked;
             copy_name(alias[count].host, target);
@@ -177,13 +178,14 @@ static void learn_aliases(struct dns_cache *facts, ns_msg *message, const struct
             count++;
         }
         for (size_t k = 0; k < count && (type == ns_t_a || type == ns_t_aaaa); k++) {
-            (void)(is_loopback(&record) || learn_record(facts, message, &record, &alias[k]));
+            (void)(is_loopback_record(&record) ||
+                   cache_dns_record(facts, message, &record, &alias[k]));
         }
     }
 }
 
-static void learn_answer(struct dns_cache *facts, const unsigned char *answer, int length,
-                         bool is_remote) {
+static void cache_dns_answer(struct dns_cache *facts, const unsigned char *answer, int length,
+                             bool is_remote) {
     ns_msg message;
     ns_rr record;
     struct names asked;
@@ -192,31 +194,33 @@ static void learn_answer(struct dns_cache *facts, const unsigned char *answer, i
         return;
     }
     (void)pthread_mutex_lock(&mutex);
-    (void)find_entry(facts, ns_rr_name(record), &asked, 1);
+    (void)find_names_for_key(facts, ns_rr_name(record), &asked, 1);
     if (is_remote) {
-        learn_aliases(facts, &message, &asked); /* first, so that the asked name is the newest */
+        cache_cname_aliases(facts, &message,
+                            &asked); /* first, so that the asked name is the newest */
     }
     char target[NS_MAXDNAME] = "";
     bool learned = false;
     for (int i = 0; ns_parserr(&message, ns_s_an, i, &record) == 0; i++) {
-        learned = (is_remote && is_loopback(&record)) ||
-                  learn_record(facts, &message, &record, &asked) || learned;
-        if (ns_rr_type(record) == ns_t_cname && !read_name(&message, &record, 0, target)) {
+        learned = (is_remote && is_loopback_record(&record)) ||
+                  cache_dns_record(facts, &message, &record, &asked) || learned;
+        if (ns_rr_type(record) == ns_t_cname &&
+            !read_name_from_record(&message, &record, 0, target)) {
             break;
         }
     }
     if (!learned && target[0] != '\0') {
-        add_entry(facts, target, &asked); /* because the program will ask for the target */
+        add_cache_entry(facts, target, &asked); /* because the program will ask for the target */
     }
     (void)pthread_mutex_unlock(&mutex);
 }
 
 void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int length) {
-    learn_answer(facts, answer, length, false);
+    cache_dns_answer(facts, answer, length, false);
 }
 
 void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length) {
-    learn_answer(facts, answer, length, true);
+    cache_dns_answer(facts, answer, length, true);
 }
 
 void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
@@ -226,8 +230,8 @@ void dns_cache_learn_address(struct dns_cache *facts, const char *host, int fami
     struct names names;
     ip_write(family, address, text);
     (void)pthread_mutex_lock(&mutex);
-    (void)find_entry(facts, host, &names, 1);
-    add_entry(facts, text, &names);
+    (void)find_names_for_key(facts, host, &names, 1);
+    add_cache_entry(facts, text, &names);
     (void)pthread_mutex_unlock(&mutex);
     errno = why;
 }
@@ -237,7 +241,7 @@ void dns_cache_renew(struct dns_cache *facts, const struct sockaddr *address,
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
-    add_entry(facts, text, names);
+    add_cache_entry(facts, text, names);
     (void)pthread_mutex_unlock(&mutex);
 }
 
@@ -246,7 +250,7 @@ size_t dns_cache_find(const struct dns_cache *facts, const struct sockaddr *addr
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);
-    const size_t found = find_entry(facts, text, out, room);
+    const size_t found = find_names_for_key(facts, text, out, room);
     (void)pthread_mutex_unlock(&mutex);
     return found;
 }

@@ -14,7 +14,7 @@ bool number_read(const char *text, double low, double high, double *out) {
 }
 
 /* @return false: another word, or an invalid value */
-static bool read_word(const struct key_value_row *row, char *out, const char *word) {
+static bool parse_key_value_word(const struct key_value_row *row, char *out, const char *word) {
     const size_t length = strlen(row->word);
     const char *value = word + length;
     double number = 1;
@@ -44,7 +44,7 @@ const char *key_value_parse(const struct key_value_row *rows, void *out, char *t
     const char *wrong = NULL;
     for (char *word; (word = strsep(&text, separators)) != NULL;) {
         const struct key_value_row *row = rows;
-        while (row->word != NULL && !read_word(row, (char *)out + row->offset, word)) {
+        while (row->word != NULL && !parse_key_value_word(row, (char *)out + row->offset, word)) {
             row++;
         }
         if (row->word == NULL && word[0] != '\0' && wrong == NULL) {

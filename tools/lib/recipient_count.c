@@ -6,7 +6,7 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-static uint64_t make_key(const char *message, const char *domain) {
+static uint64_t hash_message_and_domain(const char *message, const char *domain) {
     const uint64_t seed = message != NULL ? XXH3_64bits(message, strlen(message)) : 0;
     return domain != NULL ? XXH3_64bits_withSeed(domain, strlen(domain), seed) : seed;
 }
@@ -24,7 +24,7 @@ static struct recipient_count *find_row(struct recipient_counts *tally, uint64_t
 
 void recipient_count_add(struct recipient_counts *tally, const char *message, const char *domain,
                          pid_t process) {
-    const uint64_t key = make_key(message, domain);
+    const uint64_t key = hash_message_and_domain(message, domain);
     struct recipient_count *row = find_row(tally, key);
     if (row == NULL || row->process != process) {
         row = &tally->row[tally->next++ % RECIPIENT_COUNTS_MAX];
@@ -35,6 +35,6 @@ void recipient_count_add(struct recipient_counts *tally, const char *message, co
 
 unsigned recipient_count_get(struct recipient_counts *tally, const char *message,
                              const char *domain) {
-    const struct recipient_count *row = find_row(tally, make_key(message, domain));
+    const struct recipient_count *row = find_row(tally, hash_message_and_domain(message, domain));
     return row != NULL ? row->count : 0;
 }

@@ -7,7 +7,8 @@
 #include "tools/lib/safe_call.h"
 
 /* error: the library's message; "": none */
-static void set_result(struct supervisor *self, int result, const char *error, int64_t now) {
+static void record_segment_state(struct supervisor *self, int result, const char *error,
+                                 int64_t now) {
     char reason[sizeof self->reason] = "";
     if (result != SLOTSHARE_OK) {
         (void)snprintf(reason, sizeof reason, "%s", error);
@@ -38,18 +39,18 @@ static void open_segment(struct supervisor *self, int64_t now) {
     }
     self->generation++;
     self->opened_at = now;
-    set_result(self, result, error, now);
+    record_segment_state(self, result, error, now);
     if (result != SLOTSHARE_OK && self->uses == 0) {
         supervisor_close(self);
     }
 }
 
-static void check_segment(struct supervisor *self, int64_t now) {
+static void check_segment_is_current(struct supervisor *self, int64_t now) {
     char error[sizeof self->reason] = "";
     if (slotshare_trouble(self->handle, error, sizeof error) == SLOTSHARE_EBUSY) {
-        set_result(self, SLOTSHARE_EBUSY, error, now);
+        record_segment_state(self, SLOTSHARE_EBUSY, error, now);
     } else if (self->result != SLOTSHARE_OK) {
-        set_result(self, SLOTSHARE_OK, "", now);
+        record_segment_state(self, SLOTSHARE_OK, "", now);
     }
 }
 
@@ -63,14 +64,14 @@ bool supervisor_tend(struct supervisor *self, int64_t now) {
     }
     if (self->handle != NULL &&
         (self->result == SLOTSHARE_OK || (policy->resumes && self->result == SLOTSHARE_EBUSY))) {
-        check_segment(self, now);
+        check_segment_is_current(self, now);
     }
     self->due_at = now + (self->handle == NULL ? policy->open_every_ms : policy->check_every_ms);
     return true;
 }
 
 void supervisor_retire(struct supervisor *self, int result, int64_t now) {
-    set_result(self, result, "", now);
+    record_segment_state(self, result, "", now);
 }
 
 void supervisor_close(struct supervisor *self) {

@@ -156,7 +156,7 @@ static int print_metrics(struct segment_reader *source, enum metrics_format form
                                   : command_fail(program, result, source->error);
 }
 
-static int run(const struct settings *settings) {
+static int run_selected_mode(const struct settings *settings) {
     struct segment_reader source = {.name = settings->name, .directory = settings->directory};
     struct slotshare_segment_stat stat;
     const int result = segment_reader_stat(&source, &stat);
@@ -196,7 +196,7 @@ static int run_command(const struct command *self, int argc, char **argv) {
     if (settings.once && settings.count > 1) {
         return command_usage(self, "--once and --count exclude each other");
     }
-    return run(&settings);
+    return run_selected_mode(&settings);
 }
 
 static const struct command command_show = {

@@ -25,11 +25,11 @@ static struct {
     int error; /* of the refusal */
 } probe;
 
-static bool is_probe(const struct packet *packet) {
+static bool is_self_test_packet(const struct packet *packet) {
     return packet->tuple.to.any.sa_family == AF_INET && ip_is_loopback(&packet->tuple.to.any);
 }
 
-static void answer_probe(struct queued *queued) {
+static void answer_self_test_packet(struct queued *queued) {
     struct flow_state state = flow_initial_state(&queued->packet.tuple, &queued->packet.tuple.from);
     state.isn = queued->packet.seq;
     packet_drop(&queued->ticket);
@@ -71,7 +71,7 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     if (strcmp(prefix, LOG_UNTRACKED) == 0) {
         warn_of_untracked(&packet);
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
-        probe.is_logged = probe.is_logged || is_probe(&packet);
+        probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
         admission_note_syn(&packet);
     } else {
         struct flow *flow = find_flow(&packet, &is_reply);
@@ -81,7 +81,7 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     }
 }
 
-static void read_log(struct watcher *self, uint32_t events) {
+static void read_logged_packets(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
     packet_log_read(log_fd, on_logged_packet);
@@ -116,15 +116,16 @@ static void on_queued_packet(struct queued *queued) {
         inspect_packet(queued);
         return;
     }
-    read_log(NULL, 0); /* it has this SYN before NAT, and the ends of earlier connections */
-    if (is_probe(&queued->packet)) {
-        answer_probe(queued);
+    read_logged_packets(NULL,
+                        0); /* it has this SYN before NAT, and the ends of earlier connections */
+    if (is_self_test_packet(&queued->packet)) {
+        answer_self_test_packet(queued);
     } else {
         admission_take_syn(queued);
     }
 }
 
-static void read_queue(struct watcher *self, uint32_t events) {
+static void read_queued_packets(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
     packet_queue_read(on_queued_packet);
@@ -173,11 +174,11 @@ static void restore_flow(const struct flow_state *state, uint32_t row) {
     flow->is_named = true;
     flow->had_slot = state->claim == CLAIM_HELD;
     if (state->claim == CLAIM_HELD || state->claim == CLAIM_QUEUED) {
-        flow->state.claim = CLAIM_MISSING; /* until take_over() */
+        flow->state.claim = CLAIM_MISSING; /* until take_over_previous_gate_flows() */
     }
 }
 
-static bool take_over(int kept) {
+static bool take_over_previous_gate_flows(int kept) {
     enum { TRIES = 40, PAUSE_MS = 50 };
     struct flow *flow;
     size_t count = 0;
@@ -228,7 +229,8 @@ static void adopt_unknown_connection(const struct tracked *entry) {
 
 static bool start_direct_mode(void) {
     enum { LOGGED_BYTES = 1600, LOGGED_AT_ONCE = 64 };
-    static struct watcher log_watcher = {read_log}, queue_watcher = {read_queue};
+    static struct watcher log_watcher = {read_logged_packets},
+                          queue_watcher = {read_queued_packets};
     const int raw = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
     if (raw < 0) {
         service_log("cannot open a raw socket: %s; the gate needs root or CAP_NET_RAW, unless it "
@@ -251,7 +253,7 @@ static bool start_direct_mode(void) {
 }
 
 /* @return whether the 421 has arrived */
-static bool run_probe(void) {
+static bool run_self_test(void) {
     enum { PROBE_MS = 3000, STEP_MS = 50 };
     const struct sockaddr_in to = {.sin_family = AF_INET,
                                    .sin_port = htons((uint16_t)settings.listen),
@@ -261,13 +263,13 @@ static bool run_probe(void) {
     char first = '\0';
     if (connect(fd, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EINPROGRESS) {
         for (const int64_t end = clock_ms() + PROBE_MS; clock_ms() < end && wanted->revents == 0;) {
-            read_queue(NULL, 0);
+            read_queued_packets(NULL, 0);
             (void)poll(wanted, 2, STEP_MS);
         }
         (void)recv(fd, &first, 1, 0);
     }
     (void)close(fd);
-    read_log(NULL, 0);
+    read_logged_packets(NULL, 0);
     return first == '4';
 }
 
@@ -279,7 +281,7 @@ static bool check_packet_path(void) {
         return false;
     }
     sweep_flows(); /* before any new SYN is read */
-    const bool is_refused = run_probe();
+    const bool is_refused = run_self_test();
     if (probe.is_logged != probe.is_queued || (probe.error != 0 && probe.error != EPERM)) {
         service_log("the self-test has failed: %s; use --relay on this kernel",
                     probe.error != 0  ? strerror(probe.error)
@@ -313,7 +315,7 @@ static void stop_direct_mode(bool is_off) {
          is_off && any_flow_is_half_closing() && clock_ms() < end;) {
         gate_handle_events(SWEEP_MS);
     }
-    read_log(NULL, 0);
+    read_logged_packets(NULL, 0);
     cds_list_for_each_entry(flow, &flows, place) {
         if (is_off) {
             flow_accept_held(flow, false);
@@ -329,7 +331,7 @@ static void stop_direct_mode(bool is_off) {
 }
 
 const struct mode direct_mode = {.start = start_direct_mode,
-                                 .take_over = take_over,
+                                 .take_over = take_over_previous_gate_flows,
                                  .check_path = check_packet_path,
                                  .fetch = fetch_queue_results,
                                  .sweep = sweep_flows,

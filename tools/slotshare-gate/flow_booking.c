@@ -59,7 +59,7 @@ static void cancel_reservation(struct booking *booking) {
 
 /* ---- credits ---- */
 
-static struct credit *find_credit(const struct flow *flow) {
+static struct credit *find_prepaid_message(const struct flow *flow) {
     const int64_t now = clock_ms();
     for (size_t i = 0; now < credits_until && i < CREDITS; i++) {
         if (credits[i].paid_at != 0 && credits[i].key == flow->booking.key &&
@@ -71,11 +71,11 @@ static struct credit *find_credit(const struct flow *flow) {
 }
 
 bool booking_has_credit(const struct flow *flow) {
-    return flow->booking.key != 0 && find_credit(flow) != NULL;
+    return flow->booking.key != 0 && find_prepaid_message(flow) != NULL;
 }
 
 void booking_take_credit(struct flow *flow) {
-    struct credit *credit = find_credit(flow);
+    struct credit *credit = find_prepaid_message(flow);
     flow->state.owes_message = credit == NULL; /* it has expired just now */
     if (credit != NULL) {
         flow->booking.paid_at = credit->paid_at;

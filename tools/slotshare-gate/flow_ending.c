@@ -27,8 +27,8 @@ static void log_end(const struct flow_state *state, const char *reason) {
     }
 }
 
-static void write_reply(char out[PACKET_TEXT_MAX], const char *code, const struct flow_state *state,
-                        const char *reason) {
+static void format_421_reply(char out[PACKET_TEXT_MAX], const char *code,
+                             const struct flow_state *state, const char *reason) {
     (void)snprintf(out, PACKET_TEXT_MAX, "421 %s slotshare: %.150s: %.300s\r\n", code, state->host,
                    reason);
 }
@@ -53,7 +53,7 @@ static void send_to_program(const struct flow *flow, struct tcp_fields fields) {
 bool refuse_syn(const struct flow_state *state, const char *reason) {
     const struct tuple reply = tuple_reverse(&state->tuple);
     char text[PACKET_TEXT_MAX];
-    write_reply(text, "4.3.2", state, reason);
+    format_421_reply(text, "4.3.2", state, reason);
     const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, state->isn + 1, NULL};
     const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, state->isn + 1, text};
     return conntrack_create_refused(&state->tuple) &&
@@ -187,7 +187,7 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
         state->stage == FLOW_LEAVING ? state->acked + state->is_fin_acked : state->sent;
     char text[PACKET_TEXT_MAX];
     log_end(state, reason);
-    write_reply(text, "4.4.2", state, reason);
+    format_421_reply(text, "4.4.2", state, reason);
     flow_drop_held(flow);
     flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;

@@ -97,7 +97,7 @@ static bool can_inject_421(const struct flow *flow) {
 }
 
 /* Let as much of the held packet pass as the limits admit. */
-static void pass_commands(struct flow *flow) {
+static void pass_admitted_commands(struct flow *flow) {
     struct inspection *inspection = flow->inspection;
     struct packet *packet = &flow->held.packet;
     const char *data = (const char *)packet->bytes + packet->data_at;
@@ -139,7 +139,7 @@ static void ignore_reply(void *arg, const char *line) {
     (void)line;
 }
 
-static void follow_reply(struct inspection *inspection, const struct packet *packet) {
+static void track_reply_packet(struct inspection *inspection, const struct packet *packet) {
     const size_t size = packet->size - packet->data_at;
     if (!inspection->is_hearing || seq_after(packet->seq, inspection->heard)) {
         inspection->is_hearing = true;
@@ -173,7 +173,7 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
         inspection->followed = packet->seq;
     }
     if (is_reply) {
-        follow_reply(inspection, packet);
+        track_reply_packet(inspection, packet);
         /* Data can pass unseen: in a SYN, or while the labels were lost with conntrack's entry. */
         if (inspection->is_in_step && seq_after(packet->ack, inspection->followed)) {
             if (packet->ack - inspection->followed > 1) { /* more than the program's FIN */
@@ -191,7 +191,7 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
     } else {
         flow_hold(flow, queued);
         if (flow->held.packet.bytes != NULL) {
-            pass_commands(flow);
+            pass_admitted_commands(flow);
         }
     }
     stop_inspecting_if_encrypted(flow);
@@ -205,7 +205,7 @@ void messages_sweep(struct flow *flow) {
         flow_label(flow);
     }
     if (flow->inspection != NULL && flow->held.packet.bytes != NULL) {
-        pass_commands(flow);
+        pass_admitted_commands(flow);
         stop_inspecting_if_encrypted(flow);
     }
 }

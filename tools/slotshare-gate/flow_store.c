@@ -23,11 +23,11 @@ static int file = -1;
 static bool is_used[FLOWS_MAX];
 static uint32_t first_free; /* no row before it is free */
 
-static off_t offset_of(uint32_t row) {
+static off_t file_offset_of_row(uint32_t row) {
     return (off_t)(sizeof header + (row - 1) * sizeof(struct flow_state));
 }
 
-static bool is_valid(const struct flow_state *state) {
+static bool stored_flow_is_valid(const struct flow_state *state) {
     const int family = state->tuple.to.any.sa_family;
     return (family == AF_INET || family == AF_INET6) && state->tuple.from.any.sa_family == family &&
            state->outer.any.sa_family == family && state->stage > FLOW_WAITING &&
@@ -37,17 +37,17 @@ static bool is_valid(const struct flow_state *state) {
 }
 
 /* @return false: the file is of another version, or new */
-static bool read_rows(int fd, void (*take)(const struct flow_state *state, uint32_t row)) {
+static bool read_stored_flows(int fd, void (*take)(const struct flow_state *state, uint32_t row)) {
     struct header found;
     struct flow_state state;
     if (pread(fd, &found, sizeof found, 0) != sizeof found ||
         memcmp(&found, &header, sizeof header) != 0) {
         return false;
     }
-    for (uint32_t row = 1;
-         row <= FLOWS_MAX && pread(fd, &state, sizeof state, offset_of(row)) == sizeof state;
+    for (uint32_t row = 1; row <= FLOWS_MAX &&
+                           pread(fd, &state, sizeof state, file_offset_of_row(row)) == sizeof state;
          row++) {
-        if (is_valid(&state)) {
+        if (stored_flow_is_valid(&state)) {
             is_used[row - 1] = true;
             take(&state, row);
         }
@@ -57,7 +57,7 @@ static bool read_rows(int fd, void (*take)(const struct flow_state *state, uint3
 
 bool flow_store_open(void (*take)(const struct flow_state *state, uint32_t row)) {
     file = gate_open_file("flows", S_IRUSR | S_IWUSR);
-    if (file >= 0 && !read_rows(file, take) &&
+    if (file >= 0 && !read_stored_flows(file, take) &&
         (ftruncate(file, 0) != 0 || pwrite(file, &header, sizeof header, 0) != sizeof header)) {
         service_log("cannot store the list of connections next to the segment: %s",
                     strerror(errno));
@@ -71,7 +71,7 @@ void flow_store_read(void (*take)(const struct flow_state *state, uint32_t row))
     gate_path("flows", path);
     const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd >= 0) {
-        (void)read_rows(fd, take);
+        (void)read_stored_flows(fd, take);
         (void)close(fd);
     }
 }
@@ -85,8 +85,8 @@ void flow_store_write(struct flow *flow) {
         is_used[first_free] = true;
         flow->row = first_free + 1;
     }
-    const bool fails =
-        pwrite(file, &flow->state, sizeof flow->state, offset_of(flow->row)) != sizeof flow->state;
+    const bool fails = pwrite(file, &flow->state, sizeof flow->state,
+                              file_offset_of_row(flow->row)) != sizeof flow->state;
     if (fails && !has_failed) {
         service_log("cannot store a connection next to the segment, so a restart of the gate can "
                     "exceed a limit; free some space in that directory");
@@ -98,7 +98,7 @@ void flow_store_write(struct flow *flow) {
 void flow_store_erase(uint32_t row) {
     const sa_family_t none = AF_UNSPEC; /* a row begins with a family */
     if (row != 0) {
-        (void)!pwrite(file, &none, sizeof none, offset_of(row));
+        (void)!pwrite(file, &none, sizeof none, file_offset_of_row(row));
         is_used[row - 1] = false;
         first_free = row - 1 < first_free ? row - 1 : first_free;
     }

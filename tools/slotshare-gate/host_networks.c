@@ -14,7 +14,7 @@
 
 struct host_networks host_networks;
 
-static bool has_driver(int fd, const char *name, const char *driver) {
+static bool interface_has_driver(int fd, const char *name, const char *driver) {
     struct ethtool_drvinfo info = {.cmd = ETHTOOL_GDRVINFO};
     struct ifreq request = {.ifr_data = (void *)&info};
     (void)snprintf(request.ifr_name, sizeof request.ifr_name, "%s", name);
@@ -37,7 +37,7 @@ static bool has_device(const struct devices *list, uint32_t device) {
     return false;
 }
 
-static bool is_zero(const char *hex) {
+static bool hex_is_all_zero(const char *hex) {
     return hex[strspn(hex, "0")] == '\0';
 }
 
@@ -65,7 +65,7 @@ static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network
         }
         out->bits = (unsigned)strtoul(length, NULL, 16);
     }
-    *has_gateway = !is_zero(gateway);
+    *has_gateway = !hex_is_all_zero(gateway);
     return true;
 }
 
@@ -86,7 +86,8 @@ static void read_routes(int fd, int family, const char *path) {
                 add_device(&host_networks.uplinks, network.device);
             }
         } else if (!has_gateway && network.address[0] < LINK_LOCAL_OR_MULTICAST &&
-                   (has_driver(fd, name, "bridge") || has_driver(fd, name, "veth"))) {
+                   (interface_has_driver(fd, name, "bridge") ||
+                    interface_has_driver(fd, name, "veth"))) {
             struct host_network *new = array_add(&host_networks.inner, &host_networks.inner_count,
                                                  &host_networks.inner_room, sizeof *new);
             network.device = if_nametoindex(name);
@@ -106,7 +107,7 @@ void host_networks_read(void) {
     size_t kept = 0;
     host_networks.uplinks.count = host_networks.bridges.count = host_networks.inner_count = 0;
     for (const struct if_nameindex *at = all; at != NULL && at->if_index != 0; at++) {
-        if (has_driver(fd, at->if_name, "bridge")) {
+        if (interface_has_driver(fd, at->if_name, "bridge")) {
             add_device(&host_networks.bridges, at->if_index);
         }
     }

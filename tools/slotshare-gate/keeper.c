@@ -62,7 +62,7 @@ static int open_socket(bool listens) {
 static struct flow_state *open_flows;
 static size_t open_count, open_room;
 
-static void note_flow(const struct flow_state *state, uint32_t row) {
+static void remember_open_flow(const struct flow_state *state, uint32_t row) {
     (void)row;
     struct flow_state *copy = state->claim == CLAIM_HELD
                                   ? array_add(&open_flows, &open_count, &open_room, sizeof *copy)
@@ -72,7 +72,7 @@ static void note_flow(const struct flow_state *state, uint32_t row) {
     }
 }
 
-static bool has_connections(void) {
+static bool has_open_connections(void) {
     while (open_count > 0 && !flow_is_alive(&open_flows[open_count - 1])) {
         open_count--;
     }
@@ -80,7 +80,7 @@ static bool has_connections(void) {
 }
 
 /* @return true: the next gate has the slots now, and has said so */
-static bool hand_over(void) {
+static bool pass_slots_to_next_gate(void) {
     char byte = 0;
     const int fd = accept(LISTENER_FD, NULL, NULL);
     const bool is_done = fd >= 0 && is_same_user(fd) &&
@@ -94,14 +94,14 @@ static void wait_until_connections_end(int listener) {
     enum { LOOK_MS = 200 };
     conntrack_forget_socket();
     flows_start();
-    flow_store_read(note_flow);
+    flow_store_read(remember_open_flow);
     /* After a reset by the program, the receiver needs a moment to notice. */
     for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {
         if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, LOOK_MS) > 0 &&
-            hand_over()) {
+            pass_slots_to_next_gate()) {
             return;
         }
-        end = end == INT64_MAX && !has_connections() ? clock_ms() + CLOSE_MS : end;
+        end = end == INT64_MAX && !has_open_connections() ? clock_ms() + CLOSE_MS : end;
     }
 }
 
@@ -162,7 +162,7 @@ int keeper_inherited(void) {
     return inherited;
 }
 
-static void release_predecessor(void) {
+static void dismiss_previous_keeper(void) {
     (void)send(predecessor, "", 1, MSG_NOSIGNAL);
     (void)close(predecessor);
     (void)close(inherited);
@@ -177,7 +177,7 @@ static void remove_from_fd_store(void) {
 }
 
 /* In its own process group, it survives a signal to that of the gate. */
-static pid_t start_child(const int *fds, int count, void (*run)(void)) {
+static pid_t start_keeper_process(const int *fds, int count, void (*run)(void)) {
     const pid_t pid = gate_fork("slotshare-keep", fds, count, run);
     if (pid > 0) {
         (void)setpgid(pid, pid);
@@ -187,10 +187,11 @@ static pid_t start_child(const int *fds, int count, void (*run)(void)) {
 
 void keeper_abandon(void) {
     if (inherited >= 0) {
-        (void)start_child((const int[]){inherited, inherited}, 2, run_keeper_of_abandoned_slots);
+        (void)start_keeper_process((const int[]){inherited, inherited}, 2,
+                                   run_keeper_of_abandoned_slots);
         remove_from_fd_store();
     }
-    release_predecessor();
+    dismiss_previous_keeper();
 }
 
 void keeper_start(int kept, bool outlives) {
@@ -202,8 +203,8 @@ void keeper_start(int kept, bool outlives) {
     child = -1;
     if (pipe2(pipe, O_CLOEXEC) == 0) {
         const int fds[] = {pipe[0], kept, outlives ? open_socket(true) : -1};
-        child = start_child(fds, fds[LISTENER_FD] >= 0 ? 3 : 2,
-                            outlives ? run_direct_mode_keeper : run_relay_mode_keeper);
+        child = start_keeper_process(fds, fds[LISTENER_FD] >= 0 ? 3 : 2,
+                                     outlives ? run_direct_mode_keeper : run_relay_mode_keeper);
         line = pipe[1];
         (void)close(fds[LINE_FD]);
         (void)close(fds[LISTENER_FD]);
@@ -214,7 +215,7 @@ void keeper_start(int kept, bool outlives) {
     if (kept != inherited) {
         (void)close(kept);
     }
-    release_predecessor();
+    dismiss_previous_keeper();
 }
 
 void keeper_stop(void) {
@@ -230,5 +231,5 @@ void keeper_stop(void) {
 void keeper_dismiss(void) {
     predecessor = open_socket(false);
     inherited = receive_descriptor(predecessor);
-    release_predecessor();
+    dismiss_previous_keeper();
 }

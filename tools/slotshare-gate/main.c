@@ -200,7 +200,7 @@ void gate_handle_events(int64_t for_ms) {
 }
 
 /* @return the exit status, unless the gate is switched off */
-static int serve(void) {
+static int run_event_loop(void) {
     for (int64_t rules_at = clock_ms() + RULES_MS; !stopped && !restarts;) {
         gate_handle_events(SWEEP_MS);
         mode->sweep();
@@ -223,7 +223,7 @@ static int serve(void) {
 
 /* ---- on and off ---- */
 
-static void note_ports(bool are_limited) {
+static void publish_extra_ports(bool are_limited) {
     for (uint32_t i = 0; i < settings.further.count; i++) {
         note_port(segment, settings.further.port[i], are_limited);
     }
@@ -257,7 +257,7 @@ static bool switch_on(enum gate_mode chosen) {
            gate_segment_maintain(mode) && (mode->check_path == NULL || mode->check_path());
 }
 
-static int remove_all(void) {
+static int remove_rules_and_files(void) {
     static const char *const endings[] = {"gate", "keep", "flows"};
     char path[PATH_MAX];
     if (!firewall_remove()) {
@@ -268,7 +268,7 @@ static int remove_all(void) {
         gate_path(endings[i], path);
         (void)unlink(path);
     }
-    note_ports(false);
+    publish_extra_ports(false);
     return EX_OK;
 }
 
@@ -289,7 +289,9 @@ static int await_stop(int status) {
     do {
         got = sigtimedwait(&ends, NULL, status == EX_USAGE ? NULL : &retry);
     } while (got < 0 && errno == EINTR);
-    return got == SIGTERM || got == SIGINT ? remove_all() : got == SIGHUP ? EX_TEMPFAIL : status;
+    return got == SIGTERM || got == SIGINT ? remove_rules_and_files()
+           : got == SIGHUP                 ? EX_TEMPFAIL
+                                           : status;
 }
 
 static int switch_off(void) {
@@ -303,7 +305,7 @@ static int switch_off(void) {
     while (gate_state_read(segment, NULL) == GATE_RUNS) {
         (void)poll(NULL, 0, SWEEP_MS);
     }
-    return remove_all();
+    return remove_rules_and_files();
 }
 
 static bool add_port(void *arg, const char *word) {
@@ -373,7 +375,7 @@ static void limit_syn_wait(void) {
     }
 }
 
-static enum gate_mode choose_mode(const struct gate_report *previous) {
+static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
     const char *told = getenv(keep_relay);
     const bool was_kept = previous->state != GATE_OFF &&
                           (previous->mode == GATE_UNTOLD || previous->mode == GATE_RELAY_KEPT);
@@ -406,22 +408,22 @@ int main(int argc, char **argv) {
                     (int)previous.pid);
         return EX_OSERR;
     }
-    if (!switch_on(choose_mode(&previous))) {
+    if (!switch_on(choose_direct_or_relay_mode(&previous))) {
         status_withdraw();
         if (previous.state == GATE_OFF && firewall_is_loaded()) {
             supervisor_close(&gate_segment);
-            (void)remove_all();
+            (void)remove_rules_and_files();
         }
         return was_holding ? await_stop(EX_OSERR) : EX_OSERR;
     }
-    note_ports(true);
+    publish_extra_ports(true);
     notify_manager("READY=1", -1);
     service_log("on; %sif this process is killed, mail %s", settings.relay ? "it is a relay; " : "",
                 settings.holds ? "waits" : "passes");
-    status = serve();
+    status = run_event_loop();
     mode->stop(stopped);
     if (stopped) {
-        status = remove_all();
+        status = remove_rules_and_files();
         service_log("off");
     } else if (status == EX_TEMPFAIL && geteuid() == 0 && getenv("NOTIFY_SOCKET") == NULL) {
         firewall_leave();

@@ -47,7 +47,7 @@ union address address_make(int family, const void *ip, const void *port) {
 /* ---- parsing ---- */
 
 /* Return the offset of the transport header, which is at most `size`; 0: there is none. */
-static size_t find_transport(const uint8_t *bytes, size_t size, int *protocol) {
+static size_t find_transport_header(const uint8_t *bytes, size_t size, int *protocol) {
     enum { FRAGMENT_OFFSET = 0x1fff, EXTENSION_UNIT = 8 };
     if (size >= V4_SIZE && is_v4(bytes)) {
         const size_t at = (size_t)(bytes[0] & 0xf) * 4;
@@ -70,16 +70,16 @@ static size_t find_transport(const uint8_t *bytes, size_t size, int *protocol) {
 }
 
 /* Return the offset behind a TCP header; 0: the header is incomplete. */
-static size_t skip_tcp(const uint8_t *bytes, size_t size, size_t at) {
+static size_t skip_tcp_header(const uint8_t *bytes, size_t size, size_t at) {
     const size_t length = at + TCP_SIZE <= size ? (size_t)(bytes[at + TCP_OFFSET] >> 4) * 4 : 0;
     return length >= TCP_SIZE && at + length <= size ? at + length : 0;
 }
 
 const uint8_t *packet_payload(const uint8_t *bytes, size_t *size) {
     int protocol = 0;
-    size_t at = find_transport(bytes, *size, &protocol);
+    size_t at = find_transport_header(bytes, *size, &protocol);
     at = at == 0                   ? 0
-         : protocol == IPPROTO_TCP ? skip_tcp(bytes, *size, at)
+         : protocol == IPPROTO_TCP ? skip_tcp_header(bytes, *size, at)
          : protocol == IPPROTO_UDP ? at + UDP_SIZE
                                    : 0;
     *size = at != 0 && at < *size ? *size - at : 0;
@@ -88,9 +88,9 @@ const uint8_t *packet_payload(const uint8_t *bytes, size_t *size) {
 
 bool packet_parse(uint8_t *bytes, size_t size, struct packet *out) {
     int protocol = 0;
-    const size_t tcp_at = find_transport(bytes, size, &protocol);
+    const size_t tcp_at = find_transport_header(bytes, size, &protocol);
     const size_t data_at =
-        tcp_at != 0 && protocol == IPPROTO_TCP ? skip_tcp(bytes, size, tcp_at) : 0;
+        tcp_at != 0 && protocol == IPPROTO_TCP ? skip_tcp_header(bytes, size, tcp_at) : 0;
     if (data_at == 0) {
         return false;
     }
@@ -114,7 +114,7 @@ bool packet_parse(uint8_t *bytes, size_t size, struct packet *out) {
 }
 
 /* Return the offset of TSval; 0: there is none. */
-static size_t find_timestamp(const struct packet *packet) {
+static size_t find_tcp_timestamp_option(const struct packet *packet) {
     enum { END = 0, NOTHING = 1, TIMESTAMP = 8, TIMESTAMP_SIZE = 10 };
     const uint8_t *bytes = packet->bytes;
     size_t at = packet->tcp_at + TCP_SIZE;
@@ -128,7 +128,7 @@ static size_t find_timestamp(const struct packet *packet) {
 }
 
 bool packet_timestamp(const struct packet *packet, uint32_t *out) {
-    const size_t at = find_timestamp(packet);
+    const size_t at = find_tcp_timestamp_option(packet);
     *out = at != 0 ? get32(packet->bytes + at) : 0;
     return at != 0;
 }
@@ -173,7 +173,7 @@ bool packet_is_editable(const struct packet *packet) {
 }
 
 void packet_set_timestamp(struct packet *packet, uint32_t value) {
-    const size_t at = find_timestamp(packet);
+    const size_t at = find_tcp_timestamp_option(packet);
     if (at != 0) {
         put32(packet->bytes + at, value);
         write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);

@@ -188,14 +188,14 @@ static void interrupt_connection(struct relayed *relayed, const char *reason) {
 
 /* ---- slots ---- */
 
-static void handle_side(struct watcher *self, uint32_t events);
+static void on_socket_event(struct watcher *self, uint32_t events);
 
-static bool watch_side(struct relayed *relayed, struct side *side, int fd) {
-    *side = (struct side){.watcher = {handle_side}, .relayed = relayed, .fd = fd};
+static bool add_side_to_epoll(struct relayed *relayed, struct side *side, int fd) {
+    *side = (struct side){.watcher = {on_socket_event}, .relayed = relayed, .fd = fd};
     return gate_watch(fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, &side->watcher);
 }
 
-static bool relays_prepare(int fd) {
+static bool set_relay_socket_options(int fd) {
     const int yes = 1, room = 64 * 1024; /* a program must feel a slow receiver */
     return setsockopt(fd, IPPROTO_TCP, TCP_NODELAY, &yes, sizeof yes) == 0 &&
            setsockopt(fd, SOL_SOCKET, SO_RCVBUF, &room, sizeof room) == 0 &&
@@ -215,7 +215,7 @@ static void connect_server(struct relayed *relayed) {
         setsockopt(fd, IPPROTO_IP, IP_FREEBIND, &yes, sizeof yes) != 0 ||
         (relayed->is_local && bind(fd, &from.any, address_size(&from)) != 0) ||
         (connect(fd, &relayed->to.any, address_size(&relayed->to)) != 0 && errno != EINPROGRESS) ||
-        !relays_prepare(fd) || !watch_side(relayed, &relayed->server, fd)) {
+        !set_relay_socket_options(fd) || !add_side_to_epoll(relayed, &relayed->server, fd)) {
         refuse_connection(relayed, "4.4.1", strerror(errno));
     }
 }
@@ -351,7 +351,7 @@ static void report_if_uncountable(struct relayed *relayed) {
     }
 }
 
-static void read_server(struct relayed *relayed) {
+static void forward_from_server(struct relayed *relayed) {
     ssize_t size;
     while ((size = peek_socket_data(&relayed->server)) > 0) {
         const ssize_t used = relayed->is_mute ? size : forward_data(&relayed->client, size);
@@ -401,7 +401,7 @@ static bool admit_smtp_step(struct relayed *relayed, enum smtp_step step) {
     return (relayed->needs_recipients ? step != STEP_TEXT : !is_further) || count_message(relayed);
 }
 
-static void read_client(struct relayed *relayed) {
+static void forward_from_client(struct relayed *relayed) {
     ssize_t size;
     while ((size = peek_socket_data(&relayed->client)) > 0) {
         if (!admit_smtp_step(relayed,
@@ -497,7 +497,7 @@ static void advance_connection(struct relayed *relayed) {
         } else if (stage == CONNECTING) {
             finish_connect(relayed);
         } else if (stage == RESUMING || stage == OPEN || stage == LEAVING) {
-            read_server(relayed);
+            forward_from_server(relayed);
         } else if (stage == PARKED) {
             wake_parked_connection(relayed);
         } else if (stage == ENDING) {
@@ -506,12 +506,12 @@ static void advance_connection(struct relayed *relayed) {
         if (stage == RESUMING && relayed->stage == RESUMING) {
             resume_session(relayed);
         } else if (stage == OPEN && relayed->stage == OPEN) {
-            read_client(relayed);
+            forward_from_client(relayed);
         }
     }
 }
 
-static void handle_side(struct watcher *self, uint32_t events) {
+static void on_socket_event(struct watcher *self, uint32_t events) {
     struct side *side = caa_container_of(self, struct side, watcher);
     side->has_data = side->has_data || events != EPOLLOUT;
     side->hung_up = side->hung_up || (events & (EPOLLRDHUP | EPOLLHUP | EPOLLERR)) != 0;
@@ -519,7 +519,7 @@ static void handle_side(struct watcher *self, uint32_t events) {
     advance_connection(side->relayed);
 }
 
-static void relays_fetch(struct watcher *self, uint32_t events) {
+static void fetch_granted_slots(struct watcher *self, uint32_t events) {
     struct slotshare_ready ready;
     (void)self;
     (void)events;
@@ -565,7 +565,7 @@ static bool begin_connection(struct relayed *relayed, int fd) {
         getsockopt(fd, family == AF_INET ? IPPROTO_IP : IPPROTO_IPV6, ORIGINAL_ADDRESS,
                    &relayed->to, &to_size) != 0 ||
         ip_port(&relayed->to.any) == settings.listen ||
-        !watch_side(relayed, &relayed->client, fd)) {
+        !add_side_to_epoll(relayed, &relayed->client, fd)) {
         return false;
     }
     relayed->server.fd = -1;
@@ -580,7 +580,7 @@ static bool begin_connection(struct relayed *relayed, int fd) {
 }
 
 /* most: how many relayed connections the relay can have */
-static void relays_accept(int listener, size_t most) {
+static void accept_relayed_connections(int listener, size_t most) {
     enum { AT_ONCE = 64 };
     for (int i = 0; i < AT_ONCE; i++) {
         struct relayed *relayed = calloc(1, sizeof *relayed);
@@ -629,7 +629,7 @@ static bool refresh_limits(struct relayed *relayed, int64_t now) {
     return slotshare_explain(gate_segment.handle, &connection, &why) == SLOTSHARE_OK;
 }
 
-static void sweep_waiting(struct relayed *relayed, int64_t now) {
+static void check_waiting_connection(struct relayed *relayed, int64_t now) {
     int64_t left_ms = relayed->needs_at + settings.wait_ms - now;
     if (relayed->stage == QUEUED && gate_segment.result != SLOTSHARE_OK) {
         close_server(relayed);
@@ -674,7 +674,7 @@ static bool slot_is_wanted_by_waiter(const struct relayed *relayed, int64_t now)
 }
 
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
-static bool is_idle(const struct relayed *relayed, int64_t now) {
+static bool connection_is_idle(const struct relayed *relayed, int64_t now) {
     static const int times[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
     const enum smtp_phase phase = smtp_phase(&relayed->smtp);
     return phase != SMTP_BUSY && !relayed->server.has_data &&
@@ -684,7 +684,7 @@ static bool is_idle(const struct relayed *relayed, int64_t now) {
 
 /* Return the time until the connection must be closed, in ms. INT64_MAX: no such time is known
  * @param is_excess  set to whether it should end before */
-static int64_t time_left(struct relayed *relayed, int64_t now, bool *is_excess) {
+static int64_t ms_until_forced_close(struct relayed *relayed, int64_t now, bool *is_excess) {
     uint64_t deadline = UINT64_MAX;
     *is_excess = true;
     if (relayed->has_slot && gate_segment.result != SLOTSHARE_OK) {
@@ -707,7 +707,7 @@ static int64_t time_left(struct relayed *relayed, int64_t now, bool *is_excess) 
 }
 
 static void sweep_open_connection(struct relayed *relayed, int64_t now, bool must_end) {
-    const bool idle = is_idle(relayed, now);
+    const bool idle = connection_is_idle(relayed, now);
     const bool has_had_turn =
         now - relayed->since >= TURN_MS && !relayed->smtp.is_unique && !relayed->smtp.is_lost;
     if (relayed->has_slot && (idle || has_had_turn) && refresh_limits(relayed, now)) {
@@ -733,11 +733,11 @@ static int64_t stage_timeout_ms(const struct relayed *relayed) {
                                                                       : CLOSE_MS;
 }
 
-static void sweep_connection(struct relayed *relayed, int64_t now, bool ends) {
+static void check_connection_timeouts(struct relayed *relayed, int64_t now, bool ends) {
     bool is_excess = false;
     if (relayed->stage <= QUEUED) {
-        sweep_waiting(relayed, now);
-    } else if (time_left(relayed, now, &is_excess) <= 0) {
+        check_waiting_connection(relayed, now);
+    } else if (ms_until_forced_close(relayed, now, &is_excess) <= 0) {
         refuse_connection(relayed, "4.4.2",
                           "the slot of this connection has ended, try again later");
     } else if (relayed->stage == OPEN && relayed->client.is_reset) {
@@ -763,13 +763,13 @@ static void sweep_connection(struct relayed *relayed, int64_t now, bool ends) {
 
 /* ends: the gate is going to end. @return the number of relayed connections that have a slot, or
  * wait for one */
-static size_t relays_sweep(bool ends) {
+static size_t check_all_connections(bool ends) {
     const int64_t now = clock_ms();
     struct relayed *relayed, *next;
     size_t busy = 0;
     last_asker = 0;
     cds_list_for_each_entry_safe(relayed, next, &relays, place) {
-        sweep_connection(relayed, now, ends);
+        check_connection_timeouts(relayed, now, ends);
         busy += relayed->stage <= LEAVING;
         if (relayed->stage == GONE) {
             cds_list_del(&relayed->place);
@@ -781,7 +781,7 @@ static size_t relays_sweep(bool ends) {
 }
 
 /* End all connections, within CLOSE_MS. */
-static void relays_end(void) {
+static void end_all_connections(void) {
     static const char reason[] = "the gate ends, try again later";
     struct relayed *relayed;
     cds_list_for_each_entry(relayed, &relays, place) {
@@ -804,9 +804,9 @@ struct listener {
     int fd;
 };
 
-static void accept_relays(struct watcher *self, uint32_t events) {
+static void on_listener_ready(struct watcher *self, uint32_t events) {
     (void)events;
-    relays_accept(((const struct listener *)self)->fd, relays_most);
+    accept_relayed_connections(((const struct listener *)self)->fd, relays_most);
 }
 
 /* Containers reach the relay at the address of their network's interface, so it listens on all.
@@ -816,12 +816,13 @@ static bool open_relay_listener(struct listener *listener, int family) {
     union address all = {
         .v6 = {.sin6_family = (sa_family_t)family, .sin6_port = htons((uint16_t)settings.listen)}};
     const int fd = socket(family, SOCK_STREAM | SOCK_NONBLOCK | SOCK_CLOEXEC, 0);
-    *listener = (struct listener){{accept_relays}, fd};
+    *listener = (struct listener){{on_listener_ready}, fd};
     if (fd < 0 && errno == EAFNOSUPPORT) {
         return true;
     }
     (void)setsockopt(fd, IPPROTO_IPV6, IPV6_V6ONLY, &yes, sizeof yes);
-    if (!relays_prepare(fd) || setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
+    if (!set_relay_socket_options(fd) ||
+        setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
         setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment_bytes, sizeof segment_bytes) != 0 ||
         bind(fd, &all.any, address_size(&all)) != 0 || listen(fd, SOMAXCONN) != 0 ||
         !gate_watch(fd, EPOLLIN, &listener->watcher)) {
@@ -847,13 +848,14 @@ static bool start_relay(void) {
     return open_relay_listener(&v4, AF_INET) && open_relay_listener(&v6, AF_INET6);
 }
 
-static void sweep_all(void) {
-    (void)relays_sweep(false);
+static void run_periodic_checks(void) {
+    (void)check_all_connections(false);
 }
 
 /* Handle events until no connection is busy, for at most this time. */
 static void finish_busy_connections(int64_t for_ms) {
-    for (const int64_t end = clock_ms() + for_ms; relays_sweep(true) > 0 && clock_ms() < end;) {
+    for (const int64_t end = clock_ms() + for_ms;
+         check_all_connections(true) > 0 && clock_ms() < end;) {
         gate_handle_events(SWEEP_MS);
     }
 }
@@ -863,10 +865,12 @@ static void stop_relay(bool is_off) {
     (void)is_off;
     firewall_hold();
     finish_busy_connections(FINISH_MS);
-    relays_end();
+    end_all_connections();
     finish_busy_connections(CLOSE_MS + SWEEP_MS);
     supervisor_close(&gate_segment);
 }
 
-const struct mode relay_mode = {
-    .start = start_relay, .fetch = relays_fetch, .sweep = sweep_all, .stop = stop_relay};
+const struct mode relay_mode = {.start = start_relay,
+                                .fetch = fetch_granted_slots,
+                                .sweep = run_periodic_checks,
+                                .stop = stop_relay};

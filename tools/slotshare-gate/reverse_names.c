@@ -125,7 +125,7 @@ void reverse_names_refresh(slotshare *handle) {
 
 /* ---- the choice ---- */
 
-static void learn_packet(uint8_t *bytes, size_t size, const char *prefix) {
+static void cache_dns_packet(uint8_t *bytes, size_t size, const char *prefix) {
     const uint8_t *payload = packet_payload(bytes, &size);
     const unsigned char *answer = payload != NULL ? dns_find_answer(payload, &size) : NULL;
     (void)prefix;
@@ -134,14 +134,14 @@ static void learn_packet(uint8_t *bytes, size_t size, const char *prefix) {
     }
 }
 
-static void read_answers(struct watcher *self, uint32_t events) {
+static void read_logged_dns_answers(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
-    packet_log_read(answers, learn_packet);
+    packet_log_read(answers, cache_dns_packet);
 }
 
 bool reverse_names_start(void) {
-    static struct watcher watcher = {read_answers};
+    static struct watcher watcher = {read_logged_dns_answers};
     struct stat file;
     const int fd = gate_open_file("names", S_IRUSR | S_IWUSR);
     if (fd < 0) {
@@ -174,7 +174,8 @@ bool reverse_names_start(void) {
 
 /* Rate names by the limits that are written for them. If these are equal, an MX host is more likely
  * than another name of its address. */
-static int score_names(slotshare *handle, const char *binding, const struct names *names) {
+static int score_names_by_limits(slotshare *handle, const char *binding,
+                                 const struct names *names) {
     static struct slotshare_explanation why;
     const struct slotshare_connection connection = {binding, names->domain, names->host};
     int points = strcmp(names->domain, names->host) != 0;
@@ -194,7 +195,7 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
     struct names all[3 * EACH + 1];
     /* Wait only for new limits. Otherwise a slow DNS would stall other mail each minute. */
     const bool may_come = atomic_load(&looks) && clock_ms() < changed_at + PATIENCE_MS;
-    read_answers(NULL, 0);
+    read_logged_dns_answers(NULL, 0);
     const size_t received = dns_cache_find(&known->received, &to->any, all, EACH);
     size_t count = received + dns_cache_find(&known->of_limits, &to->any, all + received, EACH);
     count += dns_cache_find(&known->limited, &to->any, all + count, EACH);
@@ -205,7 +206,7 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
     size_t best = 0;
     int most = -1;
     for (size_t i = 0; i <= count; i++) {
-        const int points = score_names(handle, binding, &all[i]);
+        const int points = score_names_by_limits(handle, binding, &all[i]);
         best = points > most ? i : best;
         most = points > most ? points : most;
     }

@@ -30,7 +30,7 @@ static int open_segment(struct supervisor *self, slotshare **out, char *error, s
     return result;
 }
 
-static void keep_slots(struct supervisor *self) {
+static void hand_slots_to_keeper(struct supervisor *self) {
     int kept = keeper_inherited();
     if (kept < 0 || mode->take_over == NULL || !mode->take_over(kept)) {
         keeper_abandon();
@@ -41,7 +41,7 @@ static void keep_slots(struct supervisor *self) {
     }
 }
 
-static bool watch_queue(struct supervisor *self, int fd) {
+static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
     static struct watcher queue;
     (void)self;
     queue.handle = mode->fetch;
@@ -65,8 +65,8 @@ static void log_result(struct supervisor *self) {
 static const struct supervisor_policy policy = {.open_every_ms = 500,
                                                 .check_every_ms = 500,
                                                 .open = open_segment,
-                                                .opened = keep_slots,
-                                                .watch = watch_queue,
+                                                .opened = hand_slots_to_keeper,
+                                                .watch = watch_slot_queue_fd,
                                                 .closing = prepare_close,
                                                 .changed = log_result};
 

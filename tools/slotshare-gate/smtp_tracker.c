@@ -25,37 +25,37 @@ void smtp_tracker_begin(struct smtp_tracker *smtp) {
     *smtp = (struct smtp_tracker){.awaited = 1, .hello = hello};
 }
 
-static bool is_verb(const char *text, const char *verb) {
+static bool is_smtp_verb(const char *text, const char *verb) {
     return strncasecmp(text, verb, VERB) == 0;
 }
 
-static void follow_command(struct smtp_tracker *smtp) {
+static void track_command(struct smtp_tracker *smtp) {
     const struct line *line = &smtp->command;
     smtp->awaited++;
-    if (is_verb(line->text, "EHLO") || is_verb(line->text, "HELO")) {
+    if (is_smtp_verb(line->text, "EHLO") || is_smtp_verb(line->text, "HELO")) {
         smtp->hello = *line;
         smtp->is_unique = smtp->is_unique || line->text[line->length - 1] != '\n';
         smtp->in_mail = false;
-    } else if (is_verb(line->text, "MAIL")) {
+    } else if (is_smtp_verb(line->text, "MAIL")) {
         smtp->in_mail = true;
         smtp->messages++;
         smtp->recipients = 0;
-    } else if (is_verb(line->text, "RCPT")) {
+    } else if (is_smtp_verb(line->text, "RCPT")) {
         smtp->recipients += smtp->recipients < UINT32_MAX;
-    } else if (is_verb(line->text, "RSET")) {
+    } else if (is_smtp_verb(line->text, "RSET")) {
         smtp->in_mail = false;
-    } else if (is_verb(line->text, "DATA")) {
+    } else if (is_smtp_verb(line->text, "DATA")) {
         smtp->uses_bare_lf = strchr(line->text, '\r') == NULL;
-    } else if (!is_verb(line->text, "NOOP")) {
+    } else if (!is_smtp_verb(line->text, "NOOP")) {
         smtp->is_unique = true;
         smtp->asks_tls = strncasecmp(line->text, "STARTTLS", strlen("STARTTLS")) == 0;
-        smtp->is_lost = is_verb(line->text, "BDAT"); /* any bytes follow */
+        smtp->is_lost = is_smtp_verb(line->text, "BDAT"); /* any bytes follow */
     }
 }
 
 /* Many receivers take a dot with a bare LF for the end of the text. If the program ends its
  * commands with CRLF, only a reply shows that. */
-static void follow_text(struct smtp_tracker *smtp) {
+static void track_message_body(struct smtp_tracker *smtp) {
     const bool is_bare_dot = strcmp(smtp->command.text, ".\n") == 0;
     smtp->may_have_ended = is_bare_dot && !smtp->uses_bare_lf;
     if (strcmp(smtp->command.text, ".\r\n") == 0 || (is_bare_dot && smtp->uses_bare_lf)) {
@@ -64,7 +64,7 @@ static void follow_text(struct smtp_tracker *smtp) {
     }
 }
 
-static bool begins_tls(const struct smtp_tracker *smtp, const char *data, size_t size) {
+static bool is_tls_handshake_start(const struct smtp_tracker *smtp, const char *data, size_t size) {
     return smtp->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE;
 }
 
@@ -73,15 +73,15 @@ enum smtp_step smtp_tracker_find_step(const struct smtp_tracker *smtp, const cha
     if (smtp->is_lost || smtp->in_data || smtp->command.length > 0 || size < VERB) {
         return STEP_NONE;
     }
-    if (is_verb(data, "DATA") || is_verb(data, "BDAT") || is_verb(data, "STARTTLS") ||
-        begins_tls(smtp, data, size)) {
+    if (is_smtp_verb(data, "DATA") || is_smtp_verb(data, "BDAT") ||
+        is_smtp_verb(data, "STARTTLS") || is_tls_handshake_start(smtp, data, size)) {
         return STEP_TEXT;
     }
-    return is_verb(data, "MAIL") ? STEP_MAIL : STEP_NONE;
+    return is_smtp_verb(data, "MAIL") ? STEP_MAIL : STEP_NONE;
 }
 
 /* Return the length of the whole lines of a message's text that cannot end it. */
-static size_t skip_text(const char *data, size_t size) {
+static size_t skip_body_lines(const char *data, size_t size) {
     const char *dot = data;
     while ((dot = memchr(dot, '.', size - (size_t)(dot - data))) != NULL && dot > data &&
            dot[-1] != '\n') {
@@ -92,7 +92,7 @@ static size_t skip_text(const char *data, size_t size) {
 }
 
 size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size_t size) {
-    if (begins_tls(smtp, data, size)) {
+    if (is_tls_handshake_start(smtp, data, size)) {
         smtp->in_tls = smtp->is_lost = true;
     }
     smtp->is_answered = false;
@@ -101,19 +101,20 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
         if (at > 0 && smtp_tracker_find_step(smtp, data + at, size - at) != STEP_NONE) {
             return at;
         }
-        at += smtp->in_data && smtp->command.length == 0 ? skip_text(data + at, size - at) : 0;
+        at +=
+            smtp->in_data && smtp->command.length == 0 ? skip_body_lines(data + at, size - at) : 0;
         at += add_to_line(&smtp->command, data + at, size - at, &is_whole);
         if (is_whole && !smtp->in_data) {
-            follow_command(smtp);
+            track_command(smtp);
         } else if (is_whole) {
-            follow_text(smtp);
+            track_message_body(smtp);
         }
         smtp->command.length = is_whole ? 0 : smtp->command.length;
     }
     return size;
 }
 
-static void follow_reply(struct smtp_tracker *smtp) {
+static void track_reply(struct smtp_tracker *smtp) {
     const char digits[] = {smtp->reply.text[0], smtp->reply.text[1], smtp->reply.text[2], '\0'};
     smtp->code = (int)strtol(digits, NULL, 10);
     if (smtp->in_data && smtp->may_have_ended) {
@@ -140,7 +141,7 @@ void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t s
             report(arg, line->text);
         }
         if (line->length >= VERB && line->text[VERB - 1] != '-') {
-            follow_reply(smtp);
+            track_reply(smtp);
         }
         line->length = 0;
     }

@@ -14,7 +14,7 @@ static int file = -1; /* open until the process ends, because that holds the loc
 static struct gate_report report;
 static int64_t noted_at[GATE_UNCOUNTED_MAX], untracked_at;
 
-static bool write_report(void) {
+static bool write_gate_status_file(void) {
     char text[GATE_REPORT_BYTES];
     const size_t size = gate_report_print(&report, settings.holds, text);
     return pwrite(file, text, size, 0) == (ssize_t)size && ftruncate(file, (off_t)size) == 0;
@@ -24,7 +24,7 @@ bool status_publish(enum gate_mode mode) {
     const struct flock lock = {.l_type = F_WRLCK};
     report.mode = mode;
     file = gate_open_file("gate", S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
-    if (file >= 0 && (fcntl(file, F_SETLK, &lock) != 0 || !write_report())) {
+    if (file >= 0 && (fcntl(file, F_SETLK, &lock) != 0 || !write_gate_status_file())) {
         service_log("cannot note that the gate runs: %s", strerror(errno));
         return false;
     }
@@ -36,7 +36,7 @@ void status_withdraw(void) {
     file = -1;
 }
 
-static void note_limit(const struct slotshare_limit *limit, bool is_likely_over) {
+static void record_uncounted_limit(const struct slotshare_limit *limit, bool is_likely_over) {
     char section[sizeof report.uncounted->section];
     size_t at = 0;
     (void)snprintf(section, sizeof section, "%.*s", (int)sizeof section - 1, limit->section);
@@ -61,7 +61,7 @@ static void note_limit(const struct slotshare_limit *limit, bool is_likely_over)
     if (is_new || is_worse) {
         memcpy(row->section, section, sizeof section);
         row->is_likely_over = is_likely_over;
-        (void)write_report();
+        (void)write_gate_status_file();
     }
 }
 
@@ -70,7 +70,7 @@ void status_note_uncounted(const struct slotshare_explanation *limits, bool is_l
         const struct slotshare_limit *limit = &limits->counter[i];
         if (limit->limit != SLOTSHARE_UNLIMITED &&
             conf_is_message(name_find_option(limit->option))) {
-            note_limit(limit, is_likely_over);
+            record_uncounted_limit(limit, is_likely_over);
         }
     }
 }
@@ -79,7 +79,7 @@ void status_note_untracked(void) {
     untracked_at = clock_ms();
     if (!report.drops_untracked) {
         report.drops_untracked = true;
-        (void)write_report();
+        (void)write_gate_status_file();
     }
 }
 
@@ -87,13 +87,13 @@ void status_expire(void) {
     enum { KEPT_MS = 3600000, UNTRACKED_MS = 600000 };
     if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_MS) {
         report.drops_untracked = false;
-        (void)write_report();
+        (void)write_gate_status_file();
     }
     for (size_t at = report.uncounted_count; at-- > 0;) {
         if (clock_ms() - noted_at[at] >= KEPT_MS) {
             report.uncounted[at] = report.uncounted[--report.uncounted_count];
             noted_at[at] = noted_at[report.uncounted_count];
-            (void)write_report();
+            (void)write_gate_status_file();
         }
     }
 }

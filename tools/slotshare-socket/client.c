@@ -55,7 +55,7 @@ static bool receive_input(struct client *client) {
 enum { ROOM = LINE_BYTES / 2 }; /* for the longest answer */
 
 /* Answer the next line. @return false: there is no complete one. */
-static bool answer_line(struct service *service, struct client *client) {
+static bool answer_next_line_request(struct service *service, struct client *client) {
     char *end = memchr(client->in, '\n', client->in_length);
     if (client->in_length == 0 ||
         (end == NULL && !client->ended && client->in_length < sizeof client->in)) {
@@ -77,7 +77,7 @@ static bool answer_line(struct service *service, struct client *client) {
 }
 
 /* Answer the next request in Redis's protocol. Ignore the rest if the client violates it. */
-static bool answer_redis(struct service *service, struct client *client) {
+static bool answer_next_redis_request(struct service *service, struct client *client) {
     void *reply = NULL;
     int result = redisReaderGetReply(client->reader, &reply);
     if (result == REDIS_OK && reply == NULL && client->in_length > 0) {
@@ -115,7 +115,7 @@ static bool has_given_up(const struct client *client) {
 
 void client_serve(struct service *service, struct client *client) {
     bool (*answer)(struct service *, struct client *) =
-        client->reader != NULL ? answer_redis : answer_line;
+        client->reader != NULL ? answer_next_redis_request : answer_next_line_request;
     bool good = receive_input(client);
     bool more = true;
     while (good && more) {

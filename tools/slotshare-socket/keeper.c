@@ -74,7 +74,7 @@ static void close_service(struct service *service) {
     slotshare_close(service->segment.handle);
 }
 
-static void await_connections(struct candidates *candidates, struct outgoing_table *all) {
+static void wait_until_connections_end(struct candidates *candidates, struct outgoing_table *all) {
     while (open_connections_remain(candidates, all, service_clock())) {
         (void)poll(NULL, 0, POLL_MS);
     }
@@ -109,7 +109,7 @@ static void run_keeper(struct service *service, int keep, int line,
         open_connections_snapshot(&candidates, &service->outgoing_table, service_clock(),
                                   holdings->users, holdings->since);
         candidates.known = candidates.known && !holdings->other_netns;
-        await_connections(&candidates, &service->outgoing_table);
+        wait_until_connections_end(&candidates, &service->outgoing_table);
     }
 }
 
@@ -131,7 +131,7 @@ struct holdings *keeper_open(struct service *service) {
     if (child == 0) {
         become_keeper();
         close_output();
-        await_connections(&candidates, &service->outgoing_table);
+        wait_until_connections_end(&candidates, &service->outgoing_table);
         _exit(0);
     }
     free(candidates.row);

@@ -35,7 +35,7 @@ struct limited *find_or_add_name(struct service *service, const char *name) {
     return *link;
 }
 
-static bool may_log(struct service *service, const char *name) {
+static bool log_rate_limit_allows(struct service *service, const char *name) {
     enum { QUIET_MS = 60000 };
     struct limited *limited = find_or_add_name(service, name);
     if (limited == NULL || service_clock() < limited->quiet_until) {
@@ -46,13 +46,13 @@ static bool may_log(struct service *service, const char *name) {
 }
 
 void log_once(struct service *service, const char *name, const char *text) {
-    if (may_log(service, name)) {
+    if (log_rate_limit_allows(service, name)) {
         service_log("%s", text);
     }
 }
 
 void log_reason(struct service *service, const char *name, const char *reason) {
-    if (may_log(service, name)) {
+    if (log_rate_limit_allows(service, name)) {
         service_log("mail of KumoMTA waits for \"%.300s\": %s", name, reason);
     }
 }

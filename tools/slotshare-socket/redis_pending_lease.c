@@ -14,7 +14,9 @@
 #include "tools/slotshare-socket/redis_slow_start.h"
 
 enum { TURN_MS = 5000 };
-enum { OUTDATED = INT_MAX }; /* a result besides those of the library: see is_outdated() */
+enum {
+    OUTDATED = INT_MAX
+}; /* a result besides those of the library: see request_waits_for_skipped_host() */
 
 void give_lease(struct service *service, struct client *client, const char *name, const char *id,
                 int64_t lasts, struct site_slots *slots) {
@@ -61,7 +63,7 @@ struct pending_lease {
 
 /* Can another client of this process wait? KumoMTA has few connections to this service, 4 on two
  * CPUs, and each carries one request at a time. So half of them stay free. */
-static bool may_wait(const struct service *service, pid_t pid) {
+static bool another_client_may_wait(const struct service *service, pid_t pid) {
     unsigned open = 0, waiting = 0;
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
         const bool own = client->reader != NULL && client->pid == pid;
@@ -131,7 +133,7 @@ uint32_t hash_blocked_requests(struct service *service, pid_t pid) {
 }
 
 /* Does a request wait for a host that KumoMTA has just been told to skip? */
-static bool is_outdated(struct service *service, const struct lease_name *name) {
+static bool request_waits_for_skipped_host(struct service *service, const struct lease_name *name) {
     struct limited *skipping = find_skipping(service, name->to.binding, name->site, false);
     char closed[HOST_BYTES] = "";
     if (skipping != NULL && skipping->quiet_until > service_clock()) {
@@ -161,7 +163,7 @@ static int try_acquire(struct service *service, struct pending_lease *pending_le
     if (queue_is_limited(service, pending_lease->name, &name)) {
         return SLOTSHARE_FULL;
     }
-    if (pending_lease->client != NULL && is_outdated(service, &name)) {
+    if (pending_lease->client != NULL && request_waits_for_skipped_host(service, &name)) {
         return OUTDATED;
     }
     return ready_queue_acquire(service, queue, &name, wanted, &pending_lease->slots);
@@ -215,7 +217,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
 }
 
 /* Return how many leases have this name, but at most MOST. */
-static int count_leases(struct service *service, const char *name) {
+static int count_leases_with_name(struct service *service, const char *name) {
     enum { MOST = 32 };
     const struct limited *limited = *find_name(service, name);
     const struct lease *lease = limited != NULL ? limited->leases : NULL;
@@ -230,8 +232,8 @@ static int count_leases(struct service *service, const char *name) {
  * asked for, so ask the cluster for as many as it has.
  * @return false: it is over */
 static bool try_pending_lease(struct service *service, struct pending_lease *pending_lease) {
-    const int result = acquire_for_pending_lease(service, pending_lease,
-                                                 1 + count_leases(service, pending_lease->name));
+    const int result = acquire_for_pending_lease(
+        service, pending_lease, 1 + count_leases_with_name(service, pending_lease->name));
     const int64_t now = service_clock();
     if (pending_lease->client != NULL &&
         (result != SLOTSHARE_FULL || now >= pending_lease->until)) {
@@ -313,8 +315,8 @@ void acquire_slots(struct service *service, struct client *client, const char *n
     pending_lease->pid = client->pid;
     pending_lease->since = service_clock();
     service->wait_ms = pending_lease->since < service->patient_at ? service->wait_ms : WAIT_MS;
-    pending_lease->until =
-        pending_lease->since + (may_wait(service, client->pid) ? service->wait_ms : 0);
+    pending_lease->until = pending_lease->since +
+                           (another_client_may_wait(service, client->pid) ? service->wait_ms : 0);
     pending_lease->lasts = lasts;
     memcpy(pending_lease->id, id, sizeof pending_lease->id);
     if (!try_pending_lease(service, pending_lease)) {

@@ -84,7 +84,7 @@ static void unlink_domain(struct site *site, const struct mail_domain *domain) {
     *(domain->older != NULL ? &domain->older->newer : &site->oldest) = domain->newer;
 }
 
-static void forget_oldest(struct service *service, struct site *site) {
+static void forget_oldest_domain(struct service *service, struct site *site) {
     struct mail_domain *domain = site->oldest;
     site->oldest = domain->newer;
     *(domain->newer != NULL ? &domain->newer->older : &site->newest) = NULL;
@@ -99,7 +99,7 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
         log_once(service, "\ndomains",
                  "KumoMTA has mail for more than 200,000 domains, so the oldest are forgotten: a "
                  "limit that you add for one of them misses the mail that is in a ready queue");
-        forget_oldest(service, site);
+        forget_oldest_domain(service, site);
     }
     struct mail_domain *domain = calloc(1, sizeof *domain + strlen(name) + 1);
     if (domain == NULL) {
@@ -115,7 +115,8 @@ static struct mail_domain *add_domain(struct service *service, struct site *site
 }
 
 /* Note that messages of a domain enter within so many ms. */
-static void note_mail(struct service *service, struct site *site, const char *name, int64_t ms) {
+static void record_mail_for_domain(struct service *service, struct site *site, const char *name,
+                                   int64_t ms) {
     if (name == NULL || strlen(name) >= HOST_BYTES) {
         return;
     }
@@ -144,7 +145,7 @@ static bool is_closed_in(slotshare *handle, const struct ready_queue *queue, con
 
 /* Is a domain closed whichever source KumoMTA chooses? A section for a binding or a host can
  * replace that of the domain. */
-static bool is_closed(slotshare *handle, const struct site *site, const char *domain) {
+static bool domain_is_closed(slotshare *handle, const struct site *site, const char *domain) {
     bool closed =
         site->queues != NULL &&
         site_is_closed(handle, &(struct slotshare_connection){.domain = domain}, EXHAUSTED_MS);
@@ -157,7 +158,7 @@ static bool is_closed(slotshare *handle, const struct site *site, const char *do
 /* Return the newest domain that is not closed; NULL: there is none among the last few. */
 static const struct mail_domain *find_open(slotshare *handle, const struct site *site) {
     const struct mail_domain *domain = site->newest;
-    for (int i = 0; domain != NULL && is_closed(handle, site, domain->name); i++) {
+    for (int i = 0; domain != NULL && domain_is_closed(handle, site, domain->name); i++) {
         domain = i < COUNTED_MAX ? domain->older : NULL;
     }
     return domain;
@@ -167,7 +168,7 @@ void ready_note_domain(struct service *service, const char *site, const char *do
     enum { MEMOIZED_MS = 10000 };
     const struct limited *limited = find_site(service, site);
     if (limited != NULL) {
-        note_mail(service, limited->site, domain, MEMOIZED_MS + ENTER_MS);
+        record_mail_for_domain(service, limited->site, domain, MEMOIZED_MS + ENTER_MS);
     }
 }
 
@@ -179,25 +180,25 @@ bool ready_admit(struct service *service, const char *site, const char *domain) 
         return true;
     }
     limited->site->is_announced = true;
-    if (handle != NULL && is_closed(handle, limited->site, domain) &&
+    if (handle != NULL && domain_is_closed(handle, limited->site, domain) &&
         find_open(handle, limited->site) != NULL) {
         return false;
     }
-    note_mail(service, limited->site, domain, ENTER_MS);
+    record_mail_for_domain(service, limited->site, domain, ENTER_MS);
     return true;
 }
 
 /* ---- the domains that a queue counts for ---- */
 
-static void forget_counted(struct site_domain **link) {
+static void stop_counting_domain(struct site_domain **link) {
     struct site_domain *domain = *link;
     *link = domain->next;
     free(domain);
 }
 
 /* Count for a domain from now on, if it has a limit. Of too many, keep those with the lowest. */
-static void examine_domain(struct service *service, struct ready_queue *queue, const char *hosts,
-                           const struct mail_domain *mail) {
+static void count_domain_if_limited(struct service *service, struct ready_queue *queue,
+                                    const char *hosts, const struct mail_domain *mail) {
     bool has_rate = false;
     const struct slotshare_connection to = {queue->binding, mail->name, hosts};
     const int limit = strcasecmp(mail->name, queue->domain) != 0
@@ -220,7 +221,7 @@ static void examine_domain(struct service *service, struct ready_queue *queue, c
         *link = domain;
         queue->version = ++service->last_id;
         if (count == COUNTED_MAX) {
-            forget_counted(highest);
+            stop_counting_domain(highest);
         }
     }
     if (domain != NULL) {
@@ -231,8 +232,8 @@ static void examine_domain(struct service *service, struct ready_queue *queue, c
 }
 
 /* Examine the domains that have had mail since the last call, and all if limits have changed. */
-static void examine_domains(struct service *service, struct ready_queue *queue,
-                            const struct lease_name *name) {
+static void count_newly_limited_domains(struct service *service, struct ready_queue *queue,
+                                        const struct lease_name *name) {
     const struct mail_domain *newest = queue->site->newest;
     const uint64_t rules = site_rules(service->segment.handle, &name->to);
     if (rules != queue->rules || service->segment.generation != queue->segment) {
@@ -242,7 +243,7 @@ static void examine_domains(struct service *service, struct ready_queue *queue,
     }
     for (const struct mail_domain *at = newest;
          at != NULL && at->number > queue->seen && at->until > queue->clean_at; at = at->older) {
-        examine_domain(service, queue, name->to.host, at);
+        count_domain_if_limited(service, queue, name->to.host, at);
     }
     queue->seen = newest != NULL ? newest->number : 0;
 }
@@ -253,7 +254,7 @@ static void prune_domains(slotshare *handle, struct ready_queue *queue) {
     for (struct site_domain **at = &queue->counted; *at != NULL;) {
         if ((*at)->until <= queue->clean_at && ((*at)->until + KEEP_MS <= service_clock() ||
                                                 is_closed_in(handle, queue, (*at)->name))) {
-            forget_counted(at);
+            stop_counting_domain(at);
             queue->seen = queue->has_dropped ? 0 : queue->seen;
             queue->has_dropped = false;
         } else {
@@ -263,15 +264,15 @@ static void prune_domains(slotshare *handle, struct ready_queue *queue) {
 }
 
 /* Plan a flush if a closed domain blocks the mail of another one. */
-static void check_closed(slotshare *handle, struct ready_queue *queue) {
+static void flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue *queue) {
     const struct site *site = queue->site;
     if (!queue->can_flush || !site->is_announced || queue->state == FLUSHED) {
         return;
     }
-    const bool is_own_closed = is_closed(handle, site, queue->domain);
+    const bool is_own_closed = domain_is_closed(handle, site, queue->domain);
     bool blocks = is_own_closed;
     for (const struct site_domain *at = queue->counted; at != NULL && !blocks; at = at->next) {
-        blocks = is_closed(handle, site, at->name);
+        blocks = domain_is_closed(handle, site, at->name);
     }
     const struct mail_domain *open = blocks ? find_open(handle, site) : NULL;
     if (open != NULL && open->until > queue->clean_at) {
@@ -388,13 +389,13 @@ struct ready_queue *ready_queue_update(struct service *service, pid_t pid,
         queue->checked_at = 0;
     }
     if (handle != NULL) {
-        examine_domains(service, queue, name);
+        count_newly_limited_domains(service, queue, name);
     }
     if (handle != NULL && (queue->checked_at == 0 || now >= queue->checked_at + TICK_MS)) {
         queue->checked_at = now;
         prune_domains(handle, queue);
-        check_closed(handle, queue);
-        examine_domains(service, queue, name);
+        flush_if_closed_domain_blocks(handle, queue);
+        count_newly_limited_domains(service, queue, name);
         warn_of_domains(site, queue);
     }
     return queue;
@@ -443,7 +444,7 @@ bool ready_queue_flushes(struct service *service, struct ready_queue *queue,
 bool ready_queue_flushes_after_refusal(struct service *service, struct ready_queue *queue,
                                        const struct lease *leases) {
     if (queue != NULL && service->segment.handle != NULL) {
-        check_closed(service->segment.handle, queue);
+        flush_if_closed_domain_blocks(service->segment.handle, queue);
     }
     return ready_queue_flushes(service, queue, leases);
 }
@@ -473,13 +474,13 @@ void ready_sweep(struct service *service, struct limited *limited) {
         }
         *link = queue->next;
         while (queue->counted != NULL) {
-            forget_counted(&queue->counted);
+            stop_counting_domain(&queue->counted);
         }
         service->limited_count--;
         free(queue);
     }
     while (site->oldest != NULL && site->oldest->until <= horizon) {
-        forget_oldest(service, site);
+        forget_oldest_domain(service, site);
     }
     if (site->queues == NULL && site->oldest == NULL) {
         free(site);

@@ -15,7 +15,7 @@ struct limited *find_queue(struct service *service, const char *binding, const c
 }
 
 /* Return how many connections a queue can have now. */
-static double count_allowed(const struct limited *queue) {
+static double allowed_queue_connections(const struct limited *queue) {
     const int64_t left_ms = queue->slow_until - service_clock();
     return left_ms > 0 ? queue->most + floor(exp2((double)(SLOW_MS - left_ms) / 1000)) - 1
                        : INFINITY;
@@ -23,7 +23,7 @@ static double count_allowed(const struct limited *queue) {
 
 void limit_queue_leases(struct limited *queue) {
     if (queue != NULL) {
-        queue->most = fmax(count_allowed(queue) - 1, 0);
+        queue->most = fmax(allowed_queue_connections(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
         queue->was_refused = true;
     }
@@ -42,7 +42,7 @@ bool queue_is_limited(struct service *service, const char *text, const struct le
     }
     queue->most = queue->was_refused ? fmin(queue->most, open) : queue->most;
     queue->was_refused = false;
-    if (open < count_allowed(queue)) {
+    if (open < allowed_queue_connections(queue)) {
         return false;
     }
     log_reason(service, text, "the receiver refuses connections, so further ones begin slowly");

@@ -10,12 +10,12 @@
 #include "tools/slotshare-socket/redis_ready_queue.h"
 #include "tools/slotshare-socket/redis_reply.h"
 
-static double now(void) {
+static double now_ms(void) {
     return (double)service_clock();
 }
 
-static void append_throttle(struct client *client, bool throttled, double most, double left,
-                            double retry_s, double whole_s) {
+static void append_cl_throttle_reply(struct client *client, bool throttled, double most,
+                                     double left, double retry_s, double whole_s) {
     client_append(client, "*5\r\n:%d\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n:%.0f\r\n", throttled, most,
                   left, retry_s, whole_s);
 }
@@ -24,8 +24,8 @@ static void append_throttle(struct client *client, bool throttled, double most, 
  * takes 0 as permission. It puts off the whole queue for this time, unless that is less than its
  * idle_timeout. retry_ms is when this host's own messages make room. Other hosts can give room
  * earlier, and limits can change. */
-static double choose_delay(const struct limited *limited, const struct slotshare_limit *limit,
-                           uint64_t retry_ms) {
+static double choose_retry_delay_s(const struct limited *limited,
+                                   const struct slotshare_limit *limit, uint64_t retry_ms) {
     enum { SOON_S = 1, LATER_S = 5, LATEST_S = 60 };
     const bool room = limit == NULL || limit->cluster_in_use < limit->limit;
     const bool recent = service_clock() - limited->refused_at < INT64_C(1000) * LATER_S;
@@ -72,7 +72,7 @@ static bool count_messages(struct service *service, struct client *client, const
                        "the domain is closed or has exhausted a rate limit, so its mail stays in "
                        "the scheduled queue");
         }
-        append_throttle(client, waits, 1, 0, waits ? AWAY_S : -1, waits ? AWAY_S : 0);
+        append_cl_throttle_reply(client, waits, 1, 0, waits ? AWAY_S : -1, waits ? AWAY_S : 0);
         return true;
     }
     if (quantity > QUANTITY_MAX) {
@@ -86,14 +86,14 @@ static bool count_messages(struct service *service, struct client *client, const
     }
     /* Answer no errors from here on, because KumoMTA would count a failed delivery. */
     if (service->segment.handle == NULL) {
-        append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
+        append_cl_throttle_reply(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
     }
     struct ready_queue *queue =
         lease != NULL ? ready_queue_update(service, client->pid, &parts, limited->leases, SILENT_MS)
                       : NULL;
     if (queue != NULL && ready_queue_flushes(service, queue, limited->leases)) {
-        append_throttle(client, true, 1, 0, (double)parts.idle_s, (double)parts.idle_s);
+        append_cl_throttle_reply(client, true, 1, 0, (double)parts.idle_s, (double)parts.idle_s);
         return true;
     }
     int result = lease != NULL ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
@@ -103,7 +103,7 @@ static bool count_messages(struct service *service, struct client *client, const
     if (result == SLOTSHARE_OK) {
         limited->refused_at = 0;
         ready_queue_note_sent(queue, limited->leases);
-        append_throttle(client, false, 1, 0, -1, 0);
+        append_cl_throttle_reply(client, false, 1, 0, -1, 0);
         return true;
     }
     service_handle_error(service, result);
@@ -112,14 +112,15 @@ static bool count_messages(struct service *service, struct client *client, const
                                          "started, use it in additional_connection_limits, too";
     log_reason(service, name, reason);
     if (result != SLOTSHARE_FULL) {
-        append_throttle(client, true, 1, 0, AWAY_S, AWAY_S);
+        append_cl_throttle_reply(client, true, 1, 0, AWAY_S, AWAY_S);
         return true;
     }
     limited->refused_at = limited->refused_at != 0 ? limited->refused_at : service_clock();
-    const double wait_s = ready_queue_flushes_after_refusal(service, queue, limited->leases)
-                              ? (double)parts.idle_s
-                              : choose_delay(limited, why.count > 0 ? why.counter : NULL, retry_ms);
-    append_throttle(client, true, 1, 0, wait_s, wait_s);
+    const double wait_s =
+        ready_queue_flushes_after_refusal(service, queue, limited->leases)
+            ? (double)parts.idle_s
+            : choose_retry_delay_s(limited, why.count > 0 ? why.counter : NULL, retry_ms);
+    append_cl_throttle_reply(client, true, 1, 0, wait_s, wait_s);
     return true;
 }
 
@@ -143,15 +144,15 @@ void answer_cl_throttle(struct service *service, struct client *client, char **w
         append_error(client, "too many names, or out of memory");
         return;
     }
-    const double used = fmax(limited->whole_at - now(), 0) / each;
+    const double used = fmax(limited->whole_at - now_ms(), 0) / each;
     const double left = burst + 1 - used - quantity;
     /* Allow for rounding errors. */
     const bool throttled = left < -1e-6;
     if (!throttled) {
-        limited->whole_at = now() + (used + quantity) * each;
+        limited->whole_at = now_ms() + (used + quantity) * each;
     }
-    append_throttle(client, throttled, burst + 1,
-                    floor(fmax(throttled ? left + quantity : left, 0) + 1e-6),
-                    throttled ? ceil(-left * each / 1000) : -1.0,
-                    ceil(fmax(limited->whole_at - now(), 0) / 1000));
+    append_cl_throttle_reply(client, throttled, burst + 1,
+                             floor(fmax(throttled ? left + quantity : left, 0) + 1e-6),
+                             throttled ? ceil(-left * each / 1000) : -1.0,
+                             ceil(fmax(limited->whole_at - now_ms(), 0) / 1000));
 }

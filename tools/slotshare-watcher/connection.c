@@ -169,7 +169,7 @@ static bool store_tcp_state(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-static int tcp_state(const struct connection_ends *ends) {
+static int query_tcp_state(const struct connection_ends *ends) {
     struct search search = {&ends->id, STATE_GONE};
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
@@ -185,7 +185,7 @@ bool connections_time_out(const char *address) {
     const struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
         if (strcmp(connection->address, address) == 0 && connection->ends.family != AF_UNSPEC) {
-            if (tcp_state(&connection->ends) != TCP_SYN_SENT) {
+            if (query_tcp_state(&connection->ends) != TCP_SYN_SENT) {
                 return false;
             }
             times_out = times_out || now - connection->opened_at >= UNANSWERED_MS;
@@ -196,9 +196,9 @@ bool connections_time_out(const char *address) {
 
 /* @return for how long after its close by our side the receiver may still count it; -1: it is open
  */
-static int64_t linger_time(struct connection *connection) {
+static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
     const int64_t grace = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
-    switch (tcp_state(&connection->ends)) {
+    switch (query_tcp_state(&connection->ends)) {
     case TCP_SYN_SENT:
     case TCP_ESTABLISHED:
         return -1;
@@ -243,7 +243,7 @@ static bool connection_has_ended(struct connection *connection) {
     connection->poll_at = now + (pause < POLL_MIN_MS   ? POLL_MIN_MS
                                  : pause > POLL_MAX_MS ? POLL_MAX_MS
                                                        : pause);
-    const int64_t linger = linger_time(connection);
+    const int64_t linger = ms_to_keep_slot_after_close(connection);
     if (linger >= 0 && connection->closed_at == 0) {
         connection->use = USE_ENDING;
         connection->closed_at = now;

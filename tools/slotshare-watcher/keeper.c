@@ -26,7 +26,7 @@ static struct table {
 static pid_t keeper;
 static int lifeline = -1; /* the keeper sees it close */
 
-static bool has_connection(enum connection_state state) {
+static bool has_connection_in_state(enum connection_state state) {
     for (int i = 0; i < table->rows; i++) {
         if (table->row[i].family != AF_UNSPEC && connection_state(&table->row[i]) == state) {
             return true;
@@ -45,11 +45,11 @@ static void run_keeper(int slots, int line) {
     while (read(line, &byte, 1) < 0 && errno == EINTR) {
     }
     (void)poll(NULL, 0, UNTIED_MS); /* a connection that has just got its slot is in no row yet */
-    while (has_connection(CONNECTION_OPEN)) {
+    while (has_connection_in_state(CONNECTION_OPEN)) {
         (void)poll(NULL, 0, POLL_MS);
     }
     const int64_t end = clock_ms() + CLOSE_MS;
-    while (has_connection(CONNECTION_CLOSING) && clock_ms() < end) {
+    while (has_connection_in_state(CONNECTION_CLOSING) && clock_ms() < end) {
         (void)poll(NULL, 0, POLL_MS);
     }
     (void)poll(NULL, 0, RESET_MS);

@@ -29,12 +29,12 @@
 const char service_program[] = "slotshare-watcher";
 static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = WATCHER_SOCKET};
 
-static int fail(const char *what) {
+static int log_fatal_error(const char *what) {
     syslog(LOG_ERR, "fatal: %s: %s; run 'slotshare postfix on'", what, strerror(errno));
     return EX_UNAVAILABLE;
 }
 
-static bool has_watcher(void) {
+static bool another_watcher_listens(void) {
     const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
     const bool answers =
         connect(fd, (const struct sockaddr *)&address, sizeof address) == 0 || errno == EAGAIN;
@@ -44,7 +44,7 @@ static bool has_watcher(void) {
 
 /* Root starts it without arguments for a Postfix that an earlier version has set up, which has
  * neither the service nor the directory (tools/adapters/preload/earlier_postfix.c). */
-static bool become_user(void) {
+static bool drop_root_privileges(void) {
     const struct passwd *entry = settings_load() ? getpwnam(settings->mail_owner) : NULL;
     const gid_t postfix = entry != NULL ? entry->pw_gid : 0;
     entry = entry != NULL ? getpwnam(USER) : NULL;
@@ -64,7 +64,7 @@ static int open_listener(void) {
     return is_bound && listen(fd, SOMAXCONN) == 0 ? fd : -1;
 }
 
-static void detach(const char *commands) {
+static void daemonize(const char *commands) {
     char path[PATH_MAX];
     const int null = open("/dev/null", O_RDWR);
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
@@ -87,40 +87,40 @@ int main(int argc, char **argv) {
     }
     /* The shim waits until this descriptor is closed. */
     const int caller = fcntl(STDOUT_FILENO, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
-    detach(argc == 2 ? argv[1] : "/usr/sbin");
+    daemonize(argc == 2 ? argv[1] : "/usr/sbin");
     close_others(caller, caller);
     openlog(service_program, LOG_PID, LOG_MAIL);
-    if (has_watcher() || access(WATCHER_OFF, F_OK) == 0) {
+    if (another_watcher_listens() || access(WATCHER_OFF, F_OK) == 0) {
         return EX_OK;
     }
-    if (argc == 1 && geteuid() == 0 && !become_user()) {
-        return fail("cannot prepare " WATCHER_DIRECTORY
-                    " in the queue directory for the user " USER);
+    if (argc == 1 && geteuid() == 0 && !drop_root_privileges()) {
+        return log_fatal_error("cannot prepare " WATCHER_DIRECTORY
+                               " in the queue directory for the user " USER);
     }
     const int lock = open(WATCHER_DIRECTORY, O_RDONLY | O_DIRECTORY | O_CLOEXEC);
     if (lock < 0 || flock(lock, LOCK_EX) != 0) {
-        return fail("cannot lock " WATCHER_DIRECTORY " in the queue directory");
+        return log_fatal_error("cannot lock " WATCHER_DIRECTORY " in the queue directory");
     }
-    if (has_watcher()) {
+    if (another_watcher_listens()) {
         return EX_OK;
     }
     if (settings == NULL && !settings_load()) {
-        return fail("postconf has failed");
+        return log_fatal_error("postconf has failed");
     }
     const int listener = open_listener();
     if (listener < 0) {
-        return fail("cannot listen on " WATCHER_SOCKET " in the queue directory");
+        return log_fatal_error("cannot listen on " WATCHER_SOCKET " in the queue directory");
     }
     (void)close(lock);
     const pid_t child = fork();
     if (child != 0) {
-        return child > 0 ? EX_OK : fail("fork");
+        return child > 0 ? EX_OK : log_fatal_error("fork");
     }
     (void)close(caller);
     (void)setsid();
     (void)service_raise_fd_limit();
     if (!events_open()) {
-        return fail("epoll_create1");
+        return log_fatal_error("epoll_create1");
     }
     server_run(listener, master);
     return EX_OK;

@@ -21,7 +21,7 @@ static struct scan {
     void (*ended)(bool succeeded);
 } scan;
 
-static void finish_scan(bool is_complete) {
+static void finish_queue_listing(bool is_complete) {
     int status = -1;
     events_close(&scan.output); /* so postqueue ends, if it has not */
     while (waitpid(scan.pid, &status, 0) < 0 && errno == EINTR) {
@@ -49,7 +49,7 @@ static void read_postqueue_output(struct event_source *source) {
     const ssize_t got =
         grow_scan_buffer() ? read(scan.output, scan.text + scan.length, CHUNK_BYTES) : -1;
     if (got <= 0) {
-        finish_scan(got == 0);
+        finish_queue_listing(got == 0);
         return;
     }
     char *line = scan.text;
@@ -67,7 +67,7 @@ bool queue_scan_start(const struct listing_handlers *found, void (*ended)(bool s
     scan = (struct scan){.source = {read_postqueue_output}, .found = found, .ended = ended};
     scan.pid = child_start((const char *const[]){"postqueue", "-j", NULL}, &scan.output);
     if (scan.pid >= 0 && !events_add(scan.output, EPOLLIN, &scan.source)) {
-        finish_scan(false);
+        finish_queue_listing(false);
     }
     return scan.pid >= 0;
 }

@@ -10,7 +10,7 @@ static void on_queue_ready(struct event_source *source) {
     (void)source;
 }
 
-static bool watch_queue(struct supervisor *self, int fd) {
+static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
     static struct event_source results = {on_queue_ready};
     (void)self;
     (void)events_add(fd, EPOLLIN, &results); /* if this fails, results are fetched a few ms later */
@@ -30,8 +30,10 @@ static int open_segment(struct supervisor *self, slotshare **out, char *error, s
                : result;
 }
 
-static const struct supervisor_policy policy = {
-    .open_every_ms = 100, .check_every_ms = 1000, .open = open_segment, .watch = watch_queue};
+static const struct supervisor_policy policy = {.open_every_ms = 100,
+                                                .check_every_ms = 1000,
+                                                .open = open_segment,
+                                                .watch = watch_slot_queue_fd};
 
 struct supervisor segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
 

@@ -65,7 +65,8 @@ int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
 /* ---- a configuration file ---- */
 
 /* Read the statistics of a segment. @return false: there is none, or it cannot be read */
-static bool read_stat(const char *name, const char *directory, struct slotshare_segment_stat *out) {
+static bool read_segment_stat(const char *name, const char *directory,
+                              struct slotshare_segment_stat *out) {
     struct segment_reader source = {.name = name, .directory = directory};
     const int result = segment_reader_stat(&source, out);
     segment_reader_close(&source);
@@ -83,7 +84,7 @@ static void warn_if_quota_needs_bridge(const struct conf *conf) {
         }
     }
     if (longest != NULL && !conf->clustered && conf->http[0] == '\0' && !conf->follow &&
-        !(read_stat(conf->segment, conf->directory, &stat) && stat.bridge_alive)) {
+        !(read_segment_stat(conf->segment, conf->directory, &stat) && stat.bridge_alive)) {
         conf_format_position(conf->file, conf->files, longest->line, where, sizeof where);
         fprintf(stderr,
                 "warning: %s: after each boot, nothing is sent there for %u s, unless "
@@ -131,8 +132,9 @@ void unload_rules(struct ruleset *rules) {
     *rules = (struct ruleset){NULL, 0};
 }
 
-static void explain_matches(const struct ruleset *rules, const struct ruleset_matches *matches,
-                            struct slotshare_explanation *out) {
+static void explain_matched_limits(const struct ruleset *rules,
+                                   const struct ruleset_matches *matches,
+                                   struct slotshare_explanation *out) {
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         struct slotshare_limit *limit = &out->counter[out->count++];
@@ -183,11 +185,11 @@ int limits_explain(const struct limits *limits, const struct slotshare_connectio
     int result = *counter != '\0' ? ruleset_counter(rules, counter, &matches.match[0])
                                   : ruleset_resolve(rules, connection, false, &matches);
     if (result == SLOTSHARE_OK) {
-        explain_matches(rules, &matches, out);
+        explain_matched_limits(rules, &matches, out);
     }
     if (result == SLOTSHARE_OK && *counter == '\0') {
         result = ruleset_resolve(rules, connection, true, &matches);
-        explain_matches(rules, &matches, out);
+        explain_matched_limits(rules, &matches, out);
     }
     return result;
 }
@@ -239,7 +241,7 @@ void ask_init(struct ask *ask, const struct command *command) {
 
     ask->program = command->program;
     bridge_path(ask->path, ask->name, ask->directory);
-    ask->single = read_stat(ask->name, ask->directory, &stat) && !stat.clustered;
+    ask->single = read_segment_stat(ask->name, ask->directory, &stat) && !stat.clustered;
 }
 
 bool bridge_has_run(const struct ask *ask) {
@@ -305,7 +307,7 @@ void print_waits(const json_t *pending) {
     }
 }
 
-static int print_pending(const json_t *status, const struct edition *edition) {
+static int print_uncommitted_change(const json_t *status, const struct edition *edition) {
     const json_t *pending = json_object_get(status, "pending");
     if (reload_is_postponed(status, edition)) {
         puts("later: another change is promised already, and comes first; the file is read again "
@@ -361,7 +363,7 @@ static int print_final_state(const json_t *status, const struct edition *edition
 /* Wait until the change is committed, and print the result.
  * @return EX_OK; EX_TEMPFAIL: not committed yet, or a file that was replaced; EXIT_LOST;
  * EX_UNAVAILABLE */
-static int wait_committed(const struct ask *ask, const struct edition *edition) {
+static int wait_until_committed(const struct ask *ask, const struct edition *edition) {
     const int64_t end = clock_ms() + ask->wait_ms;
     for (;;) {
         json_t *status = NULL;
@@ -371,7 +373,7 @@ static int wait_committed(const struct ask *ask, const struct edition *edition) 
         }
         result = print_final_state(status, edition);
         if (result < 0 && clock_ms() >= end) {
-            result = print_pending(status, edition);
+            result = print_uncommitted_change(status, edition);
         }
         json_decref(status);
         if (result >= 0) {
@@ -452,7 +454,7 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
         if (node && new->node->listed != CONF_LISTED_WITNESS) {
             warn_of_member_change_cost(ask, new->node->name);
         }
-        status = wait_committed(ask, &edition);
+        status = wait_until_committed(ask, &edition);
     }
     if (status == EX_TEMPFAIL && !node && !new->override->over) {
         print_interim_limit(ask, new->override, json_object_get(answer, "from"));
@@ -466,7 +468,7 @@ void print_reload(const char *file, const char *changes, bool differs) {
 }
 
 /* Print what a file changes in a cluster, and its warnings if this user can read it. */
-static void print_proposal(const json_t *answer) {
+static void print_proposed_config(const json_t *answer) {
     struct conf *conf = load_file(field_text(answer, "file"));
     if (conf != NULL) {
         print_conf_warnings(conf);
@@ -510,7 +512,7 @@ int ask_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bo
                    field_text(answer, "file"));
     }
     if (dry_run) {
-        print_proposal(answer);
+        print_proposed_config(answer);
         print_line(stdout, "%s: " NOT_LOADED, field_text(answer, "file"));
     } else if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
         print_line(stdout, "%s: %s: epoch %" PRId64, field_text(answer, "file"),
@@ -518,8 +520,9 @@ int ask_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bo
                                                         : "what was proposed is withdrawn",
                    field_number(answer, "epoch"));
     } else {
-        print_proposal(answer);
-        status = wait_committed(ask, &(struct edition){.digest = field_text(answer, "digest")});
+        print_proposed_config(answer);
+        status =
+            wait_until_committed(ask, &(struct edition){.digest = field_text(answer, "digest")});
     }
     if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");

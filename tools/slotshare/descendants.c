@@ -29,7 +29,7 @@ static void raise_found_state(struct walk *walk, enum descendants state) {
 }
 
 /* A process that has just ended needs nothing. After any other error, assume a connection. */
-static void note_error(struct walk *walk) {
+static void record_error_unless_exited(struct walk *walk) {
     raise_found_state(walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE
                                                               : DESCENDANTS_CONNECTED);
 }
@@ -50,7 +50,7 @@ static bool is_listening_socket(uint32_t inode, uint8_t family) {
 static void inspect_socket(struct walk *walk, const char *path, uint32_t inode, bool is_stdio) {
     char protocol[32] = "";
     if (getxattr(path, "system.sockprotoname", protocol, sizeof protocol - 1) < 0) {
-        note_error(walk);
+        record_error_unless_exited(walk);
     } else if (strstr(protocol, "TCP") != NULL) { /* also TCPv6 and MPTCP */
         const uint8_t family = strstr(protocol, "v6") != NULL ? AF_INET6 : AF_INET;
         raise_found_state(walk, is_listening_socket(inode, family) ? DESCENDANTS_IDLE
@@ -65,7 +65,7 @@ static void inspect_descriptors(struct walk *walk, pid_t pid) {
     (void)snprintf(path, sizeof path, "/proc/%d/fd", (int)pid);
     DIR *directory = opendir(path);
     if (directory == NULL) {
-        note_error(walk);
+        record_error_unless_exited(walk);
         return;
     }
     for (const struct dirent *entry; (entry = readdir(directory)) != NULL;) {
@@ -75,7 +75,7 @@ static void inspect_descriptors(struct walk *walk, pid_t pid) {
             (void)snprintf(path, sizeof path, "/proc/%d/fd/%s", (int)pid, entry->d_name);
             inspect_socket(walk, path, inode, strtol(entry->d_name, NULL, 10) <= STDERR_FILENO);
         } else if (errno == EACCES) {
-            note_error(walk);
+            record_error_unless_exited(walk);
         }
     }
     (void)closedir(directory);
@@ -118,7 +118,7 @@ static bool add_children(struct walk *walk, pid_t pid) {
 }
 
 /* Return the letter of proc_pid_stat(5); 'X' if the process has ended. */
-static int state_of(pid_t pid) {
+static int read_process_state(pid_t pid) {
     char text[128];
     const char *end = text_of_process(pid, "stat", text, sizeof text) ? strrchr(text, ')') : NULL;
     return end != NULL && end[1] == ' ' ? (unsigned char)end[2] : 'X';
@@ -130,7 +130,7 @@ enum descendants descendants_inspect(uint32_t ignored) {
         return DESCENDANTS_CONNECTED;
     }
     for (size_t i = 0; i < walk.count && walk.found != DESCENDANTS_CONNECTED; i++) {
-        const int state = state_of(walk.pid[i]);
+        const int state = read_process_state(walk.pid[i]);
         if (state == 'R' || state == 'D') {
             raise_found_state(&walk, DESCENDANTS_ACTIVE);
         }

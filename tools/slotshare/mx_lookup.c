@@ -28,8 +28,8 @@ struct lookup {
 };
 
 /* Parse an IP address. v4->sin_family is 0 if it is IPv6. @return false: not an address. */
-static bool read_address(const char *text, int64_t port, struct sockaddr_in *v4,
-                         struct sockaddr_in6 *v6) {
+static bool parse_ip_address(const char *text, int64_t port, struct sockaddr_in *v4,
+                             struct sockaddr_in6 *v6) {
     *v4 = (struct sockaddr_in){.sin_family = AF_INET, .sin_port = htons((uint16_t)port)};
     *v6 = (struct sockaddr_in6){.sin6_family = AF_INET6, .sin6_port = v4->sin_port};
     if (inet_pton(AF_INET, text, &v4->sin_addr) == 1) {
@@ -40,11 +40,12 @@ static bool read_address(const char *text, int64_t port, struct sockaddr_in *v4,
 }
 
 /* Read ADDRESS, ADDRESS:PORT or [ADDRESS]:PORT. */
-static bool read_server(const char *text, struct sockaddr_in *v4, struct sockaddr_in6 *v6) {
+static bool parse_server_address(const char *text, struct sockaddr_in *v4,
+                                 struct sockaddr_in6 *v6) {
     char address[2 * INET6_ADDRSTRLEN];
     int64_t port = 0;
     const char *colon = strrchr(text, ':');
-    if (read_address(text, NS_DEFAULTPORT, v4, v6)) {
+    if (parse_ip_address(text, NS_DEFAULTPORT, v4, v6)) {
         return true;
     }
     if (colon == NULL || !value_number(colon + 1, 1, UINT16_MAX, &port)) {
@@ -53,14 +54,14 @@ static bool read_server(const char *text, struct sockaddr_in *v4, struct sockadd
     const bool bracket = *text == '[' && colon[-1] == ']';
     (void)snprintf(address, sizeof address, "%.*s", (int)(colon - text) - 2 * bracket,
                    text + bracket);
-    return read_address(address, port, v4, v6);
+    return parse_ip_address(address, port, v4, v6);
 }
 
 /* Use only this server. */
-static int use_server(struct lookup *lookup, const char *server) {
+static int use_name_server(struct lookup *lookup, const char *server) {
     struct sockaddr_in *v4 = lookup->resolver.nsaddr_list;
     struct sockaddr_in6 **v6 = lookup->resolver._u._ext.nsaddrs;
-    if (!read_server(server, v4, &lookup->server)) {
+    if (!parse_server_address(server, v4, &lookup->server)) {
         fprintf(stderr, "%s: %s is not ADDRESS, ADDRESS:PORT or [ADDRESS]:PORT\n", lookup->program,
                 server);
         return EX_USAGE;
@@ -110,15 +111,15 @@ static int query_dns(struct lookup *lookup, ns_type type) {
 }
 
 /* Read a record of the last answer. @return false: another type, or invalid. */
-static bool read_record(struct lookup *lookup, int index, ns_type type, ns_rr *out) {
+static bool read_dns_record(struct lookup *lookup, int index, ns_type type, ns_rr *out) {
     return ns_parserr(&lookup->message, ns_s_an, index, out) == 0 && ns_rr_type(*out) == type;
 }
 
 /* Read an MX record. @return false: it names no host, such as an MX to the root (RFC 7505). */
-static bool read_mx(struct lookup *lookup, int index, struct mx_host *out) {
+static bool read_mx_record(struct lookup *lookup, int index, struct mx_host *out) {
     char name[NS_MAXDNAME];
     ns_rr record;
-    if (!read_record(lookup, index, ns_t_mx, &record) || ns_rr_rdlen(record) <= NS_INT16SZ ||
+    if (!read_dns_record(lookup, index, ns_t_mx, &record) || ns_rr_rdlen(record) <= NS_INT16SZ ||
         dn_expand(ns_msg_base(lookup->message), ns_msg_end(lookup->message),
                   ns_rr_rdata(record) + NS_INT16SZ, name, sizeof name) < 0) {
         return false;
@@ -138,7 +139,7 @@ static int by_preference(const void *one, const void *other) {
 }
 
 /* Use the domain's own address, as required without an MX record (RFC 5321, 5.1). */
-static int find_address(struct lookup *lookup, struct mx_list *out) {
+static int fall_back_to_address_record(struct lookup *lookup, struct mx_list *out) {
     static const ns_type types[] = {ns_t_aaaa, ns_t_a};
     for (size_t i = 0; i < sizeof types / sizeof *types; i++) {
         ns_rr record;
@@ -147,7 +148,7 @@ static int find_address(struct lookup *lookup, struct mx_list *out) {
             return status;
         }
         for (int at = 0; at < ns_msg_count(lookup->message, ns_s_an); at++) {
-            if (read_record(lookup, at, types[i], &record)) {
+            if (read_dns_record(lookup, at, types[i], &record)) {
                 memcpy(out->host[0].name, lookup->domain, sizeof lookup->domain);
                 out->host[0].ttl = ns_rr_ttl(record);
                 out->count = 1;
@@ -160,7 +161,7 @@ static int find_address(struct lookup *lookup, struct mx_list *out) {
         lookup, "has neither an MX record nor an address, so mail to it cannot be delivered");
 }
 
-static int find_hosts(struct lookup *lookup, struct mx_list *out) {
+static int find_mx_hosts(struct lookup *lookup, struct mx_list *out) {
     const int status = query_dns(lookup, ns_t_mx);
     const int records = ns_msg_count(lookup->message, ns_s_an);
     bool any = false;
@@ -171,11 +172,11 @@ static int find_hosts(struct lookup *lookup, struct mx_list *out) {
     }
     for (int i = 0; i < records; i++) {
         ns_rr record;
-        any |= read_record(lookup, i, ns_t_mx, &record);
-        out->count += read_mx(lookup, i, &out->host[out->count]);
+        any |= read_dns_record(lookup, i, ns_t_mx, &record);
+        out->count += read_mx_record(lookup, i, &out->host[out->count]);
     }
     if (!any) {
-        return find_address(lookup, out);
+        return fall_back_to_address_record(lookup, out);
     }
     if (out->count == 0) {
         return fail_no_mail(lookup, "accepts no mail: its MX record names no host");
@@ -196,9 +197,9 @@ int mx_look_up(const char *program, const char *domain, const char *server, stru
     }
     lookup.resolver.retrans = TIMEOUT_S;
     lookup.resolver.retry = TRIES;
-    int status = server != NULL ? use_server(&lookup, server) : EX_OK;
+    int status = server != NULL ? use_name_server(&lookup, server) : EX_OK;
     if (status == EX_OK) {
-        status = find_hosts(&lookup, out);
+        status = find_mx_hosts(&lookup, out);
     }
     if (lookup.resolver._u._ext.nsaddrs[0] == &lookup.server) {
         lookup.resolver._u._ext.nsaddrs[0] = NULL; /* res_nclose() would free it */

@@ -34,7 +34,7 @@ static struct standing make_change_status(const char *state, const char *note, c
     return out;
 }
 
-static struct standing uncommitted_status(const struct listing *listing, bool in_force) {
+static struct standing status_of_uncommitted_change(const struct listing *listing, bool in_force) {
     return make_change_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
                               *listing->waits != '\0' ? listing->waits : "the coordinator");
 }
@@ -56,7 +56,7 @@ static bool changes_contain_override(const struct conf_changes *changes,
     return found != NULL && !found->over && conf_stamp_order(&found->last, &override->last) == 0;
 }
 
-static void add_overrides(struct listing *listing, const struct conf *committed) {
+static void add_live_overrides(struct listing *listing, const struct conf *committed) {
     const struct daemon *daemon = listing->daemon;
     const struct conf_changes *now = &daemon->changes.now;
     for (uint32_t i = 0; i < now->overrides; i++) {
@@ -65,12 +65,12 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
             continue;
         }
         const char *problem = conf_override_problem(committed, one);
-        add_change_in_force(
-            listing, audit_override_entry(daemon, one),
-            problem != NULL ? make_change_status("without effect", problem, "")
-            : changes_contain_override(&committed->changes, one)
-                ? make_change_status(CHANGE_IN_FORCE, "", "")
-                : uncommitted_status(listing, daemon_committed_limit(daemon, one) == one->limit));
+        add_change_in_force(listing, audit_override_entry(daemon, one),
+                            problem != NULL ? make_change_status("without effect", problem, "")
+                            : changes_contain_override(&committed->changes, one)
+                                ? make_change_status(CHANGE_IN_FORCE, "", "")
+                                : status_of_uncommitted_change(
+                                      listing, daemon_committed_limit(daemon, one) == one->limit));
     }
     /* The end of a lower limit is a raise, which can wait for long. */
     for (uint32_t i = 0; i < committed->changes.overrides; i++) {
@@ -90,12 +90,12 @@ static void add_overrides(struct listing *listing, const struct conf *committed)
             add_change_in_force(listing, audit_node_entry(daemon, &now->node[i], "drain"),
                                 member != NULL && member->drained
                                     ? make_change_status(CHANGE_IN_FORCE, "", "")
-                                    : uncommitted_status(listing, true));
+                                    : status_of_uncommitted_change(listing, true));
         }
     }
 }
 
-static void add_throttles(struct listing *listing) {
+static void add_live_throttles(struct listing *listing) {
     const struct daemon *daemon = listing->daemon;
     struct throttle_entry found;
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
@@ -118,12 +118,12 @@ static void find_live_changes(struct listing *listing) {
                                 make_change_status(CHANGE_IN_FORCE, "", ""));
         }
     }
-    add_throttles(listing);
+    add_live_throttles(listing);
     if (!daemon->conf->clustered) {
         return;
     }
     daemon_describe_waits(daemon, listing->waits, sizeof listing->waits);
-    add_overrides(listing, daemon->configs.committed.conf);
+    add_live_overrides(listing, daemon->configs.committed.conf);
     listing->agreed = true;
     daemon_each_member(daemon, member) {
         uint64_t digest = 0;
@@ -178,9 +178,9 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
                                       known ? "not all nodes have this file" : "no contact with ",
                                       known ? "" : node);
         }
-        return uncommitted_status(listing,
-                                  core_raises(daemon->core) || comparable_limit(entry, "to") <
-                                                                   comparable_limit(entry, "from"));
+        return status_of_uncommitted_change(listing, core_raises(daemon->core) ||
+                                                         comparable_limit(entry, "to") <
+                                                             comparable_limit(entry, "from"));
     }
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     return make_change_status(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
@@ -188,13 +188,13 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
                                                      : "");
 }
 
-static struct standing override_status(struct listing *listing, json_t *entry) {
+static struct standing status_of_override_entry(struct listing *listing, json_t *entry) {
     const json_t *later = swap_with_successor_entry(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
     if (field_equals(entry, "kind", "clear")) {
         return later != NULL   ? make_change_status("replaced", "", "")
-               : cover != NULL ? uncommitted_status(listing, false)
+               : cover != NULL ? status_of_uncommitted_change(listing, false)
                                : make_change_status(CHANGE_IN_FORCE, "", "");
     }
     if (later != NULL && field_number(later, "at_ms") / 1000 < until) {
@@ -217,18 +217,19 @@ static struct standing node_change_status(struct listing *listing, json_t *entry
     const bool done = lists ? (member != NULL) == field_equals(entry, "kind", "add")
                             : member == NULL || !member->drained;
     return done ? make_change_status(CHANGE_IN_FORCE, "", "")
-           : listing->daemon->configs.pending.conf != NULL ? uncommitted_status(listing, false)
-                                                           : make_change_status("ended", "", "");
+           : listing->daemon->configs.pending.conf != NULL
+               ? status_of_uncommitted_change(listing, false)
+               : make_change_status("ended", "", "");
 }
 
 /* Call it for all entries, the newest first. */
-static struct standing entry_status(struct listing *listing, json_t *entry) {
+static struct standing status_of_audit_entry(struct listing *listing, json_t *entry) {
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
     const struct standing standing =
         field_equals(entry, "kind", "file") ? file_change_status(listing, entry)
         : field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
                 field_equals(entry, "kind", "clear")
-            ? override_status(listing, entry)
+            ? status_of_override_entry(listing, entry)
             : node_change_status(listing, entry);
     return live != NULL
                ? make_change_status(field_text(live, "state"), field_text(live, "note"), "")
@@ -237,7 +238,7 @@ static struct standing entry_status(struct listing *listing, json_t *entry) {
 
 /* ---- the list ---- */
 
-static json_t *describe_entry(const json_t *entry) {
+static json_t *describe_audit_entry(const json_t *entry) {
     static const char *const deeds[][2] = {{"drain", "drained"},
                                            {"resume", "resumed"},
                                            {"add", "added to the members"},
@@ -266,7 +267,7 @@ static json_t *make_output_row(const json_t *entry, const struct standing *stand
     static const char *const numbers[] = {"from", "to", "until"};
     json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at",
                             (json_int_t)(field_number(entry, "at_ms") / 1000), "kind",
-                            field_text(entry, "kind"), "what", describe_entry(entry), "nodes",
+                            field_text(entry, "kind"), "what", describe_audit_entry(entry), "nodes",
                             field_text(entry, "node"), "state", standing->state, "note",
                             text_json_if_nonempty(standing->note));
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
@@ -304,7 +305,7 @@ static bool merge_into_identical_row(json_t *rows, const json_t *row) {
 
 /* Return the entries of the audit log, and those of live changes that it lacks, the newest first.
  * These are too old, or from a member of an earlier version. free() the array. */
-static json_t **collect_entries(const struct listing *listing, size_t *count) {
+static json_t **collect_audit_entries(const struct listing *listing, size_t *count) {
     const struct audit_log *audit_log = &listing->daemon->auditor->audit_log;
     json_t **all = calloc(audit_log->count + json_object_size(listing->live) + 1, sizeof(json_t *));
     json_t *lacking = json_copy(listing->live);
@@ -325,7 +326,7 @@ static json_t **collect_entries(const struct listing *listing, size_t *count) {
     return all;
 }
 
-static bool matches_search(const json_t *entry, const char *find) {
+static bool entry_matches_search(const json_t *entry, const char *find) {
     return strcasestr(field_text(entry, "of"), find) != NULL ||
            strcasestr(field_text(entry, "counter"), find) != NULL ||
            strcasestr(field_text(entry, "what"), find) != NULL;
@@ -340,16 +341,16 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
     json_int_t left_out = 0;
     if (listing.daemon->auditor != NULL) {
         find_live_changes(&listing);
-        all = collect_entries(&listing, &count);
+        all = collect_audit_entries(&listing, &count);
     }
     for (size_t i = 0; i < count; i++) {
-        const struct standing standing = entry_status(&listing, all[i]);
+        const struct standing standing = status_of_audit_entry(&listing, all[i]);
         const bool lasts =
             json_object_get(listing.live, field_text(all[i], "id")) != NULL ||
             strcmp(standing.state, "waiting") == 0 ||
             (field_equals(all[i], "kind", "drain") && strcmp(standing.state, CHANGE_IN_FORCE) == 0);
         if ((!lasts && field_number(all[i], "at_ms") / 1000 < since) ||
-            !matches_search(all[i], find)) {
+            !entry_matches_search(all[i], find)) {
             continue;
         }
         json_t *row =

@@ -11,7 +11,7 @@
 
 #include "conf/base/parser.h"
 
-static json_t *hex_of(const char *begin, const char *end) {
+static json_t *to_hex_json(const char *begin, const char *end) {
     static const char digits[] = "0123456789abcdef";
     const size_t size = (size_t)(end - begin);
     char *text = malloc(2 * size + 1);
@@ -26,15 +26,15 @@ static json_t *hex_of(const char *begin, const char *end) {
 
 /* Undo conf_read(), which joins the files and puts a line with its path before each drop-in.
  * @return NULL: out of memory */
-static json_t *split_files(const char *text, const char *end) {
+static json_t *split_config_into_files(const char *text, const char *end) {
     static const char mark[] = "\n" FILES_MARK;
     json_t *files = json_array();
     const char *name = text;
     const char *name_end = text;
     for (;;) {
         const char *next = memmem(name_end, (size_t)(end - name_end), mark, strlen(mark));
-        json_t *file = json_pack("{s:o, s:o}", "name", hex_of(name, name_end), "text",
-                                 hex_of(text, next != NULL ? next + 1 : end));
+        json_t *file = json_pack("{s:o, s:o}", "name", to_hex_json(name, name_end), "text",
+                                 to_hex_json(text, next != NULL ? next + 1 : end));
         if (json_array_append_new(files, file) != 0) {
             json_decref(files);
             return NULL;
@@ -56,9 +56,10 @@ void admin_answer_files(struct daemon *daemon, const json_t *request, json_t *re
         admin_refuse(reply, "only root and the user of the bridge may read its files");
     } else if (committed->conf == NULL) {
         admin_refuse(reply, "this new node has no committed configuration yet");
-    } else if (json_object_set_new(
-                   reply, "files",
-                   split_files(committed->text, committed->text + committed->file_size)) != 0) {
+    } else if (json_object_set_new(reply, "files",
+                                   split_config_into_files(
+                                       committed->text, committed->text + committed->file_size)) !=
+               0) {
         admin_refuse(reply, "the files cannot be sent: out of memory");
     }
 }

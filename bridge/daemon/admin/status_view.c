@@ -5,14 +5,14 @@
 
 enum { DRAINS_MAX = 20 /* draining counters in one reply */ };
 
-static int add_drain(const struct control_counter *counter, void *arg) {
+static int add_draining_counter(const struct control_counter *counter, void *arg) {
     json_t *list = arg;
     (void)json_array_append_new(list, json_pack("{s:o, s:i}", "counter", text_json(counter->name),
                                                 "in_use", counter->in_use));
     return json_array_size(list) >= DRAINS_MAX;
 }
 
-static json_t *pending_json(struct daemon *daemon, const struct core_config_state *state) {
+static json_t *pending_config_json(struct daemon *daemon, const struct core_config_state *state) {
     const struct configs *configs = &daemon->configs;
     char changes[1024] = "";
     json_t *drains = json_array();
@@ -20,7 +20,7 @@ static json_t *pending_json(struct daemon *daemon, const struct core_config_stat
         conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
     }
     if (daemon->serving && !state->fits) {
-        control_each_unfit(daemon->control, add_drain, drains);
+        control_each_unfit(daemon->control, add_draining_counter, drains);
     }
     return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest",
                      hex_json(state->pending_digest), "promised", (json_int_t)state->promised,
@@ -68,7 +68,7 @@ static json_t *override_status_json(const struct daemon *daemon,
     return item;
 }
 
-static json_t *changes_json(const struct daemon *daemon) {
+static json_t *runtime_changes_json(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     const struct conf_changes *now = &daemon->changes.now;
     json_t *overrides = json_array();
@@ -94,7 +94,7 @@ static json_t *changes_json(const struct daemon *daemon) {
 }
 
 /* Return only the reasons for which connections were refused. */
-static json_t *refusals_json(const struct daemon *daemon) {
+static json_t *refused_connections_json(const struct daemon *daemon) {
     json_t *all = net_refusals(daemon->net);
     for (enum refusal why = 0; why < REFUSALS; why++) {
         if (json_integer_value(json_object_get(all, refusal_code(why))) == 0) {
@@ -117,7 +117,7 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
     set_field(reply, "epoch", json_integer((json_int_t)state.committed));
     set_field(reply, "digest", hex_json(state.committed_digest));
     if (state.pending_digest != 0) {
-        set_field(reply, "pending", pending_json(daemon, &state));
+        set_field(reply, "pending", pending_config_json(daemon, &state));
     }
     if (state.foreign != 0) {
         const struct configs *configs = &daemon->configs;
@@ -127,14 +127,14 @@ void admin_add_status(struct daemon *daemon, json_t *reply) {
                   json_pack("{s:I, s:o, s:b}", "epoch", (json_int_t)state.foreign, "digest",
                             hex_json(state.foreign_digest), "same_file", same));
     }
-    set_field(reply, "changes", changes_json(daemon));
+    set_field(reply, "changes", runtime_changes_json(daemon));
     set_field(reply, "file_later", json_boolean(daemon->configs.queued.conf != NULL));
     set_field(reply, "coordinator",
               coordinator != 0 ? text_json(daemon_member_name(daemon, coordinator)) : json_null());
     set_field(reply, "minority", json_boolean(core_has_minority_leader(daemon->core, daemon->now)));
     set_field(reply, "session", json_boolean(daemon_in_session(daemon)));
     set_field(reply, "certificates_end", json_integer(net_certificates_expiry(daemon->net)));
-    set_field(reply, "refused", refusals_json(daemon));
+    set_field(reply, "refused", refused_connections_json(daemon));
     set_field(reply, "without_slot", bypass_detector_read(daemon->detector));
     set_field(reply, "members", members_json(daemon));
 }

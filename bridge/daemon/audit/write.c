@@ -30,11 +30,11 @@ enum {
 
 /* ---- entries ---- */
 
-static void set_field(json_t *entry, const char *key, json_t *value) {
+static void set_json_field(json_t *entry, const char *key, json_t *value) {
     (void)json_object_set_new(entry, key, value); /* NULL sets nothing */
 }
 
-static void set_note(json_t *entry, const struct conf_note *note) {
+static void set_author_and_reason(json_t *entry, const struct conf_note *note) {
     if (note != NULL) {
         (void)json_object_update_new(entry, override_note_json(note));
     }
@@ -45,7 +45,8 @@ static json_t *limit_json(int32_t limit) {
 }
 
 /* Make an entry. unique: tells it from others with the same kind, subject and node */
-static json_t *make_entry(const char *kind, const char *of, const char *node, uint64_t unique) {
+static json_t *make_audit_entry(const char *kind, const char *of, const char *node,
+                                uint64_t unique) {
     char text[CONF_SECTION_TEXT + SLOTSHARE_BINDING_MAX + 64];
     (void)snprintf(text, sizeof text, "%s %s %s %" PRIu64, kind, of, node, unique);
     return json_pack("{s:s, s:s, s:o, s:o}", "id", text_hex(name_hash_text(text)).text, "kind",
@@ -69,20 +70,20 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
                                                                     : override->last.author;
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
-    json_t *entry =
-        make_entry(override->over ? "clear"
-                   : reply        ? "reply"
-                                  : "override",
-                   conf_override_section(override, of), node,
-                   version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
+    json_t *entry = make_audit_entry(
+        override->over ? "clear"
+        : reply        ? "reply"
+                       : "override",
+        conf_override_section(override, of), node,
+        version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
     format_counter_name(override, counter);
-    set_field(entry, "counter", text_json_if_nonempty(counter));
-    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
-    set_note(entry, &override->note);
+    set_json_field(entry, "counter", text_json_if_nonempty(counter));
+    set_json_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_author_and_reason(entry, &override->note);
     if (!override->over) {
-        set_field(entry, "to", json_integer(override->limit));
-        set_field(entry, "until", json_integer((json_int_t) override->until));
-        set_field(entry, "reply", reply ? text_json(override->lowered.reply) : NULL);
+        set_json_field(entry, "to", json_integer(override->limit));
+        set_json_field(entry, "until", json_integer((json_int_t) override->until));
+        set_json_field(entry, "reply", reply ? text_json(override->lowered.reply) : NULL);
     }
     return entry;
 }
@@ -90,10 +91,10 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
 json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *node,
                          const char *kind) {
     const uint64_t version = node->last.version;
-    json_t *entry = make_entry(kind, node->name,
-                               version != 0 ? node->last.author : daemon->conf->node, version);
-    set_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
-    set_note(entry, &node->note);
+    json_t *entry = make_audit_entry(
+        kind, node->name, version != 0 ? node->last.author : daemon->conf->node, version);
+    set_json_field(entry, "at_ms", json_integer((json_int_t)(version % UINT32_MAX * 1000)));
+    set_author_and_reason(entry, &node->note);
     return entry;
 }
 
@@ -136,10 +137,10 @@ static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
 }
 
 /* Add an entry of this moment, and release it. */
-static void add_entry(struct daemon *daemon, json_t *entry) {
+static void append_audit_entry(struct daemon *daemon, json_t *entry) {
     struct auditor *auditor = daemon->auditor;
     if (auditor != NULL) {
-        set_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
+        set_json_field(entry, "at_ms", json_integer(next_entry_timestamp_ms(&auditor->audit_log)));
     }
     if (auditor != NULL && audit_log_add(&auditor->audit_log, entry)) {
         auditor->audit_log.differs = true;
@@ -155,10 +156,10 @@ static void add_entry(struct daemon *daemon, json_t *entry) {
 static void add_unstamped_entry(struct daemon *daemon, const char *kind, const char *of,
                                 json_t *fields) {
     const uint64_t now = (uint64_t)next_entry_timestamp_ms(&daemon->auditor->audit_log);
-    json_t *entry = make_entry(kind, of, daemon->conf->node, now);
+    json_t *entry = make_audit_entry(kind, of, daemon->conf->node, now);
     (void)json_object_update_missing(entry, fields);
     json_decref(fields);
-    add_entry(daemon, entry);
+    append_audit_entry(daemon, entry);
 }
 
 /* ---- overrides and nodes of a cluster ---- */
@@ -209,15 +210,15 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
     for (uint32_t i = 0; i < new->overrides &&i < AUDIT_LOG_KEPT / 2; i++) {
         const struct conf_override *old = conf_override_find(before, &new->override[i]);
         json_t *entry = audit_override_entry(daemon, &new->override[i]);
-        set_field(entry, "from",
-                  limit_json(new->override[i].over &&old != NULL ? old->limit : from));
-        add_entry(daemon, entry);
+        set_json_field(entry, "from",
+                       limit_json(new->override[i].over &&old != NULL ? old->limit : from));
+        append_audit_entry(daemon, entry);
     }
     for (uint32_t i = 0; i < new->nodes; i++) {
         const struct conf_node *node = &new->node[i];
-        add_entry(daemon,
-                  audit_node_entry(daemon, node,
-                                   classify_node_change(node, conf_node_find(before, node->name))));
+        append_audit_entry(daemon, audit_node_entry(daemon, node,
+                                                    classify_node_change(
+                                                        node, conf_node_find(before, node->name))));
     }
 }
 
@@ -227,14 +228,14 @@ void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *th
     /* An older one was found at the start, or is too old for the audit log. */
     if (!throttle->over && throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
         json_t *entry = audit_override_entry(daemon, throttle);
-        set_field(entry, "from", json_integer(throttle->lowered.before));
-        add_entry(daemon, entry);
+        set_json_field(entry, "from", json_integer(throttle->lowered.before));
+        append_audit_entry(daemon, entry);
     }
 }
 
 /* Return the note of a signature if it is for this change; otherwise NULL. */
-static const struct conf_note *find_attribution(const struct attribution *attribution,
-                                                const char *kind, const char *of) {
+static const struct conf_note *find_author_of_change(const struct attribution *attribution,
+                                                     const char *kind, const char *of) {
     return attribution != NULL && strcmp(attribution->kind, kind) == 0 &&
                    (*attribution->of == '\0' || strcmp(attribution->of, of) == 0)
                ? &attribution->note
@@ -242,7 +243,7 @@ static const struct conf_note *find_attribution(const struct attribution *attrib
 }
 
 /* Record the throttles that an operator has just made or ended. An end does not store its user. */
-static void record_throttles(struct daemon *daemon, const struct attribution *attribution) {
+static void audit_operator_throttles(struct daemon *daemon, const struct attribution *attribution) {
     struct throttle_entry found;
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         struct conf_override whole = found.override;
@@ -253,9 +254,10 @@ static void record_throttles(struct daemon *daemon, const struct attribution *at
         }
         if (whole.over && !conf_is_back_off(&whole) && !found.received &&
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
-            find_attribution(attribution, "clear", conf_override_section(&whole, of)) != NULL) {
+            find_author_of_change(attribution, "clear", conf_override_section(&whole, of)) !=
+                NULL) {
             found.override.note = attribution->note;
-            add_entry(daemon, audit_override_entry(daemon, &found.override));
+            append_audit_entry(daemon, audit_override_entry(daemon, &found.override));
         }
     }
 }
@@ -270,8 +272,8 @@ struct loaded {
 
 /* Record a limit if its number has changed. was, is: one can be NULL
  * @return true: recorded */
-static bool record_limit(struct daemon *daemon, struct loaded *loaded, const struct conf_limit *was,
-                         const struct conf_limit *is) {
+static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
+                                   const struct conf_limit *was, const struct conf_limit *is) {
     const struct conf_limit *limit = is != NULL ? is : was;
     char of[CONF_SECTION_TEXT];
     char counter[SLOTSHARE_COUNTER_MAX + 1];
@@ -282,9 +284,9 @@ static bool record_limit(struct daemon *daemon, struct loaded *loaded, const str
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
     name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
-    set_field(fields, "counter", text_json_if_nonempty(counter));
-    set_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
-    set_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
+    set_json_field(fields, "counter", text_json_if_nonempty(counter));
+    set_json_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
+    set_json_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
     if (conf_is_local(limit->option)) {
         (void)json_object_del(fields, "epoch");
     }
@@ -293,13 +295,13 @@ static bool record_limit(struct daemon *daemon, struct loaded *loaded, const str
 }
 
 /* Record single limits, and take each of these differences out of the two configurations. */
-static void record_limits(struct daemon *daemon, struct loaded *loaded, struct conf *old,
-                          struct conf *new) {
+static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, struct conf *old,
+                                 struct conf *new) {
     size_t kept = 0;
     for (size_t i = 0; i < new->limits; i++) {
         const struct conf_limit *is = &new->limit[i];
         struct conf_limit *was = section_find(old, old->limits, is);
-        const bool recorded = record_limit(daemon, loaded, was, is);
+        const bool recorded = audit_limit_if_changed(daemon, loaded, was, is);
         if (recorded && was != NULL) {
             was->limit = is->limit;
         }
@@ -312,7 +314,7 @@ static void record_limits(struct daemon *daemon, struct loaded *loaded, struct c
     for (size_t i = 0; i < old->limits; i++) {
         const struct conf_limit *was = &old->limit[i];
         if (section_find(new, new->limits, was) != NULL ||
-            !record_limit(daemon, loaded, was, NULL)) {
+            !audit_limit_if_changed(daemon, loaded, was, NULL)) {
             old->limit[kept++] = *was;
         }
     }
@@ -346,9 +348,9 @@ static void record_config_difference(struct daemon *daemon, json_t *fields, stru
     use_limits_as_written(new);
     apply_member_changes(daemon, old);
     apply_member_changes(daemon, new);
-    record_limits(daemon, &loaded, old, new);
+    audit_changed_limits(daemon, &loaded, old, new);
     if (conf_difference(old, new, rest, sizeof rest) > 0) {
-        set_field(fields, "what", text_json(rest));
+        set_json_field(fields, "what", text_json(rest));
         add_unstamped_entry(daemon, "file", "", json_incref(fields));
     }
 }
@@ -384,14 +386,14 @@ void daemon_audit_file(struct daemon *daemon, const struct conf_note *note, cons
         return;
     }
     json_t *fields = json_pack("{s:o*}", "how", text_json_if_nonempty(how));
-    set_note(fields, note);
+    set_author_and_reason(fields, note);
     if (configs->queued.conf != NULL) { /* after the commit of another one */
-        set_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
+        set_json_field(fields, "epoch", json_integer((json_int_t)configs->epoch + 2));
         record_file_changes(daemon, &configs->queued, fields);
     } else if (daemon->conf->clustered) {
-        set_field(fields, "epoch",
-                  configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
-                                                : NULL);
+        set_json_field(fields, "epoch",
+                       configs->pending.conf != NULL ? json_integer((json_int_t)configs->epoch + 1)
+                                                     : NULL);
         record_file_changes(daemon, daemon_latest_config(daemon), fields);
     } else if (daemon_file_is_in_force(daemon) &&
                config_version_read(&file, daemon->config_path, NULL) == 0) {
@@ -445,7 +447,7 @@ struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
 /* ---- a single host ---- */
 
 /* Read the overrides of sections, and the drain. @return false: they are not known */
-static bool read_changes(const struct daemon *daemon, struct conf_changes *out) {
+static bool read_changes_from_segment(const struct daemon *daemon, struct conf_changes *out) {
     const struct ruleset rules = control_rules(daemon->control);
     const char *text = ruleset_summary(&rules).changes;
     return conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), out) == 0;
@@ -457,12 +459,12 @@ static void record_override_set(struct daemon *daemon, const struct conf_overrid
     json_t *entry = audit_override_entry(daemon, override);
     struct ruleset_match match;
     if (old != NULL && old->ms > daemon->now) {
-        set_field(entry, "from", json_integer(old->limit));
+        set_json_field(entry, "from", json_integer(old->limit));
     } else if (ruleset_counter(&rules, field_text(entry, "counter"), &match) == SLOTSHARE_OK &&
                match.base >= 0) {
-        set_field(entry, "from", json_integer(match.base));
+        set_json_field(entry, "from", json_integer(match.base));
     }
-    add_entry(daemon, entry);
+    append_audit_entry(daemon, entry);
 }
 
 static void record_override_cleared(struct daemon *daemon, const struct conf_override *old,
@@ -472,12 +474,13 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
     format_counter_name(old, counter);
     json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
                                text_json_if_nonempty(counter));
-    set_note(fields, find_attribution(attribution, "clear", conf_override_section(old, of)));
+    set_author_and_reason(
+        fields, find_author_of_change(attribution, "clear", conf_override_section(old, of)));
     add_unstamped_entry(daemon, "clear", of, fields);
 }
 
 /* Return whether the newest entry about this host's drain says that it is drained. */
-static bool was_drained(const struct audit_log *audit_log) {
+static bool audit_log_says_drained(const struct audit_log *audit_log) {
     for (size_t i = 0; i < audit_log->count; i++) {
         const char *kind = field_text(audit_log->entry[i], "kind");
         if (strcmp(kind, "drain") == 0 || strcmp(kind, "resume") == 0) {
@@ -492,8 +495,8 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
                                    const char *how) {
     struct auditor *auditor = daemon->auditor;
     struct conf_changes now;
-    daemon_audit_file(daemon, find_attribution(attribution, "file", ""), how);
-    if (!read_changes(daemon, &now)) {
+    daemon_audit_file(daemon, find_author_of_change(attribution, "file", ""), how);
+    if (!read_changes_from_segment(daemon, &now)) {
         return;
     }
     for (uint32_t i = 0; i < now.overrides; i++) {
@@ -509,9 +512,10 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
         }
     }
     const bool drained = now.nodes > 0 && now.node[0].drained;
-    if (drained != was_drained(&auditor->audit_log)) {
+    if (drained != audit_log_says_drained(&auditor->audit_log)) {
         json_t *fields = json_object();
-        set_note(fields, drained ? &now.node[0].note : find_attribution(attribution, "resume", ""));
+        set_author_and_reason(fields, drained ? &now.node[0].note
+                                              : find_author_of_change(attribution, "resume", ""));
         add_unstamped_entry(daemon, drained ? "drain" : "resume", daemon->conf->node, fields);
     }
     conf_changes_free(&auditor->seen);
@@ -534,7 +538,7 @@ static void audit_segment_if_stable(struct daemon *daemon) {
 
 void daemon_audit_attribute(struct daemon *daemon, const struct attribution *attribution) {
     if (daemon->auditor != NULL) {
-        record_throttles(daemon, attribution);
+        audit_operator_throttles(daemon, attribution);
         if (!daemon->conf->clustered) {
             record_segment_changes(daemon, attribution, "");
         }

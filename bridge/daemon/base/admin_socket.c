@@ -114,7 +114,7 @@ json_t *admin_parse_request(const char *line, size_t size, const char **command,
     return NULL;
 }
 
-static void disconnect(struct client *client) {
+static void disconnect_client(struct client *client) {
     close(client->fd);
     free(client->reply);
     client->reply = NULL;
@@ -126,11 +126,11 @@ static void accept_clients(struct admin *admin) {
     int fd;
     while ((fd = accept4(admin->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
         struct client *client = &admin->client[admin->clients++ % ADMIN_CLIENTS_MAX];
-        disconnect(client);
+        disconnect_client(client);
         client->fd = fd;
         client->used = 0;
         if (watch_socket(admin, fd, client) != 0) {
-            disconnect(client);
+            disconnect_client(client);
         }
     }
 }
@@ -147,7 +147,7 @@ static bool read_request(struct client *client) {
         }
     }
     if (got == 0 || errno != EAGAIN) {
-        disconnect(client);
+        disconnect_client(client);
     }
     return false;
 }
@@ -161,7 +161,7 @@ static void write_reply(struct client *client) {
         }
         client->written = put < 0 ? client->size : client->written + (size_t)put;
     }
-    disconnect(client);
+    disconnect_client(client);
 }
 
 bool admin_receive(struct admin *admin, json_t **request, const char **command) {
@@ -203,7 +203,7 @@ void admin_reply(struct admin *admin, json_t *reply) {
     client->reply = json_dumps(reply, JSON_COMPACT);
     json_decref(reply);
     if (client->reply == NULL) {
-        disconnect(client);
+        disconnect_client(client);
         return;
     }
     client->size = strlen(client->reply);

@@ -23,7 +23,8 @@ static bool was_committed_without_us(const struct daemon *daemon, const struct m
     "have the same file"
 
 /* difference: NULL: unknown. */
-static const char *explain_difference(bool twice, bool foreign, const char *difference, bool same) {
+static const char *explain_config_mismatch(bool twice, bool foreign, const char *difference,
+                                           bool same) {
     if (twice) {
         return "this node and that one have committed different files as one epoch (both were "
                "started with --found, or one was declared dead while it was alive): limits can be "
@@ -44,19 +45,20 @@ static const char *explain_difference(bool twice, bool foreign, const char *diff
 }
 
 /* difference: NULL: unknown. */
-static void log_difference(struct daemon *daemon, struct member *member, const char *difference,
-                           bool same) {
+static void log_config_mismatch(struct daemon *daemon, struct member *member,
+                                const char *difference, bool same) {
     const uint64_t epoch = member->differs.epoch;
     /* Two configurations were committed under one epoch. Only an operator's mistake can cause that.
      */
     const bool twice = epoch != 0 && epoch == daemon->configs.epoch &&
                        member->differs.digest != daemon->configs.committed.digest;
-    log_event(daemon->log, twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING,
-              twice ? "founded_twice" : "files_differ", "member", member->name, "digest_there",
-              text_hex(member->differs.digest).text, "epoch_there",
-              epoch != 0 ? log_uint(epoch).text : NULL, "difference", difference, "reason",
-              explain_difference(twice, was_committed_without_us(daemon, member), difference, same),
-              NULL);
+    log_event(
+        daemon->log, twice ? LOG_LEVEL_ERROR : LOG_LEVEL_WARNING,
+        twice ? "founded_twice" : "files_differ", "member", member->name, "digest_there",
+        text_hex(member->differs.digest).text, "epoch_there",
+        epoch != 0 ? log_uint(epoch).text : NULL, "difference", difference, "reason",
+        explain_config_mismatch(twice, was_committed_without_us(daemon, member), difference, same),
+        NULL);
     member->differs.until = 0;
 }
 
@@ -137,8 +139,8 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     const bool same = conf_difference(daemon_latest_config(daemon)->conf, theirs.conf, difference,
                                       sizeof difference) == 0;
     if (!same || daemon->configs.pending.conf == NULL) {
-        log_difference(daemon, member, difference,
-                       same); /* not of a file that was just loaded here */
+        log_config_mismatch(daemon, member, difference,
+                            same); /* not of a file that was just loaded here */
     }
     if (foreign) { /* it may have lower limits */
         config_version_move(&daemon->configs.foreign, &theirs);
@@ -147,7 +149,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     config_version_free(&theirs);
 }
 
-static void request_files(struct daemon *daemon) {
+static void request_member_config_files(struct daemon *daemon) {
     struct files *files = &daemon->files;
     struct wire_message message = {.kind = WIRE_FILE};
     uint64_t wanted[CORE_MEMBERS_MAX];
@@ -191,10 +193,10 @@ void daemon_files_tick(struct daemon *daemon) {
     struct files *files = &daemon->files;
     daemon_each_member(daemon, member) {
         if (member->differs.until != 0 && daemon->now >= member->differs.until) {
-            log_difference(daemon, member, NULL, false);
+            log_config_mismatch(daemon, member, NULL, false);
         }
     }
-    request_files(daemon);
+    request_member_config_files(daemon);
     if (files->requested && daemon->now >= files->send_next) {
         daemon_files_send(daemon, 0);
     }

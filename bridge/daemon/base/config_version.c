@@ -55,7 +55,7 @@ uint64_t config_version_hash_file(const char *path) {
 
 /* @return the size without the operators' changes, which begin with a section that no file can
  * have. */
-static size_t file_size(const char *text, size_t size) {
+static size_t size_without_runtime_changes(const char *text, size_t size) {
     static const char head[] = "\n[changes]\n";
     const char *at = memmem(text, size, head, sizeof head - 1);
     return at != NULL ? (size_t)(at - text) : size;
@@ -63,7 +63,7 @@ static size_t file_size(const char *text, size_t size) {
 
 int config_version_parse(struct config_version *out, const char *path, const char *text,
                          size_t size) {
-    *out = (struct config_version){.text = strndup(text, file_size(text, size))};
+    *out = (struct config_version){.text = strndup(text, size_without_runtime_changes(text, size))};
     out->size = out->text != NULL ? strlen(out->text) : 0;
     return out->text != NULL ? parse_file(out, path, NULL) : -1;
 }
@@ -126,8 +126,8 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
 }
 
 /* Parse a stored text. Its digest tells which version's defaults it was written with. */
-static int load_saved(struct config_version *out, const struct state_saved *saved, const char *path,
-                      const char *node, struct conf_errors *errors) {
+static int parse_stored_config(struct config_version *out, const struct state_saved *saved,
+                               const char *path, const char *node, struct conf_errors *errors) {
     for (uint32_t defaults = conf_defaults();; defaults--) {
         int result = conf_load_stored(path, saved->whole, saved->whole_size, node, defaults,
                                       &out->conf, errors);
@@ -144,7 +144,7 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
                            const struct conf *file, char *error, size_t error_size) {
     struct conf_errors errors = {0};
     *out = (struct config_version){.size = saved->size};
-    int result = load_saved(out, saved, path, file->node, &errors);
+    int result = parse_stored_config(out, saved, path, file->node, &errors);
     if (result != 0 && *saved->version != '\0' && errors.count > 0) {
         state_fail_version(saved, path, errors.line[0], error, error_size);
     } else if (result != 0) {
@@ -156,7 +156,7 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
     if (result == 0) {
         conf_copy_local(out->conf, file);
         out->text = memmove(saved->whole, saved->text, saved->size);
-        out->file_size = file_size(out->text, out->size);
+        out->file_size = size_without_runtime_changes(out->text, out->size);
     } else {
         free(saved->whole);
         config_version_free(out);

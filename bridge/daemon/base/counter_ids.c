@@ -42,13 +42,13 @@ struct counter_ids *counter_ids_create(uint32_t max, struct control *control, st
     return keys;
 }
 
-static void free_name(void *entry) {
+static void free_counter_name(void *entry) {
     free(((struct key *)entry)->name);
 }
 
 void counter_ids_destroy(struct counter_ids *keys) {
     if (keys != NULL) {
-        tdestroy(keys->tree, free_name);
+        tdestroy(keys->tree, free_counter_name);
         free(keys);
     }
 }
@@ -99,8 +99,8 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
 }
 
 /* @return NULL: no limit is known, all keys are in use, or out of memory. */
-static struct key *add_key(struct counter_ids *keys, const char *name, uint64_t hash,
-                           int32_t limit) {
+static struct key *assign_counter_key(struct counter_ids *keys, const char *name, uint64_t hash,
+                                      int32_t limit) {
     const uint32_t key = keys->free != 0 ? keys->free - 1 : keys->fresh;
     struct key *entry = &keys->entry[key];
     if (key == keys->max) {
@@ -127,7 +127,7 @@ bool counter_ids_find(struct counter_ids *keys, uint64_t now, const char *name, 
                       uint32_t *key) {
     const struct key like = {.hash = name_hash_text(name)};
     struct key *const *found = tfind(&like, &keys->tree, compare_by_hash);
-    struct key *entry = found != NULL ? *found : add_key(keys, name, like.hash, limit);
+    struct key *entry = found != NULL ? *found : assign_counter_key(keys, name, like.hash, limit);
     if (entry == NULL) {
         return false;
     }
@@ -168,7 +168,7 @@ void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool con
     keys->entry[key].contended = contended;
 }
 
-static void free_key(struct counter_ids *keys, uint32_t key) {
+static void free_counter_key(struct counter_ids *keys, uint32_t key) {
     struct key *entry = &keys->entry[key];
     counter_ids_show_contended(keys, key, false);
     if (entry->bound) {
@@ -220,7 +220,7 @@ void counter_ids_sweep(struct counter_ids *keys, uint64_t now) {
         }
         if (keys->entry[key].name != NULL && now - keys->entry[key].asked > IDLE_MS &&
             core_counter_forget(keys->core, key)) {
-            free_key(keys, key);
+            free_counter_key(keys, key);
         }
     }
 }

@@ -15,7 +15,7 @@
 
 enum { TEXT_MAX = 64 * (CORE_MEMBERS_MAX + 1) };
 
-static void store_confirmation(struct daemon *daemon, const struct core_notes *notes) {
+static void store_offline_note_confirmation(struct daemon *daemon, const struct core_notes *notes) {
     char text[32];
     char error[1024];
     const int size = snprintf(text, sizeof text, "%" PRIu64 "\n", notes->offline_members);
@@ -39,7 +39,7 @@ void daemon_notes_store(struct daemon *daemon) {
     core_notes(daemon->core, daemon->now, &notes);
     const bool matter = conf_has_quota(committed);
     notes.offline_id = matter ? notes.offline_id : 0;
-    store_confirmation(daemon, &notes);
+    store_offline_note_confirmation(daemon, &notes);
     if (!matter || (notes.quarantined == 0 && notes.epoch == daemon->notes.epoch &&
                     notes.served == daemon->notes.served)) {
         return;

@@ -25,12 +25,12 @@ static bool is_member(const struct conf *conf, const char *name) {
     return conf_member_find(conf, name) != NULL;
 }
 
-static bool may_join(const struct conf *conf, const char *name, char *url) {
+static bool node_may_auto_join(const struct conf *conf, const char *name, char *url) {
     return conf != NULL && conf_may_join(conf->join, conf->joins, name, url);
 }
 
-static struct conf_node make_entry(const struct daemon *daemon, const char *name,
-                                   enum conf_listed listed, const char *url) {
+static struct conf_node make_membership_change(const struct daemon *daemon, const char *name,
+                                               enum conf_listed listed, const char *url) {
     struct conf_node entry = {.listed = listed, .last = daemon_changes_stamp(daemon)};
     (void)snprintf(entry.name, sizeof entry.name, "%s", name);
     (void)snprintf(entry.url, sizeof entry.url, "%s", url);
@@ -40,7 +40,8 @@ static struct conf_node make_entry(const struct daemon *daemon, const char *name
 /* Change the list of members. @return false: refused, which was logged */
 static bool change_member_list(struct daemon *daemon, const char *name, enum conf_listed listed,
                                const char *url, const char *why) {
-    const struct conf_changes new = {.nodes = 1, .node = {make_entry(daemon, name, listed, url)}};
+    const struct conf_changes new = {.nodes = 1,
+                                     .node = {make_membership_change(daemon, name, listed, url)}};
     return daemon_changes_set(daemon, &new, why);
 }
 
@@ -70,10 +71,11 @@ void daemon_joins_start(struct daemon *daemon, const struct conf *file) {
     struct conf_changes *now = &daemon->changes.now;
     char url[CONF_URL_MAX + 1];
     if (daemon->configs.committed.conf != NULL || file->self != CONF_SELF_NONE ||
-        !may_join(file, file->node, url)) {
+        !node_may_auto_join(file, file->node, url)) {
         return;
     }
-    const struct conf_node entry = make_entry(daemon, file->node, CONF_LISTED_MEMBER, url);
+    const struct conf_node entry =
+        make_membership_change(daemon, file->node, CONF_LISTED_MEMBER, url);
     now->version = entry.last.version;
     (void)conf_node_put(now, &entry);
 }
@@ -87,7 +89,7 @@ static void rejoin_members(struct daemon *daemon) {
     if (entry != NULL &&
         (entry->listed == CONF_LISTED_REMOVED ||
          (entry->listed == CONF_LISTED_IN_FILE && !in_file)) &&
-        may_join(daemon->configs.pending.conf, daemon->conf->node, url)) {
+        node_may_auto_join(daemon->configs.pending.conf, daemon->conf->node, url)) {
         (void)change_member_list(daemon, daemon->conf->node, CONF_LISTED_MEMBER, url,
                                  "this node returns");
     }
@@ -102,7 +104,8 @@ static bool remove_overdue_joiners(struct daemon *daemon) {
         struct conf_node *entry = &daemon->changes.now.node[i];
         entry->known = entry->known != 0 ? entry->known : daemon->now;
         if (entry->listed == CONF_LISTED_MEMBER && !is_member(committed, entry->name) &&
-            change_age_seconds(daemon, entry) > JOIN_S && may_join(committed, entry->name, NULL)) {
+            change_age_seconds(daemon, entry) > JOIN_S &&
+            node_may_auto_join(committed, entry->name, NULL)) {
             char name[SLOTSHARE_BINDING_MAX + 1];
             memcpy(name, entry->name, sizeof name);
             return change_member_list(
@@ -144,7 +147,8 @@ void daemon_joins_tick(struct daemon *daemon) {
         return;
     }
     for (size_t i = 0; net_join_candidate(daemon->net, i, name); i++) {
-        if (should_add_node(daemon, name) && may_join(daemon->configs.committed.conf, name, url)) {
+        if (should_add_node(daemon, name) &&
+            node_may_auto_join(daemon->configs.committed.conf, name, url)) {
             (void)change_member_list(daemon, name, CONF_LISTED_MEMBER, url,
                                      "this node has connected, and may join by itself");
         }
@@ -153,7 +157,7 @@ void daemon_joins_tick(struct daemon *daemon) {
 
 /* ---- leaving ---- */
 
-static bool holds_slots(struct daemon *daemon) {
+static bool host_holds_slots(struct daemon *daemon) {
     struct slotshare_segment_stat stat;
     return segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK || stat.slots_used > 0;
 }
@@ -177,7 +181,7 @@ bool daemon_leave_begin(struct daemon *daemon) {
     }
     /* A member that the file names is expected back, even if a pattern matches it, too. */
     if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE ||
-        !may_join(configs->committed.conf, daemon->conf->node, NULL) ||
+        !node_may_auto_join(configs->committed.conf, daemon->conf->node, NULL) ||
         !is_member(configs->committed.conf, daemon->conf->node) || !daemon_may_change(daemon) ||
         !conf_others_take_slots(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
         !all_members_in_contact(daemon)) {
@@ -192,7 +196,7 @@ bool daemon_leave_continue(struct daemon *daemon) {
     const char *self = daemon->conf->node;
     char url[CONF_URL_MAX + 1];
     if (!joins->removing) {
-        if (holds_slots(daemon)) {
+        if (host_holds_slots(daemon)) {
             return daemon->now < joins->until;
         }
         joins->until = daemon->now + LEAVE_MS;
@@ -205,7 +209,7 @@ bool daemon_leave_continue(struct daemon *daemon) {
     if (daemon->now < joins->until) {
         return !joins->left || !removal_is_committed(daemon);
     }
-    if (!joins->left && may_join(daemon->configs.committed.conf, self, url)) {
+    if (!joins->left && node_may_auto_join(daemon->configs.committed.conf, self, url)) {
         (void)change_member_list(daemon, self, CONF_LISTED_MEMBER, url,
                                  "the others have not agreed in time");
     }

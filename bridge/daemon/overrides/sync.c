@@ -23,7 +23,7 @@ static const uint64_t leap_max = UINT64_C(1) << 40; /* larger steps of versions 
 /* ---- apply changes ---- */
 
 /* Note the stamp of a change. @return false: another change was noted before */
-static bool note_change(const struct conf_stamp **stamp, const struct conf_stamp *last) {
+static bool track_change_stamp(const struct conf_stamp **stamp, const struct conf_stamp *last) {
     const bool same = *stamp == NULL || conf_stamp_order(*stamp, last) == 0;
     *stamp = last;
     return same;
@@ -40,7 +40,7 @@ static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
         const struct conf_override *one = &now->override[i];
         const struct conf_override *old = conf_override_find(was, one);
         if (old == NULL || conf_stamp_order(&old->last, &one->last) != 0) {
-            only = note_change(&stamp, &one->last) && only;
+            only = track_change_stamp(&stamp, &one->last) && only;
             note = one->note;
         } else {
             only = only && old->over == one->over;
@@ -49,7 +49,7 @@ static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_node *old = conf_node_find(was, now->node[i].name);
         if (old == NULL || conf_stamp_order(&old->last, &now->node[i].last) != 0) {
-            only = note_change(&stamp, &now->node[i].last) && only;
+            only = track_change_stamp(&stamp, &now->node[i].last) && only;
             note = now->node[i].note;
         }
     }
@@ -58,7 +58,7 @@ static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
 
 /* Propose the pending or committed file with the current changes. The difference of *outcome is
  * only what they add to it. Its result must be RELOAD_REFUSED before. */
-static void load_changes(struct daemon *daemon, struct reload_outcome *outcome) {
+static void propose_config_with_changes(struct daemon *daemon, struct reload_outcome *outcome) {
     const struct config_version *from = daemon_latest_config(daemon);
     struct config_version whole;
     if (from->conf == NULL || daemon_changes_with(daemon, from, &whole) != 0) {
@@ -92,7 +92,7 @@ static void log_changes(const struct daemon *daemon, const struct reload_outcome
 
 static void try_load_changes(struct daemon *daemon, const char *why) {
     struct reload_outcome outcome = {.result = RELOAD_REFUSED};
-    load_changes(daemon, &outcome);
+    propose_config_with_changes(daemon, &outcome);
     daemon->due.changes = outcome.result == RELOAD_LATER || outcome.result == RELOAD_REFUSED;
     daemon->changes.load_next = daemon->now + AGAIN_MS;
     if (outcome.result != RELOAD_REFUSED ||
@@ -105,7 +105,7 @@ static void try_load_changes(struct daemon *daemon, const char *why) {
 /* ---- merge changes ---- */
 
 /* Replace the list by one with these changes, too.
- * @param before  gets the former list, for restore_list() or finish_merge()
+ * @param before  gets the former list, for roll_back_change_list() or log_results_of_merge()
  * @return as conf_changes_merge() */
 static int merge_into_list(struct changes *changes, const struct conf_changes *more,
                            struct conf_changes *before) {
@@ -114,7 +114,7 @@ static int merge_into_list(struct changes *changes, const struct conf_changes *m
                                                          : -1;
 }
 
-static void restore_list(struct changes *changes, struct conf_changes *before) {
+static void roll_back_change_list(struct changes *changes, struct conf_changes *before) {
     conf_changes_free(&changes->now);
     changes->now = *before;
 }
@@ -144,7 +144,7 @@ static void record_superseded_change(struct daemon *daemon, const struct conf_st
 }
 
 /* Note what the new list has ended or replaced, and free the former one. */
-static void finish_merge(struct daemon *daemon, struct conf_changes *before) {
+static void log_results_of_merge(struct daemon *daemon, struct conf_changes *before) {
     const struct conf_changes *now = &daemon->changes.now;
     for (uint32_t i = 0; i < before->overrides; i++) {
         const struct conf_override *old = &before->override[i];
@@ -193,13 +193,13 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
         config_error_add(&outcome->errors, daemon->config_path,
                          "out of memory, or too many overrides or changed nodes");
     } else {
-        load_changes(daemon, outcome);
+        propose_config_with_changes(daemon, outcome);
     }
     if (outcome->result == RELOAD_REFUSED) {
-        restore_list(changes, &before);
+        roll_back_change_list(changes, &before);
     } else {
         daemon_audit_changes(daemon, new, &before, from);
-        finish_merge(daemon, &before);
+        log_results_of_merge(daemon, &before);
         daemon->due.changes = outcome->result == RELOAD_LATER;
         daemon_apply_ceiling(daemon);
         daemon->due.list = true;
@@ -253,7 +253,7 @@ static void undrain_last_node(struct daemon *daemon) {
 }
 
 /* Merge the changes of a member. @return NULL; or what is wrong with them. */
-static const char *merge_changes(struct daemon *daemon, struct conf_changes *said) {
+static const char *merge_member_changes(struct daemon *daemon, struct conf_changes *said) {
     struct changes *changes = &daemon->changes;
     const uint64_t newest = conf_changes_newest(said);
     struct conf_changes before;
@@ -265,7 +265,7 @@ static const char *merge_changes(struct daemon *daemon, struct conf_changes *sai
     conf_changes_expire_tombstones(said, daemon->now + FORGOTTEN_SOON_MS);
     const int result = merge_into_list(changes, said, &before);
     if (result < 0) {
-        restore_list(changes, &before);
+        roll_back_change_list(changes, &before);
         return "out of memory, or too many overrides";
     }
     if (result > 0) {
@@ -274,7 +274,7 @@ static const char *merge_changes(struct daemon *daemon, struct conf_changes *sai
         changes->load_next = daemon->now;
         daemon->due.ceiling = true;
     }
-    finish_merge(daemon, &before);
+    log_results_of_merge(daemon, &before);
     return NULL;
 }
 
@@ -287,7 +287,7 @@ void daemon_changes_receive(struct daemon *daemon, const struct member *member,
     if (size == CONF_CHANGES_TEXT || conf_changes_parse(message->text, size, &said) != 0) {
         problem = "invalid; maybe from another version of slotshare-bridge";
     } else if (size > 0) {
-        problem = merge_changes(daemon, &said);
+        problem = merge_member_changes(daemon, &said);
     }
     conf_changes_free(&said);
     daemon_audit_receive(daemon, message->journal);
@@ -332,7 +332,7 @@ static bool end_quarantines(struct daemon *daemon) {
 
 /* Send the checksum of the changes, or the whole list after a change or if a member has another
  * one. */
-static void send_changes(struct daemon *daemon) {
+static void gossip_runtime_changes(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     struct wire_message message = {.kind = WIRE_CHANGES};
     struct conf_changes now = {0};
@@ -350,7 +350,7 @@ static void send_changes(struct daemon *daemon) {
 }
 
 /* End overrides whose time is over. They stay in the list. @return true: at least one has ended. */
-static bool end_overrides(struct daemon *daemon) {
+static bool end_expired_overrides(struct daemon *daemon) {
     struct conf_changes *now = &daemon->changes.now;
     bool ended = false;
     for (uint32_t i = 0; i < now->overrides; i++) {
@@ -423,7 +423,7 @@ void daemon_changes_tick(struct daemon *daemon) {
         return;
     }
     conf_changes_expire_tombstones(&changes->now, daemon->now);
-    const char *why = end_overrides(daemon)     ? "an override has ended"
+    const char *why = end_expired_overrides(daemon) ? "an override has ended"
                       : end_quarantines(daemon) ? "the mail of former members has left the window"
                                                 : NULL;
     if (why != NULL) {
@@ -436,13 +436,14 @@ void daemon_changes_tick(struct daemon *daemon) {
         try_load_changes(daemon, why);
     }
     if (daemon->now >= changes->send_next) {
-        send_changes(daemon);
+        gossip_runtime_changes(daemon);
     }
 }
 
 /* ---- what operators request ---- */
 
-static const char *check_override(const struct daemon *daemon, const struct conf_override *new) {
+static const char *validate_override_request(const struct daemon *daemon,
+                                             const struct conf_override *new) {
     const struct conf_override *found = conf_override_find(&daemon->changes.now, new);
     if (!new->over) {
         return conf_override_problem(daemon->configs.committed.conf, new);
@@ -452,8 +453,8 @@ static const char *check_override(const struct daemon *daemon, const struct conf
                : NULL;
 }
 
-static const char *check_drain(const struct daemon *daemon, const struct conf_node *new,
-                               bool drained) {
+static const char *validate_drain_request(const struct daemon *daemon, const struct conf_node *new,
+                                          bool drained) {
     const struct conf *conf = daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(conf, new->name);
     if (!new->drained) {
@@ -467,7 +468,7 @@ static const char *check_drain(const struct daemon *daemon, const struct conf_no
                : NULL;
 }
 
-static const char *check_removal(const struct daemon *daemon, const char *name) {
+static const char *validate_member_removal(const struct daemon *daemon, const char *name) {
     const struct conf *conf = daemon_latest_config(daemon)->conf;
     return conf_member_find(conf, name) == NULL  ? "there is no such member"
            : !conf_others_take_slots(conf, name) ? "no other member takes slots"
@@ -482,11 +483,11 @@ static const char *complete_node_change(const struct daemon *daemon, struct conf
     if (node->listed == CONF_LISTED_IN_FILE) {
         node->listed = before.listed;
         memcpy(node->url, before.url, sizeof node->url);
-        return check_drain(daemon, node, before.drained);
+        return validate_drain_request(daemon, node, before.drained);
     }
     node->drained = before.drained && node->listed == CONF_LISTED_MEMBER;
     return node->listed == CONF_LISTED_REMOVED && before.listed != CONF_LISTED_REMOVED
-               ? check_removal(daemon, node->name)
+               ? validate_member_removal(daemon, node->name)
                : NULL;
 }
 
@@ -517,7 +518,7 @@ static bool check_and_complete_entries(const struct daemon *daemon, struct conf_
     new->version = new->day_version = new->parts_version = new->absent_last.version = 0;
     new->minute = 0;
     for (uint32_t i = 0; problem == NULL && i < new->overrides; i++) {
-        problem = check_override(daemon, &new->override[i]);
+        problem = validate_override_request(daemon, &new->override[i]);
         new->override[i].last = stamp;
         new->override[i].keep = new->override[i].ms + CHANGES_REMEMBER_MS;
     }
@@ -551,7 +552,8 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     const bool all = field_is_true(request, "all") && new.overrides == 1;
     const bool clears = all || (new.overrides == 1 && new.override->over);
     /* The names of a section mean its counters only if the section has no override itself. */
-    const bool of_counters = all || (clears && check_override(daemon, new.override) != NULL);
+    const bool of_counters =
+        all || (clears && validate_override_request(daemon, new.override) != NULL);
     const bool ended = good && of_counters && daemon->serving &&
                        control_end_throttles(daemon->control, all ? NULL : new.override);
     if (ended) {

@@ -49,7 +49,7 @@ void reports_add_problems(const struct status *status, struct problem_list *out)
 
 /* ---- this node's report ---- */
 
-static void set_report(struct member *member, json_t *report, uint64_t now) {
+static void store_member_health_report(struct member *member, json_t *report, uint64_t now) {
     json_decref(member->report);
     member->report = report;
     member->reported = now;
@@ -85,13 +85,13 @@ static json_t *build_own_health_report(const struct daemon *daemon) {
 }
 
 void reports_update(struct daemon *daemon, struct member *self) {
-    set_report(self, build_own_health_report(daemon), daemon->now);
+    store_member_health_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
         const uint64_t most =
             reports_silence(self, member).lasts ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
         if (member->report != NULL && daemon->now > member->reported + most) {
-            set_report(member, NULL, 0);
+            store_member_health_report(member, NULL, 0);
         }
     }
 }
@@ -137,7 +137,7 @@ void reports_receive(struct daemon *daemon, const struct member *from, const cha
         if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
             json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX &&
             (member == from || reports_silence(self, member).lasts)) {
-            set_report(member, json_incref(report), daemon->now);
+            store_member_health_report(member, json_incref(report), daemon->now);
         }
     }
     json_decref(all);

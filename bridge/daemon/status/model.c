@@ -9,8 +9,8 @@
 
 /* ---- members, as this node sees them ---- */
 
-static void observe_member(const struct daemon *daemon, struct member *member,
-                           struct member_status *out) {
+static void fill_member_status(const struct daemon *daemon, struct member *member,
+                               struct member_status *out) {
     const struct conf_member *entry =
         conf_member_find(daemon->configs.committed.conf, member->name);
     *out = (struct member_status){
@@ -31,7 +31,7 @@ static void observe_member(const struct daemon *daemon, struct member *member,
 /* ---- members, as the cluster sees them ---- */
 
 /* Return whether this node receives from a member, or knows of a node that does. */
-static bool is_reachable(const struct status *status, const struct member *member) {
+static bool any_node_hears_member(const struct status *status, const struct member *member) {
     bool reachable = member->self;
     status_each_member(status, other) {
         reachable = reachable || (other->member != member && other->member->report != NULL &&
@@ -42,7 +42,8 @@ static bool is_reachable(const struct status *status, const struct member *membe
 
 /* Return the shortest silence of a member that any node reports. A node that has once received
  * from it knows more than one that has started later. */
-static struct silence shortest_silence(const struct status *status, const struct member *member) {
+static struct silence shortest_reported_silence(const struct status *status,
+                                                const struct member *member) {
     struct silence best = {.url = ""};
     for (size_t i = 0; i < status->listed_count; i++) {
         const struct silence one = reports_silence(status->listed[i]->member, member);
@@ -58,9 +59,9 @@ static struct silence shortest_silence(const struct status *status, const struct
 static void classify_member_health(const struct daemon *daemon, struct member_status *out) {
     const struct member *member = out->member;
     struct reported_usage usage = {out->session, out->usage.in_use, out->usage.wants};
-    if (!is_reachable(&daemon->status, member)) {
+    if (!any_node_hears_member(&daemon->status, member)) {
         out->condition = CONDITION_DOWN;
-        out->silence = shortest_silence(&daemon->status, member);
+        out->silence = shortest_reported_silence(&daemon->status, member);
         out->connections = out->wants = -1;
         return;
     }
@@ -144,7 +145,7 @@ void status_refresh(struct daemon *daemon) {
     }
     status->members = status->overrides = 0;
     daemon_each_member(daemon, member) {
-        observe_member(daemon, member, &status->member[status->members++]);
+        fill_member_status(daemon, member, &status->member[status->members++]);
     }
     status_judge_members(daemon);
     list_overrides(daemon);

@@ -89,8 +89,8 @@ static void destroy_detector(struct bypass_detector *detector) {
 /* ---- the slots of all segments ---- */
 
 /* Add up the slots in use of a segment. One that cannot be read may have any number. */
-static bool read_segment(struct bypass_detector *detector, const char *name, const char *directory,
-                         struct holders *owners) {
+static bool count_slots_of_segment(struct bypass_detector *detector, const char *name,
+                                   const char *directory, struct holders *owners) {
     struct segment_reader source = {.name = name, .directory = directory};
     struct slotshare_segment_stat stat;
     const int code = segment_reader_stat(&source, &stat);
@@ -111,7 +111,7 @@ static bool read_segment(struct bypass_detector *detector, const char *name, con
 /* Add up the slots in use, and find the further ports for the next list of connections.
  * @param owners  add the processes that hold them; NULL: not wanted
  * @return false: lookout->reason */
-static bool read_segments(struct bypass_detector *detector, struct holders *owners) {
+static bool count_slots_of_all_segments(struct bypass_detector *detector, struct holders *owners) {
     static const char end[] = ".seg";
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&detector->own, &stat) != SLOTSHARE_OK) {
@@ -136,7 +136,7 @@ static bool read_segments(struct bypass_detector *detector, struct holders *owne
         char *dot = strrchr(file->d_name, '.');
         if (dot != NULL && dot - file->d_name <= SLOTSHARE_NAME_MAX && strcmp(dot, end) == 0) {
             *dot = '\0';
-            good = read_segment(detector, file->d_name, directory, owners);
+            good = count_slots_of_segment(detector, file->d_name, directory, owners);
         } else if (dot != NULL && strcmp(dot, PORT_FILE_ENDING) == 0) {
             (void)ports_add(&detector->further, strtoul(file->d_name, NULL, 10));
         }
@@ -148,13 +148,13 @@ static bool read_segments(struct bypass_detector *detector, struct holders *owne
 /* ---- the comparison ---- */
 
 /* Keep the connections that were open while the slots were counted, unless the sums are enough.
- * @param owners     as for read_segments()
+ * @param owners     as for count_slots_of_all_segments()
  * @param with_slot  set to how many of all connections the slots are enough for. These include the
  *                   ones that have ended meanwhile, which on a slow machine can be all */
 static bool compare_totals(struct bypass_detector *detector, struct holders *owners,
                            size_t *with_slot) {
     if (!connections_read(&detector->connections, detector->reason, sizeof detector->reason) ||
-        !read_segments(detector, owners)) {
+        !count_slots_of_all_segments(detector, owners)) {
         return false;
     }
     const size_t all = detector->connections.count;
@@ -169,7 +169,7 @@ static bool compare_totals(struct bypass_detector *detector, struct holders *own
 }
 
 /* Return the highest number that FOUND of the last looks have reached. */
-static uint32_t persistent_count(const struct bypass_detector *detector) {
+static uint32_t count_seen_in_most_samples(const struct bypass_detector *detector) {
     uint32_t found[LOOKS];
     memcpy(found, detector->found, sizeof found);
     qsort(found, LOOKS, sizeof *found, array_compare_numbers);
@@ -206,11 +206,11 @@ static uint32_t compare_per_process(struct bypass_detector *detector, struct hol
 }
 
 /* @return as bypass_detect_once() */
-static json_t *sample_once(struct bypass_detector *detector) {
+static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     struct holders owners = {.old_ms = detector->old_now};
     const bool each =
-        detector->looks % EACH == 0 ||
-        (detector->found[(detector->looks - 1) % LOOKS] > 0 && persistent_count(detector) == 0);
+        detector->looks % EACH == 0 || (detector->found[(detector->looks - 1) % LOOKS] > 0 &&
+                                        count_seen_in_most_samples(detector) == 0);
     size_t with_slot = 0;
     if (!compare_totals(detector, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
@@ -223,7 +223,7 @@ static json_t *sample_once(struct bypass_detector *detector) {
     const uint32_t by_process = each ? compare_per_process(detector, &owners) : 0;
     free(owners.row);
     detector->found[detector->looks++ % LOOKS] = by_process > by_sums ? by_process : by_sums;
-    const uint32_t count = persistent_count(detector);
+    const uint32_t count = count_seen_in_most_samples(detector);
     if (count == 0 && by_process == 0) {
         json_decref(detector->holders);
         detector->holders = json_array();
@@ -241,7 +241,7 @@ static void run_detector(void *arg) {
     detector->now = detector->ignored;
     detector->old_now = detector->old_ms;
     (void)pthread_mutex_unlock(&detector->lock);
-    json_t *found = sample_once(detector);
+    json_t *found = compare_sockets_with_slots(detector);
     (void)pthread_mutex_lock(&detector->lock);
     json_decref(detector->latest);
     detector->latest = found;

@@ -15,7 +15,7 @@
 #include "shm/system/ip.h"
 #include "shm/system/sock_diag.h"
 
-static struct in6_addr address_of(int family, const void *address) {
+static struct in6_addr to_mapped_ipv6(int family, const void *address) {
     struct in6_addr out = {.s6_addr = {[10] = 0xff, [11] = 0xff}};
     memcpy(out.s6_addr + sizeof out - ip_size(family), address, ip_size(family));
     return out;
@@ -29,14 +29,14 @@ static bool is_local_address(const struct ifaddrs *own, const struct in6_addr *a
     for (; own != NULL && !found; own = own->ifa_next) {
         const int family = own->ifa_addr != NULL ? own->ifa_addr->sa_family : AF_UNSPEC;
         if (family == AF_INET || family == AF_INET6) {
-            one = address_of(family, ip_bytes(own->ifa_addr));
+            one = to_mapped_ipv6(family, ip_bytes(own->ifa_addr));
             found = memcmp(&one, address, sizeof one) == 0;
         }
     }
     return found;
 }
 
-static bool is_ignored(const struct ignored *ignored, const struct in6_addr *address) {
+static bool address_is_ignored(const struct ignored *ignored, const struct in6_addr *address) {
     for (uint32_t i = 0; i < ignored->count; i++) {
         if (conf_in_network(&ignored->network[i], address->s6_addr)) {
             return true;
@@ -55,7 +55,7 @@ static bool is_redirected_to_gate(const struct inet_diag_msg *found) {
             use.segment == GATE_SEGMENT_BYTES - TCPOLEN_TSTAMP_APPA);
 }
 
-static bool add_row(const struct inet_diag_msg *found, void *arg) {
+static bool add_smtp_socket(const struct inet_diag_msg *found, void *arg) {
     struct connections *out = arg;
     if (is_redirected_to_gate(found)) {
         return true;
@@ -67,7 +67,7 @@ static bool add_row(const struct inet_diag_msg *found, void *arg) {
     }
     *row = (struct connection_row){
         .cookie = (uint64_t)found->id.idiag_cookie[1] << 32 | found->id.idiag_cookie[0],
-        .to = address_of(found->idiag_family, found->id.idiag_dst),
+        .to = to_mapped_ipv6(found->idiag_family, found->id.idiag_dst),
         .inode = found->idiag_inode,
         .user = found->idiag_uid,
     };
@@ -82,7 +82,7 @@ static bool read_sockets_of_family(struct connections *out, uint8_t family) {
                                             .idiag_states =
                                                 (out->omits_connecting ? 0 : 1U << TCP_SYN_SENT) |
                                                 1U << TCP_ESTABLISHED | 1U << TCP_CLOSE_WAIT};
-    return sock_diag_query_smtp(&wanted, out->further, add_row, out);
+    return sock_diag_query_smtp(&wanted, out->further, add_smtp_socket, out);
 }
 
 static int by_cookie(const void *one, const void *other) {
@@ -102,7 +102,7 @@ static void sort_and_filter(struct connections *out, const struct ifaddrs *own) 
         }
         if (is_local_address(own, &row->to)) {
             out->local++;
-        } else if (is_ignored(out->ignored, &row->to)) {
+        } else if (address_is_ignored(out->ignored, &row->to)) {
             out->omitted++;
         } else {
             out->row[kept++] = *row;

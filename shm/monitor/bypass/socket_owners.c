@@ -29,7 +29,7 @@ static void print_user(uid_t user, char out[USER_SIZE]) {
 
 /* Read a number of a process. key: such as "\nPPid:"; skip: numbers before it
  * @return -1: the process has ended, or is hidden */
-static long read_status(pid_t pid, const char *key, int skip) {
+static long read_proc_status_number(pid_t pid, const char *key, int skip) {
     char text[2048];
     char *at = text_of_process(pid, "status", text, sizeof text) ? strstr(text, key) : NULL;
     long number = -1;
@@ -40,7 +40,7 @@ static long read_status(pid_t pid, const char *key, int skip) {
     return number;
 }
 
-static void read_program(pid_t pid, char out[16]) {
+static void read_process_name(pid_t pid, char out[16]) {
     (void)text_of_process(pid, "comm", out, 16);
     out[strcspn(out, "\n")] = '\0';
 }
@@ -58,7 +58,7 @@ struct owner_slots {
     bool vague; /* its user has connections of unknown processes */
 };
 
-static int add_owner(const struct slotshare_owner_stat *owner, void *arg) {
+static int add_slot_holding_process(const struct slotshare_owner_stat *owner, void *arg) {
     struct holders *holders = arg;
     if (owner->held == 0 || owner->leader != owner->index) {
         return 0;
@@ -71,15 +71,15 @@ static int add_owner(const struct slotshare_owner_stat *owner, void *arg) {
     }
     *row = (struct owner_slots){
         .index = owner->index, .pid = owner->pid, .held = owner->held, .spare = owner->held};
-    read_program(owner->pid, row->program);
-    row->user =
-        (uid_t)(strcmp(row->program, owner->command) == 0 ? read_status(owner->pid, "\nUid:", 1)
-                                                          : -1);
+    read_process_name(owner->pid, row->program);
+    row->user = (uid_t)(strcmp(row->program, owner->command) == 0
+                            ? read_proc_status_number(owner->pid, "\nUid:", 1)
+                            : -1);
     memcpy(row->program, owner->command, sizeof row->program);
     return 0;
 }
 
-static int add_slot(const struct slotshare_slot_stat *slot, void *arg) {
+static int add_slot_to_holder(const struct slotshare_slot_stat *slot, void *arg) {
     const struct holders *holders = arg;
     struct owner_slots *row =
         bsearch(&slot->owner, holders->row + holders->first, holders->count - holders->first,
@@ -95,9 +95,9 @@ static int add_slot(const struct slotshare_slot_stat *slot, void *arg) {
 
 void slot_holders_read(struct holders *holders, slotshare *handle) {
     holders->first = holders->count;
-    (void)slotshare_stat_owners(handle, add_owner, holders);
+    (void)slotshare_stat_owners(handle, add_slot_holding_process, holders);
     if (holders->count > holders->first) {
-        (void)slotshare_stat_slots(handle, add_slot, holders);
+        (void)slotshare_stat_slots(handle, add_slot_to_holder, holders);
     }
 }
 
@@ -109,7 +109,7 @@ static int by_inode(const void *one, const void *other) {
 }
 
 /* Set the processes that have the connections open. Only root may look at all processes. */
-static void find_processes(struct connections *connections) {
+static void find_processes_of_sockets(struct connections *connections) {
     glob_t files = {0};
     qsort(connections->row, connections->count, sizeof *connections->row, by_inode);
     (void)glob("/proc/[0-9]*/fd/*", GLOB_NOSORT, NULL, &files);
@@ -155,7 +155,7 @@ static int by_age(const void *one, const void *other) {
 
 static bool is_ancestor(pid_t one, pid_t of) {
     for (int i = 0; i < ANCESTORS_MAX && of > 1 && of != one; i++) {
-        of = (pid_t)read_status(of, "\nPPid:", 0);
+        of = (pid_t)read_proc_status_number(of, "\nPPid:", 0);
     }
     return of == one;
 }
@@ -186,7 +186,8 @@ static bool owner_matches_process(enum relation relation, const struct owner_slo
 }
 
 /* Give the connections of a holder the spare slots that can be theirs. */
-static void assign_slots(struct holders *holders, struct holder *holder, enum relation relation) {
+static void match_slots_to_connections(struct holders *holders, struct holder *holder,
+                                       enum relation relation) {
     for (size_t i = 0; i < holders->count; i++) {
         struct owner_slots *owner = &holders->row[i];
         owner->vague = owner->vague || owner_matches_process(SAME_USER, owner, holder->row);
@@ -221,7 +222,7 @@ static json_t *holder_json(const struct holder *holder) {
     char program[16] = "";
     char user[USER_SIZE];
     if (pid != 0) {
-        read_program(pid, program);
+        read_process_name(pid, program);
     }
     print_user(holder->row->user, user);
     return json_pack(
@@ -267,7 +268,7 @@ struct holders_found slot_holders_compare(struct holders *holders,
         return out;
     }
     if (connections->count > 0) {
-        find_processes(connections);
+        find_processes_of_sockets(connections);
         qsort(connections->row, connections->count, sizeof *connections->row, by_holder);
     }
     array_sort(holders->row, holders->count, sizeof *holders->row, by_age);
@@ -280,7 +281,7 @@ struct holders_found slot_holders_compare(struct holders *holders,
     }
     for (enum relation relation = 0; relation < RELATIONS; relation++) {
         for (size_t i = 0; i < count; i++) {
-            assign_slots(holders, &holder[i], relation);
+            match_slots_to_connections(holders, &holder[i], relation);
         }
     }
     qsort(holder, count, sizeof *holder, compare_by_missing_slots);

@@ -63,7 +63,7 @@ static const char *write_metric_help(const struct metric *metric, char out[128])
     return out;
 }
 
-static void write_text(FILE *out, const char *text) {
+static void write_escaped_label(FILE *out, const char *text) {
     char clean[TEXT_ESCAPED(1024)];
     text_escape(clean, sizeof clean, text);
     fputc('"', out);
@@ -90,8 +90,8 @@ void metrics_write_head(FILE *out, enum metrics_format format, const char *name,
 }
 
 /* A limit below 0 is none. A time below 0 is unknown in a column of ages, and past in others. */
-static void write_sample(FILE *out, const struct metric *metric, const struct view_column *column,
-                         const void *row) {
+static void write_metric_sample(FILE *out, const struct metric *metric,
+                                const struct view_column *column, const void *row) {
     static const char *const labels[] = {[VIEW_COUNTERS] = "counter",
                                          [VIEW_MEMBERS] = "member",
                                          [VIEW_BLOCKED] = "receiver",
@@ -105,7 +105,7 @@ static void write_sample(FILE *out, const struct metric *metric, const struct vi
     fprintf(out, "slotshare_%s", metric->name);
     if (labels[metric->view] != NULL) {
         fprintf(out, "{%s=", labels[metric->view]);
-        write_text(out, view_text(view_get(metric->view)->column, row));
+        write_escaped_label(out, view_text(view_get(metric->view)->column, row));
         if (metric->view == VIEW_COUNTERS) {
             fprintf(out, ",scope=\"%s\"", ((const struct counter_row *)row)->scope);
         }
@@ -121,23 +121,24 @@ static void write_sample(FILE *out, const struct metric *metric, const struct vi
     }
 }
 
-static void write_info(FILE *out, enum metrics_format format,
-                       const struct slotshare_segment_stat *segment) {
+static void write_segment_info_metric(FILE *out, enum metrics_format format,
+                                      const struct slotshare_segment_stat *segment) {
     /* The classic format has no type "info". */
     fputs(format == METRICS_OPEN ? "# TYPE slotshare_segment info\n# HELP slotshare_segment "
                                  : "# TYPE slotshare_segment_info gauge\n"
                                    "# HELP slotshare_segment_info ",
           out);
     fputs("The segment, and this node.\nslotshare_segment_info{name=", out);
-    write_text(out, segment->name);
+    write_escaped_label(out, segment->name);
     fputs(",node=", out);
-    write_text(out, segment->node);
+    write_escaped_label(out, segment->node);
     fprintf(out, ",layout=\"%" PRIu32 "\",version=", segment->layout);
-    write_text(out, slotshare_version());
+    write_escaped_label(out, slotshare_version());
     fputs("} 1\n", out);
 }
 
-static void write_problem(FILE *out, enum metrics_format format, const struct snapshot *snapshot) {
+static void write_all_problem_metrics(FILE *out, enum metrics_format format,
+                                      const struct snapshot *snapshot) {
     struct problem_list problems;
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
@@ -154,7 +155,7 @@ static void write_problem(FILE *out, enum metrics_format format, const struct sn
         const int64_t age = row->since != 0 ? time(NULL) - row->since : 0;
         for (size_t i = 0; i < sizeof label / sizeof *label; i++) {
             fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",", label[i][0]);
-            write_text(out, label[i][1]);
+            write_escaped_label(out, label[i][1]);
         }
         fprintf(out, "} %" PRId64 "\n", age > 0 ? age : 0);
     }
@@ -162,17 +163,17 @@ static void write_problem(FILE *out, enum metrics_format format, const struct sn
 
 void metrics_write(FILE *out, enum metrics_format format, const struct snapshot *snapshot) {
     char help[128];
-    write_info(out, format, &snapshot->segment.stat);
+    write_segment_info_metric(out, format, &snapshot->segment.stat);
     for (const struct metric *metric = metrics; metric < metrics + METRICS; metric++) {
         const struct view_column *column = view_column(metric->view, metric->field);
         size_t count;
         const char *rows = view_rows(snapshot, metric->view, &count);
         metrics_write_head(out, format, metric->name, write_metric_help(metric, help));
         for (size_t i = 0; i < count; i++) {
-            write_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
+            write_metric_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
         }
     }
-    write_problem(out, format, snapshot);
+    write_all_problem_metrics(out, format, snapshot);
     metrics_write_head(out, format, "counters_left_out", "Counters that are not shown here");
     fprintf(out, "slotshare_counters_left_out %zu\n", snapshot->left_out);
 }

@@ -25,7 +25,7 @@ static void print_table(FILE *out, const struct view *view, const void **list, s
     }
 }
 
-static bool show_view(FILE *out, const struct snapshot *snapshot, enum view_name name) {
+static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name) {
     const struct view *view = view_get(name);
     size_t count = 0;
     const void **list = view_list(snapshot, name, &count);
@@ -40,7 +40,7 @@ static bool show_view(FILE *out, const struct snapshot *snapshot, enum view_name
     return true;
 }
 
-static void show_waits(FILE *out, const struct snapshot *snapshot) {
+static void print_cluster_waits(FILE *out, const struct snapshot *snapshot) {
     char text[CELL_MAX * 2];
 
     for (size_t i = 0; i < snapshot->waits; i++) {
@@ -50,7 +50,8 @@ static void show_waits(FILE *out, const struct snapshot *snapshot) {
 }
 
 /* On a terminal, break lines between words, and keep the command whole on a line of its own. */
-static void show_wrapped(FILE *out, const char *label, const struct problem *problem, int columns) {
+static void print_word_wrapped(FILE *out, const char *label, const struct problem *problem,
+                               int columns) {
     enum { INDENT = 2 };
     struct problem words = *problem;
     char line[PROBLEM_TEXT_MAX];
@@ -74,7 +75,7 @@ void tables_show_problem(FILE *out, const struct problem_list *problems) {
     for (size_t i = 0; i < problems->count; i++) {
         problem_write(&problems->row[i], text);
         if (columns > 0) {
-            show_wrapped(out, labels[problems->row[i].level], &problems->row[i], columns);
+            print_word_wrapped(out, labels[problems->row[i].level], &problems->row[i], columns);
         } else {
             fprintf(out, "%-12s %s\n", labels[problems->row[i].level], text);
         }
@@ -90,7 +91,7 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
         if ((views & 1U << name) == 0 || (name == VIEW_MEMBERS && snapshot->members == 0)) {
             continue;
         }
-        good = is_unknown || show_view(out, snapshot, (enum view_name)name);
+        good = is_unknown || print_view_as_table(out, snapshot, (enum view_name)name);
         if (is_unknown && problem[0] != '\0' && snapshot->segment.stat.clustered) {
             fprintf(out, "\nnodes are not known: %s\n", problem);
         }
@@ -99,7 +100,7 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
                     snapshot->idle == 1 ? "it" : "them");
         }
         if (name == VIEW_NODES) {
-            show_waits(out, snapshot);
+            print_cluster_waits(out, snapshot);
         }
     }
     return good;

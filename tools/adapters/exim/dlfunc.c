@@ -59,14 +59,14 @@ SLOTSHARE_API exim_function slotshare_hold, slotshare_event, slotshare_begin, sl
     slotshare_retry_pattern, slotshare_awaited;
 
 /* Exim wants a pointer to writable text, but does not write to it. */
-static int set_expansion(unsigned char **yield, const char *text) {
+static int set_expansion_result(unsigned char **yield, const char *text) {
     if (yield != NULL) {
         memcpy(yield, &text, sizeof text);
     }
     return EXIM_OK;
 }
 
-static const char *argument(int argc, unsigned char *argv[], int i) {
+static const char *argument_or_empty(int argc, unsigned char *argv[], int i) {
     return argv != NULL && i < argc && i < ARGUMENTS_MAX && argv[i] != NULL ? (const char *)argv[i]
                                                                             : "";
 }
@@ -94,13 +94,14 @@ static unsigned count_recipients(const struct settings *settings, const char *do
 int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     static const char blanks[] = " ,\t\r\n";
     struct settings settings;
-    const char *hosts = argument(argc, argv, 2);
+    const char *hosts = argument_or_empty(argc, argv, 2);
     char host[HOST_BYTES];
-    struct slotshare_connection connection = {
-        .binding = argument(argc, argv, 0), .domain = argument(argc, argv, 1), .host = host};
+    struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 0),
+                                              .domain = argument_or_empty(argc, argv, 1),
+                                              .host = host};
 
     refused_hosts_init();
-    settings_read(&settings, argument(argc, argv, 3));
+    settings_read(&settings, argument_or_empty(argc, argv, 3));
     recipient_count_add(&looks, NULL, connection.domain, getpid());
     bool hold = false;
     do {
@@ -112,7 +113,7 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
         }
         hosts += length;
     } while (hold && hosts[strspn(hosts, blanks)] != '\0');
-    return set_expansion(yield, hold ? "*" : "");
+    return set_expansion_result(yield, hold ? "*" : "");
 }
 
 static char recipient[TEXT_BYTES]; /* of the latest connection */
@@ -152,22 +153,22 @@ static const char *const replies[][2] = {{"msg:host:defer", "45"},
  * not connect. ENDS: "LOCAL PORT REMOTE PORT". tcp:connect needs only the last two, and as DATA the
  * local part of the recipient. */
 int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
-    const char *event = argument(argc, argv, 0);
-    const struct slotshare_connection connection = {.binding = argument(argc, argv, 1),
-                                                    .domain = argument(argc, argv, 2),
-                                                    .host = argument(argc, argv, 3)};
-    const char *ends = argument(argc, argv, 4);
-    const char *data = argument(argc, argv, 6);
+    const char *event = argument_or_empty(argc, argv, 0);
+    const struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 1),
+                                                    .domain = argument_or_empty(argc, argv, 2),
+                                                    .host = argument_or_empty(argc, argv, 3)};
+    const char *ends = argument_or_empty(argc, argv, 4);
+    const char *data = argument_or_empty(argc, argv, 6);
     struct settings settings;
-    settings_read(&settings, argument(argc, argv, 5));
+    settings_read(&settings, argument_or_empty(argc, argv, 5));
     if (strcmp(event, "tcp:connect") == 0) {
-        return set_expansion(yield, on_tcp_connect(&settings, &connection, ends, data));
+        return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
     }
     const struct slotshare_connection to = names_for_limits(&settings, &connection);
     if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
         result_without_segment(&settings, slot_greeted(&settings, &to))) {
         refused_hosts_add(connection.host, recipient);
-        return set_expansion(yield, no_slot);
+        return set_expansion_result(yield, no_slot);
     }
     if (strcmp(event, "tcp:close") == 0) {
         slots_release_closed(&settings, &to, ends);
@@ -178,7 +179,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
             slot_report(&settings, &to, data, replies[i][1]);
         }
     }
-    return set_expansion(yield, "");
+    return set_expansion_result(yield, "");
 }
 
 /* multi_domain: -> "false". Exim expands this in the process that will write the retry database,
@@ -188,25 +189,26 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argv;
     refused_hosts_init();
     slots_prepare_child();
-    return set_expansion(yield, "false");
+    return set_expansion_result(yield, "false");
 }
 
 /* retry_include_ip_address: {HOST} -> "no" after a refusal. Then the retry record has another key
  * than those of real failures, and Exim never looks it up. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    return set_expansion(yield, host_was_refused(argument(argc, argv, 0)) ? "no" : "yes");
+    return set_expansion_result(yield,
+                                host_was_refused(argument_or_empty(argc, argv, 0)) ? "no" : "yes");
 }
 
 /* Return the host for which this process was refused a slot, or "". */
 int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return set_expansion(yield, awaited_host());
+    return set_expansion_result(yield, awaited_host());
 }
 
 /* Return the pattern of the retry rule for such records. */
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return set_expansion(yield, refused_hosts_pattern());
+    return set_expansion_result(yield, refused_hosts_pattern());
 }

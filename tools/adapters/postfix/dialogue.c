@@ -9,7 +9,7 @@ static bool line_starts_with(const struct dialogue *dialogue, const char *text) 
            memcmp(dialogue->command, text, strlen(text)) == 0;
 }
 
-static void note_command(struct dialogue *dialogue) {
+static void track_smtp_command(struct dialogue *dialogue) {
     if (dialogue->in_data) {
         dialogue->in_data = !line_starts_with(dialogue, ".\r\n");
     } else if (line_starts_with(dialogue, "MAIL FROM:")) {
@@ -25,7 +25,7 @@ void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size)
     for (const char *end = data + size; data < end; data++) {
         if (dialogue->command_length < sizeof dialogue->command) {
             dialogue->command[dialogue->command_length++] = *data;
-            note_command(dialogue);
+            track_smtp_command(dialogue);
         } else if ((data = memchr(data, '\n', (size_t)(end - data))) == NULL) {
             return;
         }
@@ -36,7 +36,7 @@ void dialogue_on_write(struct dialogue *dialogue, const char *data, size_t size)
     }
 }
 
-static void note_reply(struct dialogue *dialogue, void (*report)(const char *reply)) {
+static void track_smtp_reply(struct dialogue *dialogue, void (*report)(const char *reply)) {
     const char class = dialogue->code[0];
     dialogue->reply[dialogue->reply_length] = '\0';
     dialogue->reply_length = 0;
@@ -61,7 +61,7 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
             continue;
         }
         if (dialogue->code_length == sizeof dialogue->code && dialogue->code[3] != '-') {
-            note_reply(dialogue, report);
+            track_smtp_reply(dialogue, report);
         }
         dialogue->code_length = 0;
     }

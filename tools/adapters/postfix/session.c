@@ -66,7 +66,7 @@ static bool starts_with(const char *data, size_t size, const char *text) {
 }
 
 /* Does a session begin with this write to another descriptor? */
-static void adopt_session(int fd, const char *data, size_t size) {
+static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
     if (starts_with(data, size, "EHLO ") || starts_with(data, size, "HELO ")) {
         const enum verdict verdict = session.may_continue ? session.verdict : VERDICT_UNCOUNTED;
         session = (struct session){.fd = fd, .verdict = verdict};
@@ -86,7 +86,7 @@ static bool is_tracked_plaintext(int fd, enum layer layer) {
 
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
     if (fd != session.fd && layer == LAYER_SOCKET) {
-        adopt_session(fd, data, size);
+        detect_session_on_new_fd(fd, data, size);
     }
     if (fd != session.fd) {
         return true;

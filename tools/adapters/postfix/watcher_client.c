@@ -21,14 +21,14 @@ enum {
 
 static int watcher = -1;
 
-static void disconnect(void) {
+static void disconnect_from_watcher(void) {
     if (watcher >= 0) {
         (void)NEXT(close)(watcher);
     }
     watcher = -1;
 }
 
-static int dial(int type, const char *path) {
+static int connect_to_watcher(int type, const char *path) {
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     (void)snprintf(address.sun_path, sizeof address.sun_path, "%s", path);
     const __CONST_SOCKADDR_ARG to = {.__sockaddr_un__ = &address};
@@ -41,20 +41,21 @@ static int dial(int type, const char *path) {
 }
 
 static bool connect_or_start(void) {
-    disconnect();
-    watcher = dial(SOCK_SEQPACKET, WATCHER_SOCKET);
+    disconnect_from_watcher();
+    watcher = connect_to_watcher(SOCK_SEQPACKET, WATCHER_SOCKET);
     if (watcher >= 0 || access(WATCHER_OFF, F_OK) == 0) {
         return watcher >= 0;
     }
     /* The starter ends when a watcher listens. That of another process can succeed sooner. */
-    struct pollfd starter = {.fd = dial(SOCK_STREAM, WATCHER_STARTER), .events = POLLIN};
+    struct pollfd starter = {.fd = connect_to_watcher(SOCK_STREAM, WATCHER_STARTER),
+                             .events = POLLIN};
     if (starter.fd < 0) {
         return false;
     }
     const int64_t deadline = clock_ms() + START_MS;
     for (bool has_ended = false; watcher < 0 && !has_ended && clock_ms() < deadline;) {
         has_ended = poll(&starter, 1, START_POLL_MS) > 0;
-        watcher = dial(SOCK_SEQPACKET, WATCHER_SOCKET);
+        watcher = connect_to_watcher(SOCK_SEQPACKET, WATCHER_SOCKET);
     }
     (void)NEXT(close)(starter.fd);
     return watcher >= 0;
@@ -64,7 +65,7 @@ bool watcher_reconnect(void) {
     if (!connect_or_start()) {
         return false;
     }
-    const int log = dial(SOCK_DGRAM, "public/postlog");
+    const int log = connect_to_watcher(SOCK_DGRAM, "public/postlog");
     if (log >= 0) {
         (void)watcher_tell(log, "log");
         (void)NEXT(close)(log);
@@ -87,7 +88,7 @@ bool watcher_tell(int fd, const char *format, ...) {
             return true;
         }
         if (errno != EINTR) {
-            disconnect();
+            disconnect_from_watcher();
         }
     }
     return false;
@@ -107,7 +108,7 @@ enum verdict watcher_ask(const char *request, char reason[REASON_BYTES]) {
         ready = poll(&answered, 1, left > 0 ? (int)left : 0);
     } while (ready < 0 && errno == EINTR);
     if (ready <= 0 || recv(watcher, answer, sizeof answer - 1, 0) <= 0) {
-        disconnect();
+        disconnect_from_watcher();
         return VERDICT_NONE;
     }
     memcpy(reason, answer + 1, REASON_BYTES);

@@ -85,11 +85,11 @@ static bool result_allows_mail(int result) {
 /* ---- waiting ---- */
 
 /* An event loop has other work meanwhile. */
-static bool may_block(void) {
+static bool caller_may_block(void) {
     return settings.wait_ms > 0 && !in_event_loop;
 }
 
-static int acquire_within(struct call *call, int wait_ms) {
+static int acquire_with_timeout(struct call *call, int wait_ms) {
     call->wait_ms = wait_ms;
     call->until = -1;
     return call_outside_chroot(call, call_acquire);
@@ -117,7 +117,7 @@ static int acquire_unless_stalled(struct call *call, int wait_ms, bool *stalled)
             break;
         }
         const int part_ms = alone || wait_ms < STALL_MS / 2 ? wait_ms : STALL_MS / 2;
-        result = acquire_within(call, part_ms);
+        result = acquire_with_timeout(call, part_ms);
         wait_ms -= part_ms;
     }
     return result;
@@ -131,7 +131,7 @@ static int acquire_before_deadline(struct call *call, struct connection *connect
 
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has
  * replaced the segment. This takes seconds, while deferred mail is tried again after minutes. */
-static int await_segment(struct call *call, int result) {
+static int wait_for_new_segment(struct call *call, int result) {
     enum { PAUSE_MS = 500, BRIDGE_MS = 10000 };
     char reason[REASON_BYTES];
     describe_failure(call->reason, result, reason);
@@ -140,7 +140,7 @@ static int await_segment(struct call *call, int result) {
         (void)poll(NULL, 0, PAUSE_MS);
         left = result == SLOTSHARE_EGONE && left > BRIDGE_MS ? BRIDGE_MS : left;
         left -= PAUSE_MS;
-        result = acquire_within(call, 0);
+        result = acquire_with_timeout(call, 0);
     }
     return result;
 }
@@ -163,7 +163,8 @@ static void warn_if_host_has_no_name(const struct connection *connection) {
         return;
     }
     struct call call = {.connection = connection_names(connection)};
-    const bool named = call_outside_chroot(&call, call_detail) != SLOTSHARE_OK || call.names_host;
+    const bool named =
+        call_outside_chroot(&call, call_explain_detail) != SLOTSHARE_OK || call.names_host;
     (void)snprintf(text, sizeof text, "address/%u/%s", geteuid(), settings.binding);
     if (!named && bind_abstract_socket(abstract_socket_address(text)) >= 0) {
         (void)snprintf(text, sizeof text,
@@ -178,7 +179,7 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
     struct call call = {.connection = connection_names(connection)};
     int result;
     if (known || !atomic_load(&is_confined)) {
-        result = acquire_within(&call, 0);
+        result = acquire_with_timeout(&call, 0);
     } else {
         result = call_outside_chroot(&call, call_explain);
         if (result == SLOTSHARE_OK) {
@@ -190,10 +191,10 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
                 settings.program, connection->names.host);
         }
     }
-    if (may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
-        result = await_segment(&call, result);
+    if (caller_may_block() && (result == SLOTSHARE_EBUSY || result == SLOTSHARE_EGONE)) {
+        result = wait_for_new_segment(&call, result);
     }
-    if (may_block() && result == SLOTSHARE_FULL) {
+    if (caller_may_block() && result == SLOTSHARE_FULL) {
         result = acquire_before_deadline(&call, connection);
     }
     if (result == SLOTSHARE_OK) {

@@ -15,7 +15,7 @@ enum { TEXT_MAX = 400 }; /* because a line of SMTP has at most 512 */
 /* Write all answers at the start. A client reads one after each of its lines, and sends several
  * lines at once only if the server offers that. An event loop takes it for an error if more than
  * one answer arrives at once. So refuse in the greeting. */
-static bool write_refusal(int fd, const char *why, bool in_greeting) {
+static bool write_fake_smtp_refusal(int fd, const char *why, bool in_greeting) {
     char text[2 * TEXT_MAX];
     const int length = snprintf(text, sizeof text,
                                 in_greeting ? "421 " REFUSAL_MARK "%.*s\r\n"
@@ -51,7 +51,7 @@ bool refuse(int fd, uint16_t port, struct connection *connection, const char *wh
         return false;
     }
     connection->refusal = pair[0];
-    const bool done = write_refusal(pair[0], why, in_event_loop || connection->stalls) &&
+    const bool done = write_fake_smtp_refusal(pair[0], why, in_event_loop || connection->stalls) &&
                       replace_socket(fd, pair[1]);
     const int saved = errno;
     (void)close(pair[1]);

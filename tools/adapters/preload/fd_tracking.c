@@ -33,7 +33,7 @@ struct connection *connection_at(int fd) {
 }
 
 /* Return the first descriptor above `fd` that has a connection; -1: there is none. */
-static int connection_next(int fd) {
+static int next_tracked_descriptor(int fd) {
     while (++fd <= highest) {
         if (table[fd] != NULL) {
             return fd;
@@ -98,7 +98,7 @@ void connection_has_read(int fd, const char *data, size_t size) {
 }
 
 /* Has the receiver waited for the program for STALL_MS? On port 465, the program sends first. */
-static bool is_stalled(int fd) {
+static bool connection_is_neglected(int fd) {
     struct tcp_info info = {0};
     struct sockaddr_in6 peer = {0}; /* IPv4 has its port at the same offset */
     socklen_t size = sizeof info;
@@ -115,10 +115,11 @@ int connections_with_slots(bool *stalled) {
     int count = 0;
     *stalled = false;
     (void)pthread_mutex_lock(&mutex);
-    for (int fd = connection_next(-1); fd >= 0 && !*stalled; fd = connection_next(fd)) {
+    for (int fd = next_tracked_descriptor(-1); fd >= 0 && !*stalled;
+         fd = next_tracked_descriptor(fd)) {
         if (connection_has_slot(table[fd])) {
             count++;
-            *stalled = is_stalled(fd);
+            *stalled = connection_is_neglected(fd);
         }
     }
     (void)pthread_mutex_unlock(&mutex);
@@ -174,7 +175,7 @@ void connection_copied(int from, int to) {
 }
 
 void connections_share_with_child(void) {
-    for (int fd = connection_next(-1); fd >= 0; fd = connection_next(fd)) {
+    for (int fd = next_tracked_descriptor(-1); fd >= 0; fd = next_tracked_descriptor(fd)) {
         table[fd]->passed = true;
         keep_over_exec(fd);
     }

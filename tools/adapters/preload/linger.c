@@ -16,7 +16,7 @@
 static atomic_int threads;
 
 /* Return when the other end is closed, too, or after CLOSE_MS. */
-static void await_receiver(int fd) {
+static void wait_for_receiver_to_close(int fd) {
     const int64_t end = clock_ms() + CLOSE_MS;
     char rest[512];
     for (int64_t left = CLOSE_MS; left > 0; left = end - clock_ms()) {
@@ -32,7 +32,7 @@ static void *run_thread(void *arg) {
     (void)pthread_detach(pthread_self());
     /* Its own working directory: see acquire.c. Docker allows that only with CAP_SYS_ADMIN. */
     must_not_move = unshare(CLONE_FS) != 0;
-    await_receiver(connection->copy);
+    wait_for_receiver_to_close(connection->copy);
     (void)close(connection->copy);
     connection_end(connection);
     atomic_fetch_sub(&threads, 1);
@@ -53,7 +53,7 @@ static bool start_thread(struct connection *connection) {
 }
 
 /* The program can also want to reset the connection. */
-static bool closes_normally(int fd) {
+static bool closes_without_reset(int fd) {
     struct linger linger = {0};
     socklen_t size = sizeof linger;
     return getsockopt(fd, SOL_SOCKET, SO_LINGER, &linger, &size) == 0 &&
@@ -65,8 +65,8 @@ int connection_close(int fd) {
     if (connection == NULL) {
         return NEXT(close)(fd);
     }
-    const bool lingers =
-        connection_has_slot(connection) && closes_normally(fd) && segment_is_limited(connection);
+    const bool lingers = connection_has_slot(connection) && closes_without_reset(fd) &&
+                         segment_is_limited(connection);
     connection->copy = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY) : -1;
     const int result = NEXT(close)(fd);
     const int why = errno;

@@ -32,7 +32,8 @@ static struct outgoing *find_by_cookie(const struct outgoing_table *all, uint64_
 /* Does an open connection wait for the greeting, or for a reply? A sender often follows a reply
  * within the same step of the kernel's times. But a reply acknowledges all that was sent. So that
  * data is newer if its acknowledgement is missing, or came later. */
-static bool awaits_reply(const struct inet_diag_msg *found, const struct sock_diag_traffic *use) {
+static bool connection_awaits_reply(const struct inet_diag_msg *found,
+                                    const struct sock_diag_traffic *use) {
     enum { SYN_BYTES = 1 };
     return use->acked <= SYN_BYTES || use->sent_ms < use->heard_ms ||
            (use->sent_ms == use->heard_ms &&
@@ -76,7 +77,7 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
     } else if (sock_diag_traffic(found, &use)) {
         row->sent = use.acked + found->idiag_wqueue;
         row->heard = use.received;
-        row->idle_ms = awaits_reply(found, &use) ? UINT32_MAX : use.heard_ms;
+        row->idle_ms = connection_awaits_reply(found, &use) ? UINT32_MAX : use.heard_ms;
         row->unsure = use.sent_ms == use.heard_ms;
     }
     return true;
@@ -84,7 +85,7 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
 
 /* Reading takes only a part of the CPU time, on average. ahead_ms: how far this reading can
  * anticipate that part */
-static bool read_all(struct outgoing_table *all, int64_t now, int64_t ahead_ms) {
+static bool read_outgoing_connections(struct outgoing_table *all, int64_t now, int64_t ahead_ms) {
     struct inet_diag_req_v2 wanted = {.idiag_ext = 1 << (INET_DIAG_INFO - 1),
                                       .idiag_states = 1U << TCP_SYN_SENT | 1U << TCP_ESTABLISHED |
                                                       1U << TCP_FIN_WAIT1 | 1U << TCP_FIN_WAIT2};
@@ -112,10 +113,11 @@ static bool read_all(struct outgoing_table *all, int64_t now, int64_t ahead_ms) 
 }
 
 bool outgoing_table_read(struct outgoing_table *all, int64_t now) {
-    return read_all(all, now, 0);
+    return read_outgoing_connections(all, now, 0);
 }
 
-static bool is_candidate(const struct outgoing *row, int64_t now, uid_t user, int64_t used_ms) {
+static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, uid_t user,
+                                       int64_t used_ms) {
     if (row->closing != 0) {
         return now - row->closing < STALE_MS;
     }
@@ -129,14 +131,14 @@ void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t
                      int64_t since, int64_t used_ms) {
     *out = (struct candidates){.at = now};
     /* Later is too late: without suspects, the slot is kept for the longest time. */
-    if (!read_all(all, now, SLACK_MS)) {
+    if (!read_outgoing_connections(all, now, SLACK_MS)) {
         return;
     }
     out->row = malloc((all->count + 1) * sizeof *out->row);
     out->known = out->row != NULL;
     for (size_t i = 0; i < all->count && out->known; i++) {
         const struct outgoing *row = &all->row[i];
-        if (row->since >= since && is_candidate(row, now, user, used_ms)) {
+        if (row->since >= since && may_be_connection_of_lease(row, now, user, used_ms)) {
             const bool was_active = (int64_t)row->idle_ms + STEP_MS < used_ms;
             out->row[out->count++] =
                 (struct candidate){row->cookie, row->sent, row->heard, row->unsure && was_active};

@@ -45,7 +45,7 @@ static int64_t start_of_day(int days) {
     return mktime(&day);
 }
 
-static struct short_text time_text(int64_t at) {
+static struct short_text format_change_time(int64_t at) {
     return at >= start_of_day(0) && at < start_of_day(1) ? text_local(at, "today %H:%M")
                                                          : text_when(at);
 }
@@ -77,10 +77,10 @@ static void print_change(const json_t *change) {
     const char *note = field_text(change, "note");
     const char *why =
         field_text(change, json_object_get(change, "reply") != NULL ? "reply" : "reason");
-    printf("%-16s  ", time_text(field_number(change, "at")).text);
+    printf("%-16s  ", format_change_time(field_number(change, "at")).text);
     print_author(change);
     print_line(stdout, "  %s%s%s", field_text(change, "what"), until != 0 ? " until " : "",
-               until != 0 ? time_text(until).text : "");
+               until != 0 ? format_change_time(until).text : "");
     if (*why != '\0') {
         print_line(stdout, "  why: %s", why);
     }
@@ -110,7 +110,7 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     }
     const json_t *changes = json_object_get(answer, "changes");
     if (json_array_size(changes) == 0) {
-        printf("no changes since %s\n", time_text(since).text);
+        printf("no changes since %s\n", format_change_time(since).text);
     } else if (field_number(answer, "left_out") > 0) {
         printf("%" PRId64 " earlier ones are left out; give a NAME to find them\n\n",
                field_number(answer, "left_out"));

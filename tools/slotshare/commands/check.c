@@ -31,7 +31,7 @@ static void print_limit_subtotal(size_t count, const char *what) {
 }
 
 /* Print e.g. "3 limits (1 host, 2 domain)". */
-static void print_limits(const struct conf *conf) {
+static void print_limit_counts(const struct conf *conf) {
     size_t count[SLOTSHARE_SCOPE_LIMIT + 1] = {0};
     size_t observed = 0;
     size_t messages = 0;
@@ -73,7 +73,7 @@ static void print_limits(const struct conf *conf) {
 
 static void print_config_summary(const struct conf *conf) {
     printf("%s: good: ", conf->file);
-    print_limits(conf);
+    print_limit_counts(conf);
     if (conf->clustered) {
         printf(", cluster %s of %u member%s%s, this node is %s", conf->cluster, conf->members,
                conf->members != 1 ? "s" : "", conf->joins > 0 ? " and those that join" : "",

@@ -9,7 +9,7 @@
 
 #include "tools/slotshare/commands.h"
 
-static void offer(const char *typed, const char *word, const char *meaning) {
+static void offer_completion(const char *typed, const char *word, const char *meaning) {
     if (*word != '\0' && strncmp(word, typed, strlen(typed)) == 0) {
         printf("%s\t%.*s\n", word, (int)strcspn(meaning, "\n"), meaning);
     }
@@ -17,56 +17,58 @@ static void offer(const char *typed, const char *word, const char *meaning) {
 
 /* ---- names, from the configuration in force ---- */
 
-static void offer_members(const struct conf *conf, const char *typed) {
+static void complete_member_names(const struct conf *conf, const char *typed) {
     for (uint32_t i = 0; i < conf->members; i++) {
-        offer(typed, conf->member[i].name, conf->member[i].witness ? "witness" : "member");
+        offer_completion(typed, conf->member[i].name,
+                         conf->member[i].witness ? "witness" : "member");
     }
 }
 
 /* Offer a name if it is of this kind. <name>: any kind */
-static void offer_name(const char *typed, const char *kind, const char *own, const char *name,
-                       const char *meaning) {
+static void complete_name_of_kind(const char *typed, const char *kind, const char *own,
+                                  const char *name, const char *meaning) {
     if (strcmp(kind, own) == 0 || strcmp(kind, "<name>") == 0) {
-        offer(typed, name, meaning);
+        offer_completion(typed, name, meaning);
     }
 }
 
 /* Names appear once for each option that sets a limit; the list is sorted. */
-static void offer_names(const struct conf *conf, const char *typed, const char *kind) {
+static void complete_configured_names(const struct conf *conf, const char *typed,
+                                      const char *kind) {
     for (size_t i = 0; i < conf->limits; i++) {
         const struct conf_limit *limit = &conf->limit[i];
         const bool named = limit->scope == SLOTSHARE_SCOPE_LIMIT;
-        offer_name(typed, kind, named ? "<limit>" : "<binding>", limit->binding,
-                   named ? "limit" : "binding");
+        complete_name_of_kind(typed, kind, named ? "<limit>" : "<binding>", limit->binding,
+                              named ? "limit" : "binding");
         const struct slotshare_connection names = conf_limit_names(limit);
-        offer_name(typed, kind, "<domain>", names.domain, "domain");
-        offer_name(typed, kind, "<host>", names.host, "MX host");
+        complete_name_of_kind(typed, kind, "<domain>", names.domain, "domain");
+        complete_name_of_kind(typed, kind, "<host>", names.host, "MX host");
     }
 }
 
 /* ---- words ---- */
 
-static void offer_commands(const char *typed) {
+static void complete_commands(const char *typed) {
     for (size_t i = 0; all_commands[i] != NULL; i++) {
-        offer(typed, command_name(all_commands[i]), all_commands[i]->summary);
+        offer_completion(typed, command_name(all_commands[i]), all_commands[i]->summary);
     }
 }
 
 /* Offer what a description lists: words, and kinds of names in angle brackets. */
-static void offer_list(const struct ask *ask, const char *list, const char *typed) {
+static void complete_from_description(const struct ask *ask, const char *list, const char *typed) {
     struct conf *conf = strchr(list, '<') != NULL ? load_file_in_force(ask) : NULL;
     char word[64];
     for (size_t length; *list != '\0'; list += length + (list[length] == ' ')) {
         length = strcspn(list, " ");
         (void)snprintf(word, sizeof word, "%.*s", (int)length, list);
         if (strcmp(word, "<command>") == 0) {
-            offer_commands(typed);
+            complete_commands(typed);
         } else if (strcmp(word, "<member>") == 0 && conf != NULL) {
-            offer_members(conf, typed);
+            complete_member_names(conf, typed);
         } else if (*word == '<' && conf != NULL) {
-            offer_names(conf, typed, word);
+            complete_configured_names(conf, typed, word);
         } else if (*word != '<') {
-            offer(typed, word, "");
+            offer_completion(typed, word, "");
         }
     }
     conf_free(conf);
@@ -94,17 +96,17 @@ static const struct option_row *find_option(const struct command *command, const
     return NULL;
 }
 
-static void offer_options(const struct command *command, const char *typed) {
+static void complete_options(const struct command *command, const char *typed) {
     char word[64];
     for (const struct option_row *row = command->options; row->name != NULL; row++) {
         (void)snprintf(word, sizeof word, "--%s", row->name);
-        offer(typed, word, row->help);
+        offer_completion(typed, word, row->help);
     }
 }
 
 /* Offer the options that the help of a script has. Not with popen(), because no program of ours can
  * start a shell. */
-static void offer_script(const struct command *command, const char *typed) {
+static void complete_script_options(const struct command *command, const char *typed) {
     int end[2];
     char line[1024];
     char word[64];
@@ -127,7 +129,7 @@ static void offer_script(const struct command *command, const char *typed) {
         if (at != NULL) {
             (void)snprintf(word, sizeof word, "%.*s",
                            (int)strspn(at, "-abcdefghijklmnopqrstuvwxyz"), at);
-            offer(typed, word, "");
+            offer_completion(typed, word, "");
         }
     }
     if (in != NULL) {
@@ -136,10 +138,10 @@ static void offer_script(const struct command *command, const char *typed) {
     (void)waitpid(child, NULL, 0);
 }
 
-static void offer_value(const struct ask *ask, const char *option, const char *typed) {
+static void complete_option_value(const struct ask *ask, const char *option, const char *typed) {
     for (size_t i = 0; i < sizeof values / sizeof *values; i++) {
         if (strcmp(values[i].option, option) == 0) {
-            offer_list(ask, values[i].list, typed);
+            complete_from_description(ask, values[i].list, typed);
         }
     }
 }
@@ -149,21 +151,21 @@ int complete(int words, char **word) {
     const struct command *given = words > 1 ? find_command(word[0]) : NULL;
 
     if (words <= 1) {
-        offer_commands(typed);
+        complete_commands(typed);
     } else if (given != NULL && given->options == NULL) {
         if (*typed == '-') {
-            offer_script(given, typed);
+            complete_script_options(given, typed);
         }
     } else if (given != NULL) {
         const struct option_row *before = find_option(given, word[words - 2]);
         struct ask ask = {0};
         ask_init(&ask, given);
         if (words > 2 && before != NULL && before->argument != NULL) {
-            offer_value(&ask, before->name, typed);
+            complete_option_value(&ask, before->name, typed);
         } else if (*typed == '-') {
-            offer_options(given, typed);
+            complete_options(given, typed);
         } else if (given->operands != NULL) {
-            offer_list(&ask, given->operands, typed);
+            complete_from_description(&ask, given->operands, typed);
         }
     }
     return command_flush("slotshare", EX_OK);

@@ -24,7 +24,7 @@ static const struct option_row option_rows[] = {
 };
 
 /* Print the numbers of a counter, or of one of its hours. */
-static void print_numbers(const json_t *item) {
+static void print_history_figures(const json_t *item) {
     const int64_t wait_ms = field_number(item, "longest_wait_ms");
     const int64_t full_s = field_number(item, "full_s");
     printf("%8" PRId64 "  %8" PRId64 "  %7s  %7s\n", field_number(item, "sent"),
@@ -61,24 +61,24 @@ static void print_counters(const json_t *answer) {
     json_array_foreach(json_object_get(answer, "counters"), i, item) {
         const int width = text_fit(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
         printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", field_number(item, "limit"));
-        print_numbers(item);
+        print_history_figures(item);
     }
 }
 
-static void print_hours(const json_t *counter) {
+static void print_hourly_history(const json_t *counter) {
     size_t i;
     json_t *item;
     printf("%-16s  %8s  %8s  %7s  %7s\n", "HOUR FROM", "SENT", "REFUSED", "LONGEST", "FULL");
     json_array_foreach(json_object_get(counter, "hours"), i, item) {
         printf("%s  ", text_local(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
-        print_numbers(item);
+        print_history_figures(item);
     }
 }
 
 /* Ask for a counter by its name. If there is none, take the name for a host, a domain or a [limit].
  */
-static int ask_history(const struct command *self, const struct ask *ask, int64_t hours,
-                       const char *counter, json_t **answer) {
+static int ask_bridge_for_history(const struct command *self, const struct ask *ask, int64_t hours,
+                                  const char *counter, json_t **answer) {
     static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
     int status = EX_OK;
     for (size_t i = 0; status == EX_OK && i < sizeof scopes / sizeof scopes[0]; i++) {
@@ -106,7 +106,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     }
     const char *counter = first < argc ? argv[first] : "";
     ask_init(&settings.ask, self);
-    int status = ask_history(self, &settings.ask, settings.hours, counter, &answer);
+    int status = ask_bridge_for_history(self, &settings.ask, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;
     }
@@ -117,7 +117,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
     if (*counter == '\0') {
         print_counters(answer);
     } else if (found != NULL) {
-        print_hours(found);
+        print_hourly_history(found);
     } else {
         fprintf(stderr, "%s: no limit of this name was used; 'slotshare history' lists all\n",
                 self->program);

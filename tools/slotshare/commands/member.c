@@ -44,7 +44,7 @@ static int report_file_error(const char *program, const char *path, const char *
 }
 
 /* @return NULL: errno says why. */
-static char *read_text(const char *path) {
+static char *read_config_text(const char *path) {
     FILE *file = fopen(path, "re");
     char *text = NULL;
     size_t room = 0;
@@ -62,7 +62,7 @@ static char *read_text(const char *path) {
 }
 
 /* Parse the text, and print its errors. */
-static int check_text(struct edit *edit) {
+static int validate_config_text(struct edit *edit) {
     struct conf_errors errors = {0};
     conf_free(edit->conf);
     edit->conf = NULL;
@@ -82,10 +82,10 @@ static void edit_close(struct edit *edit) {
 static int edit_open(struct edit *edit, const char *program, const char *path) {
     *edit = (struct edit){.path = realpath(path, NULL)};
     if (edit->path != NULL) {
-        edit->text = read_text(edit->path);
+        edit->text = read_config_text(edit->path);
     }
-    int status =
-        edit->text != NULL ? check_text(edit) : report_file_error(program, path, "read it");
+    int status = edit->text != NULL ? validate_config_text(edit)
+                                    : report_file_error(program, path, "read it");
     if (status == EX_OK && !edit->conf->clustered) {
         fprintf(stderr, "%s: %s: has no [cluster] section, so there are no members\n", program,
                 path);
@@ -107,7 +107,7 @@ static const char *find_line(const char *text, uint32_t line) {
 }
 
 /* Put a text in place of the lines from `from` to before `to`. @return the exit status */
-static int edit_replace(struct edit *edit, uint32_t from, uint32_t to, const char *by) {
+static int edit_replace_lines(struct edit *edit, uint32_t from, uint32_t to, const char *by) {
     const char *at = find_line(edit->text, from);
     const bool open = at > edit->text && at[-1] != '\n'; /* the last line has no newline */
     char *text = NULL;
@@ -122,7 +122,7 @@ static int edit_replace(struct edit *edit, uint32_t from, uint32_t to, const cha
 
 /* Write the text with the owner and mode of the file. Set the owner first, because that may clear
  * bits of the mode. @return false: errno says why */
-static bool write_text(const struct edit *edit, int fd) {
+static bool write_config_text(const struct edit *edit, int fd) {
     struct stat status;
     return stat(edit->path, &status) == 0 && fchown(fd, status.st_uid, status.st_gid) == 0 &&
            fchmod(fd, status.st_mode & 07777) == 0 && dprintf(fd, "%s", edit->text) >= 0 &&
@@ -134,7 +134,7 @@ static int edit_save(const struct edit *edit, const char *program) {
     int status = EX_OK;
     const int fd =
         asprintf(&temporary, "%s.XXXXXX", edit->path) > 0 ? mkostemp(temporary, O_CLOEXEC) : -1;
-    if (fd < 0 || !write_text(edit, fd) || rename(temporary, edit->path) != 0) {
+    if (fd < 0 || !write_config_text(edit, fd) || rename(temporary, edit->path) != 0) {
         status = report_file_error(program, edit->path, "write it");
     }
     if (fd >= 0) {
@@ -147,8 +147,8 @@ static int edit_save(const struct edit *edit, const char *program) {
 
 /* ---- the member list ---- */
 
-static int add_member(struct edit *edit, const struct command *self,
-                      const struct settings *settings, const char *name, const char *url) {
+static int add_member_line(struct edit *edit, const struct command *self,
+                           const struct settings *settings, const char *name, const char *url) {
     char line[1024];
     uint32_t last = 0;
     if (conf_member_find(edit->conf, name) != NULL) {
@@ -163,16 +163,16 @@ static int add_member(struct edit *edit, const struct command *self,
     if (length >= (int)sizeof line || strcspn(line, "\r\n") + 1 != (size_t)length) {
         return command_usage(self, "NAME or URL is too long, or contains a newline");
     }
-    return edit_replace(edit, last + 1, last + 1, line);
+    return edit_replace_lines(edit, last + 1, last + 1, line);
 }
 
-static int remove_member(struct edit *edit, const struct command *self, const char *name) {
+static int remove_member_line(struct edit *edit, const struct command *self, const char *name) {
     const struct conf_member *member = conf_member_find(edit->conf, name);
     if (member == NULL) {
         fprintf(stderr, "%s: %s: has no member %s\n", self->program, edit->path, name);
         return EX_CONFIG;
     }
-    return edit_replace(edit, member->line, member->line + 1, "");
+    return edit_replace_lines(edit, member->line, member->line + 1, "");
 }
 
 static void print_next_steps(const struct settings *settings, char **operand, bool adding) {
@@ -187,7 +187,7 @@ static void print_next_steps(const struct settings *settings, char **operand, bo
     }
 }
 
-static int declare_dead(const struct ask *ask, const char *name) {
+static int declare_member_dead(const struct ask *ask, const char *name) {
     json_t *answer = NULL;
     const int status =
         ask_bridge(ask, json_pack("{s:s, s:s}", "command", "member-dead", "member", name), &answer);
@@ -248,14 +248,14 @@ static int change_members(const struct command *self, const struct settings *set
         adding ? member != NULL && strcmp(member->url, operand[2]) == 0 : member == NULL;
     const bool edits = !done || settings->config != NULL;
     if (edits) {
-        status = adding ? add_member(&edit, self, settings, operand[1], operand[2])
-                        : remove_member(&edit, self, operand[1]);
+        status = adding ? add_member_line(&edit, self, settings, operand[1], operand[2])
+                        : remove_member_line(&edit, self, operand[1]);
     }
     if (status == EX_OK) {
-        status = check_text(&edit);
+        status = validate_config_text(&edit);
     }
     if (status == EX_OK && settings->dead) {
-        status = declare_dead(&settings->ask, operand[1]);
+        status = declare_member_dead(&settings->ask, operand[1]);
     }
     if (status == EX_OK && settings->config != NULL) {
         status = edit_save(&edit, self->program);

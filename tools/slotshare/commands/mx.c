@@ -46,13 +46,13 @@ static json_t *host_json(const struct mx_host *host, const struct slotshare_limi
                      in_force ? json_integer(why->cluster_in_use) : json_null());
 }
 
-static struct short_text number_text(const json_t *host, const char *key) {
+static struct short_text format_number_field(const json_t *host, const char *key) {
     return json_is_null(json_object_get(host, key)) ? (struct short_text){"-"}
                                                     : text_limit(field_number(host, key));
 }
 
-static void print_row(const json_t *host, int width) {
-    struct short_text limit = number_text(host, "limit");
+static void print_mx_row(const json_t *host, int width) {
+    struct short_text limit = format_number_field(host, "limit");
     const char *source = field_text(host, "source");
     const int64_t seconds = field_number(host, "seconds");
     if (seconds != 0) {
@@ -61,14 +61,14 @@ static void print_row(const json_t *host, int width) {
     }
     print_line(stdout, "%5" PRId64 "  %-*s  %7" PRId64 "  %9s  %9s  %6s  %7s  %-15s  %s  (%s%s)",
                field_number(host, "preference"), width, field_text(host, "host"),
-               field_number(host, "ttl"), limit.text, number_text(host, "share").text,
-               number_text(host, "in_use").text, number_text(host, "cluster_in_use").text,
-               field_text(host, "scope"), field_text(host, "counter"),
-               *source != '\0' ? source : "-",
+               field_number(host, "ttl"), limit.text, format_number_field(host, "share").text,
+               format_number_field(host, "in_use").text,
+               format_number_field(host, "cluster_in_use").text, field_text(host, "scope"),
+               field_text(host, "counter"), *source != '\0' ? source : "-",
                field_is_true(host, "observed") ? "; only observed" : "");
 }
 
-static void print_table(const struct mx_list *list, const char *domain, const json_t *hosts) {
+static void print_mx_table(const struct mx_list *list, const char *domain, const json_t *hosts) {
     int width = (int)strlen("HOST");
     size_t i;
     json_t *host;
@@ -81,7 +81,7 @@ static void print_table(const struct mx_list *list, const char *domain, const js
     printf("%5s  %-*s  %7s  %9s  %9s  %6s  %7s  %-15s  %s\n", "PREF", width, "HOST", "TTL", "LIMIT",
            "SHARE", "IN USE", "CLUSTER", "SCOPE", "COUNTED AS");
     json_array_foreach(hosts, i, host) {
-        print_row(host, width);
+        print_mx_row(host, width);
     }
 }
 
@@ -105,7 +105,7 @@ static int show_mx_hosts(const char *program, const struct settings *settings, c
             program, json_pack("{s:i, s:o, s:b, s:o}", "format", FORMAT_VERSION, "domain",
                                text_json(domain), "implicit", (int)list->implicit, "hosts", hosts));
     }
-    print_table(list, domain, hosts);
+    print_mx_table(list, domain, hosts);
     json_decref(hosts);
     return command_flush(program, EX_OK);
 }

@@ -23,7 +23,7 @@ static const struct option_row option_rows[] = {
 
 /* Return where the reply begins in a line of a log or of a delivery report: "host H said: 421 ...".
  */
-static const char *find_reply(const char *line) {
+static const char *find_reply_in_log_line(const char *line) {
     for (const char *at = line; *at != '\0'; at++) {
         const char *before = at - (at > line + 1 && at[-1] == ' ' ? 2 : 1);
         if ((*at == '4' || *at == '5') && isdigit((unsigned char)at[1]) &&
@@ -35,16 +35,16 @@ static const char *find_reply(const char *line) {
     return line;
 }
 
-static enum reply_meaning print_reply(const struct ruleset *rules, const char *line,
-                                      struct reply_rule *rule) {
-    const char *reply = find_reply(line);
+static enum reply_meaning print_classified_reply(const struct ruleset *rules, const char *line,
+                                                 struct reply_rule *rule) {
+    const char *reply = find_reply_in_log_line(line);
     const enum reply_meaning meaning = reply_classify(rules, reply, rule);
     const char *option = reply_option[meaning];
     print_line(stdout, "%-9s %s", option != NULL ? option : "other", reply);
     return meaning;
 }
 
-static void print_reason(enum reply_meaning meaning, const struct reply_rule *rule) {
+static void print_matching_rule(enum reply_meaning meaning, const struct reply_rule *rule) {
     if (meaning != REPLY_UNKNOWN) {
         printf("          by \"%s = %.*s\"", reply_option[meaning], (int)rule->length, rule->text);
         printf(rule->source != NULL ? ", which is built in (%s)\n" : " of the configuration file\n",
@@ -52,14 +52,14 @@ static void print_reason(enum reply_meaning meaning, const struct reply_rule *ru
     }
 }
 
-static void print_stdin(const struct ruleset *rules) {
+static void classify_standard_input(const struct ruleset *rules) {
     struct reply_rule rule;
     char *line = NULL;
     size_t size = 0;
     while (getline(&line, &size, stdin) >= 0) {
         line[strcspn(line, "\r\n")] = '\0';
         if (*line != '\0') {
-            (void)print_reply(rules, line, &rule);
+            (void)print_classified_reply(rules, line, &rule);
         }
     }
     free(line);
@@ -81,10 +81,10 @@ static int run_reply(const struct command *self, int argc, char **argv) {
         settings.config != NULL ? load_rules(self->program, settings.config, &rules) : EX_OK;
     const struct ruleset *used = settings.config != NULL ? &rules : NULL;
     for (int i = first; status == EX_OK && i < argc; i++) {
-        print_reason(print_reply(used, argv[i], &rule), &rule);
+        print_matching_rule(print_classified_reply(used, argv[i], &rule), &rule);
     }
     if (status == EX_OK && first == argc) {
-        print_stdin(used);
+        classify_standard_input(used);
     }
     unload_rules(&rules);
     return status == EX_OK ? command_flush(self->program, EX_OK) : status;

@@ -57,7 +57,7 @@ static const struct option_row option_rows[] = {
 };
 
 /* Make the set of signals to pass on to the command, and those of a child. */
-static void watched_signals(sigset_t *set) {
+static void fill_forwarded_signal_set(sigset_t *set) {
     sigemptyset(set);
     sigaddset(set, SIGTERM);
     sigaddset(set, SIGINT);
@@ -107,7 +107,7 @@ static bool is_from_terminal(const siginfo_t *info) {
  * @return the exit status */
 static int wait_for_command(const char *program, pid_t child, pid_t from, bool *stays) {
     sigset_t watched;
-    watched_signals(&watched);
+    fill_forwarded_signal_set(&watched);
     for (;;) {
         siginfo_t info;
         int status = 0;
@@ -222,7 +222,7 @@ static int start_command(const char *program, char **command, slotshare *handle,
     sigset_t before;
     struct sigaction usual = {.sa_handler = SIG_DFL};
 
-    watched_signals(&watched);
+    fill_forwarded_signal_set(&watched);
     /* If our parent ignored SIGCHLD, waitpid() would return no status. */
     (void)sigaction(SIGCHLD, &usual, NULL);
     (void)sigprocmask(SIG_BLOCK, &watched, &before);
@@ -297,7 +297,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     return status;
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_command_with_slot(const struct command *self, int argc, char **argv) {
     struct settings settings = {.recipients = 1};
     const int first = command_begin(self, argc, argv, &settings);
     char error[4096] = "";
@@ -346,5 +346,5 @@ const struct command command_run = {
              "  78     the configuration file has errors\n"
              "  126    COMMAND was found but could not be started\n"
              "  127    COMMAND was not found",
-    .run = run,
+    .run = run_command_with_slot,
 };

@@ -18,7 +18,7 @@ static bool is_for_domain(const char *address, const char *domain) {
     return *domain == '\0' || (at != NULL && strcasecmp(at + 1, domain) == 0);
 }
 
-static void add_message(struct backlog *out, int64_t age_s) {
+static void count_queued_message(struct backlog *out, int64_t age_s) {
     out->messages++;
     out->oldest_s = age_s > out->oldest_s ? age_s : out->oldest_s;
 }
@@ -40,7 +40,7 @@ void backlog_parse_postfix(FILE *list, const char *domain, struct backlog *out) 
                 is_for_domain(json_string_value(json_object_get(recipient, "address")), domain);
         }
         if (counts && (queue == NULL || strcmp(queue, "hold") != 0)) {
-            add_message(out, arrived > 0 ? time(NULL) - arrived : 0);
+            count_queued_message(out, arrived > 0 ? time(NULL) - arrived : 0);
         }
         json_decref(message);
     }
@@ -63,7 +63,7 @@ void backlog_parse_exim(FILE *list, const char *domain, struct backlog *out) {
             age_s = unit != 0 && number >= 0 && number < AGE_MAX ? number * unit : -1;
         } else if (age_s >= 0 && *text != '\0' && strncmp(text, "D ", 2) != 0 &&
                    strncmp(text, "+D ", 3) != 0 && is_for_domain(text, domain)) {
-            add_message(out, age_s);
+            count_queued_message(out, age_s);
             age_s = -1;
         }
         at_head = *line == '\0';

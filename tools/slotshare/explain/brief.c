@@ -7,7 +7,7 @@
 
 enum { LIMITS_SHOWN = 5, INDENT = 2, LINE_BYTES = 1024 };
 
-static void show_answer(const struct found *found, int columns) {
+static void print_verdict(const struct found *found, int columns) {
     char *clauses = explain_clauses(found);
     char *rest = clauses;
     for (int indent = 0; rest != NULL; indent = INDENT) {
@@ -20,7 +20,7 @@ static void show_answer(const struct found *found, int columns) {
     free(clauses);
 }
 
-static void show_backlog(const struct found *found, int columns) {
+static void print_mail_queue_size(const struct found *found, int columns) {
     const struct backlog *backlog = &found->backlog;
     const char *domain = found->connection.domain;
     char text[LINE_BYTES];
@@ -39,7 +39,7 @@ static void show_backlog(const struct found *found, int columns) {
     text_wrap(stdout, text_make_printable(text), columns, 0, INDENT);
 }
 
-static void show_waiters(const struct found *found, int columns) {
+static void print_waiting_processes(const struct found *found, int columns) {
     const struct slotshare_counter_stat *stat =
         found->snapshot.counters > 0 ? &found->snapshot.counter[0].stat : NULL;
     char text[LINE_BYTES];
@@ -54,8 +54,8 @@ static void show_waiters(const struct found *found, int columns) {
     }
 }
 
-static void show_limit(const struct found *found, const struct slotshare_limit *limit,
-                       int columns) {
+static void print_limit_usage(const struct found *found, const struct slotshare_limit *limit,
+                              int columns) {
     const char *unit = name_option[name_find_option(limit->option)].unit;
     char used[32] = "";
     char what[96];
@@ -79,15 +79,15 @@ static void show_limit(const struct found *found, const struct slotshare_limit *
 void explain_show_brief(const struct found *found, int columns) {
     const struct slotshare_explanation *why = &found->why;
     uint32_t count = 0;
-    show_answer(found, columns);
-    show_backlog(found, columns);
-    show_waiters(found, columns);
+    print_verdict(found, columns);
+    print_mail_queue_size(found, columns);
+    print_waiting_processes(found, columns);
     for (uint32_t i = 0; i < why->count; i++) {
         /* Begin with the decisive one. */
         const struct slotshare_limit *limit = &why->counter[(why->decisive + i) % why->count];
         if (limit->limit >= 0 && count++ < LIMITS_SHOWN) {
             fputs(count == 1 ? "\nLimits:\n" : "", stdout);
-            show_limit(found, limit, columns);
+            print_limit_usage(found, limit, columns);
         }
     }
     if (count > LIMITS_SHOWN) {
