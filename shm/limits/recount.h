@@ -8,11 +8,12 @@
  * slots, and the host's counter stores their number in counter.carried_over. An acquire compares
  * the sum of both with the limit, and what exceeds the limit is in excess.
  *
- * To find them, each slot stores the names of its connection (struct slot_names), and the last
- * generation of the limits under which the connection had a slot of every counter that covers it
- * (slot.limits_gen). After a change that lowers limits, a pass scans the older slots. Reaping
- * repeats the pass until no such connection is left, so one that has ended can count for about 0.1
- * s longer. Passes may overlap. Their results are numbered, and the later pass wins.
+ * To find them, each slot stores the binding, domain and host of its connection (struct
+ * slot_names), and the last generation of the limits under which the connection had a slot of every
+ * counter that covers it (slot.limits_gen). After a change that lowers limits, a pass scans the
+ * older slots. Reaping repeats the pass until no such connection is left, so one that has ended can
+ * count for about 0.1 s longer. Passes may overlap. Their results are numbered, and the later pass
+ * wins.
  */
 #include "shm/segment/segment.h"
 

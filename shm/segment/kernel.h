@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What the kernel says about this host: clocks, its boot, and namespaces. Thread-safe. */
+/**
+ * Read facts about this host from the kernel: its clocks, its boot ID, and the namespaces of this
+ * process. Thread-safe.
+ */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

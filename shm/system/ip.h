@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** IPv4 and IPv6 addresses alike, as the kernel has them. Thread-safe. */
+/** Helpers that treat IPv4 and IPv6 socket addresses alike. Thread-safe. */
 #include <arpa/inet.h>
 #include <stdbool.h>
 #include <stddef.h>

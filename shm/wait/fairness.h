@@ -5,10 +5,11 @@
  * their hashes, and the waiters of one binding first come, first served. So a customer with one
  * message waits for one turn of a campaign, however many workers that campaign has.
  *
- * While it sleeps, a waiter publishes a *wait entry* in its owner record. A release scans the owner
- * records, and clears the entry of the waiter that it chooses. This scan happens only while waiters
- * of different bindings are present. Otherwise the rounds of wait.h decide. While priority callers
- * wait, the choice is either among them or among the others (priority.h).
+ * While it sleeps, a waiter publishes a *wait entry* in its thread's record in the segment (struct
+ * owner). A release scans these records, and clears the entry of the waiter that it chooses. This
+ * scan happens only while waiters of different bindings are present. Otherwise waiters are woken in
+ * their usual order (wait.h). While priority callers wait, the choice is either among them or among
+ * the others (priority.h).
  *
  * All this affects only the order of callers, not how many slots they get, so accesses are relaxed
  * unless they say otherwise.

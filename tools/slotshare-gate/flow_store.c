@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* NAME.flows, next to the segment: a header, and one row for each admitted flow. A flow is written
- * before its SYN passes, so a gate that is killed at any moment leaves all its connections there.
- * Sequence numbers and times can be a second behind.
+/* Store the gate's open connections, so that a restarted gate can continue with them. The file
+ * NAME.flows, next to the segment, has a header and one row for each admitted flow. A flow is
+ * written before its SYN passes, so a gate that is killed at any moment leaves all its connections
+ * there. Sequence numbers and times can be a second behind.
  *
  * A file of another version counts as empty. The next gate then finds the connections by their
  * conntrack labels, and acquires new slots for them. */

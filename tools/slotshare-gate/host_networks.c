@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Which interfaces lead to other hosts, and which to the containers and guests of this one. */
+/*
+ * Classify this host's network interfaces: which lead to other hosts, and which to its own
+ * containers and virtual machines, whose connections the gate must limit too.
+ */
 #include <linux/ethtool.h>
 #include <linux/sockios.h>
 #include <net/if.h>

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* A watcher opens one segment in its life. If that becomes obsolete, the watcher finishes its
- * connections and exits, while the next one serves new deliveries. */
+/* Open the segment for the watcher, which never opens a second one. If it is removed or replaced,
+ * the watcher finishes its connections and exits, while the next one serves new deliveries. */
 #include <sys/epoll.h>
 
 #include "tools/slotshare-watcher/watcher.h"

@@ -1,11 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Who changed what, and whether it is in force. write.c writes the audit log, and audit_query.c
- * compares it with what applies now.
+ * The audit log records who changed what. write.c adds the entries, and audit_query.c finds out
+ * whether each change is still in force.
  *
- * Besides the fields that 'slotshare help changes' describes, an entry of a file has "epoch": the
- * first one that can contain it. Without that field, it needs no commit.
+ * An entry has the fields that 'slotshare help changes' describes. If it records an edit of the
+ * configuration file, it also has "epoch", the number of the first commit that can include the
+ * edit. An entry without that field took effect without a commit.
  */
 #include <sys/signalfd.h>
 

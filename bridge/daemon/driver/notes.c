@@ -1,11 +1,18 @@
 /* SPDX-License-Identifier: MIT */
-/* Store what the core notes about the other members (struct core_notes). It only matters for
- * quotas, so a cluster without them writes nothing.
+/*
+ * Store on disk what this member must remember about the others to keep quotas safe (struct
+ * core_notes). A cluster without quotas writes nothing.
  *
- * NAME.notes has the lines "served MASK" and "vacant CHANGED UNCOUNTED". They stay true whatever
- * happens under their epoch. The confirmation of an offline note does not: a bridge that receives a
- * message of an offline member must withdraw it. So it has a file of its own, under a name that all
- * earlier versions remove when they start. */
+ * NAME.notes has the line "served MASK", a bit mask of the members that have ever held shares, and
+ * a line "vacant CHANGED UNCOUNTED" with the two ages of each quarantined part of a quota
+ * (bridge/core/quarantine.c). These facts stay true for as long as the same configuration is
+ * committed.
+ *
+ * This member's confirmation that some members are offline (bridge/core/offline.c) does not,
+ * because it must be withdrawn when one of them sends a message. Earlier versions would not do
+ * that. So the confirmation has a file of its own, under a name that those versions remove when
+ * they start.
+ */
 #include <inttypes.h>
 #include <stdlib.h>
 #include <string.h>

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A snapshot for programs: one JSON object. The fields are the columns of view.h. Thread-safe.
+ * Write a snapshot of the segment as one JSON object, for `shmstat --json` and the status page. The
+ * fields are the columns of view.h. Thread-safe.
  */
 #include <jansson.h>
 #include <stdbool.h>

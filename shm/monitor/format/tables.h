@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * A snapshot as plain text, for pipes, files and mails. Thread-safe.
+ * Write a snapshot of the segment as tables in plain text, for output that is not a live display.
+ * Thread-safe.
  */
 #include <stdbool.h>
 #include <stdio.h>
