@@ -313,6 +313,51 @@ def last_attempt(t):
 
 
 @site(*POSTFIX)
+def last_attempt_beside_dead_mx(t):
+    """Mail that is past its lifetime is not sent on from a full MX host to an equal one, because that one may be down."""
+    domains = [f"d{n}.example" for n in range(6)]
+    t.receiver("mx1.one.example", *domains, message_s=0.5, tls="none")
+    for domain in domains:
+        t.mx(f"mx2.{domain}", [domain])
+        t.address(f"mx2.{domain}")
+    t.limit(host="mx1.one.example", connections=1)
+    t.start(maximal_queue_lifetime=f"{LIFETIME_S}s", smtpd_client_restrictions="static:HOLD")
+    release_expired_mail(t, mixed(*(to(domain, 2) for domain in domains)))
+    t.finish()
+
+
+@site(*POSTFIX)
+def equal_mx_without_address(t):
+    """One of two equal MX hosts has no address, so Postfix never tries it. Mail waits for the other one, and does not go
+    through the deferred queue again and again."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.receiver("mx2.one.example", "one.example", message_s=0.3, tls="none")
+    t.limit(host="mx2.one.example", connections=2)
+    t.start(on=["--set", "wait=600"])
+    sent = t.send(to("one.example", 60))
+    t.finish()
+    deferrals = sum(server.host.read(server.logs[0]).count("status=deferred") for server in t.servers)
+    t.require(deferrals < len(sent) / 6, f"{len(sent)} messages were deferred {deferrals} times")
+
+
+@site(*POSTFIX)
+def status_filter(t):
+    """One transport turns each deferral into a bounce. `check` names it, and not the filter of the other transports."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start(smtp_delivery_status_filter="regexp:/etc/postfix/tls_only", services=[
+        "once unix - - y - - smtp -o smtp_delivery_status_filter=regexp:/etc/postfix/no_retries"])
+    for server in t.servers:
+        server.host.write("/etc/postfix/tls_only", "/^4(.[0-9]+.[0-9]+ TLS is required.*)/ 5$1\n")
+        server.host.write("/etc/postfix/no_retries", "/^4(.*)/ 5$1\n")
+    t.send(to("one.example", 2))
+    t.finish()
+    for server in t.servers * t.with_slotshare:
+        printed = server.run("slotshare", "postfix", "check", check=False)
+        t.require("no_retries" in printed and "tls_only" not in printed, f"check printed: {printed}")
+
+
+@site(*POSTFIX)
 def last_attempt_of_notices(t):
     """Notices that are past bounce_queue_lifetime wait in their processes. Other mail of that age waits in the queue."""
     t.receiver("mx.one.example", "one.example")

@@ -35,9 +35,10 @@ class WatcherCase(Case):
         self.server.settimeout(PATIENCE)
         self.port = self.server.getsockname()[1]
         self.write("master", MASTER)
-        self.write("main", f"slotshare_environment = {{SLOTSHARE_PRELOAD={settings},port={self.port},directory={self.folder}}}\n"
+        self.write("main", main_cf +  # the first line of a name wins
+                           f"slotshare_environment = {{SLOTSHARE_PRELOAD={settings},port={self.port},directory={self.folder}}}\n"
                            "default_process_limit = 100\nsmtp_connection_cache_time_limit = 1h\nsmtp_destination_recipient_limit = 3\n"
-                           + main_cf)
+                           "connection_cache_ttl_limit = 1h\n")
         self.list_queue(deferred)
         for name, text in (("postconf", '[ "$1" = -Mx ] && cat master || cat main'),
                            ("postqueue", '[ "$1" = -j ] && cat listing || echo "$2" >>retried')):
@@ -145,6 +146,13 @@ class WatcherTest(WatcherCase):
         self.assertEqual(third.recv(9), b"y")
         self.leave(second, "idle", ours)
         self.assertEqual(self.ask(third, reuse)[0], "x")
+        self.assertEqual(theirs.recv(9), b"QUIT\r\n")
+
+    def test_an_idle_connection_ends_when_the_cache_drops_it(self):
+        """scache has a time limit of its own. The watcher's copy must not keep the connection open."""
+        self.begin(ONE, main_cf="connection_cache_ttl_limit = 1s\n")
+        client, ours, theirs = self.connected()
+        self.leave(client, "idle", ours)
         self.assertEqual(theirs.recv(9), b"QUIT\r\n")
 
     def test_a_binding_that_goes_first_ends_a_connection(self):

@@ -109,6 +109,8 @@ static void read_main_cf(const char *lines, struct settings *out) {
     out->notice_lifetime_s = lifetime_of(value_of(lines, "bounce_queue_lifetime"));
     out->smtp_port = number_of(value_of(lines, "smtp_tcp_port"), PORT_SMTP);
     out->kept_ms = ms_of(value_of(lines, "smtp_connection_cache_time_limit"), 2, 's');
+    const int64_t cached_ms = ms_of(value_of(lines, "connection_cache_ttl_limit"), 2, 's');
+    out->kept_ms = out->kept_ms < cached_ms ? out->kept_ms : cached_ms;
     out->backoff_ms = ms_of(value_of(lines, "minimal_backoff_time"), 300, 's');
     out->recipient_limit =
         number_of(value_of(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
@@ -195,7 +197,8 @@ static bool load_settings(bool *has_moved) {
         "daemon_timeout", "default_process_limit", "mail_owner", "maillog_file",
         "minimal_backoff_time", "smtp_connection_cache_time_limit",
         "smtp_destination_recipient_limit", "smtp_tcp_port", "qmgr_message_active_limit",
-        "maximal_queue_lifetime", "bounce_queue_lifetime", "defer_transports", NULL});
+        "maximal_queue_lifetime", "bounce_queue_lifetime", "defer_transports",
+        "connection_cache_ttl_limit", NULL});
     char *master_cf = child_read((const char *const[]){"postconf", "-Mx", NULL});
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {
