@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* Postfix bounces a message at the first deferral after its lifetime has ended, whatever the
+/*
+ * Postfix bounces a message at the first deferral after its lifetime has ended, whatever the
  * reason. That happens to mail that was on hold, or whose Postfix was down, and to all mail if the
  * lifetime is 0. This file tells whether a delivery is such a last attempt.
  *
- * The shim reports the age of the queue file, but not the sender, and notices have a lifetime of
- * their own. So the shorter lifetime is assumed until a listing of the queue shows the message.
- * That also corrects the age where the file system has no birth times, or the file is a copy. */
+ * Bounce messages have a lifetime of their own, and our library in smtp(8) reports only the age of
+ * a queue file, not whether it is a bounce. So the shorter of the two lifetimes is assumed until a
+ * listing of the queue shows the message's sender.
+ */
 #include <time.h>
 
 #include <jansson.h>

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-/* Usage: slotshare-watcher [COMMAND_DIRECTORY]
+/*
+ * Usage: slotshare-watcher [COMMAND_DIRECTORY]
  *
- * Start a watcher for the Postfix whose queue directory is the working directory, unless it has
- * one, and exit when one listens. It is a spawn(8) service of master.cf, which runs every few
- * seconds, and whenever an smtp process finds no watcher. So it needs no unit, and comes back after
- * a crash. */
+ * Make sure that a watcher runs for the Postfix whose queue directory is the working directory. If
+ * none runs, this program starts one in the background, and then exits. It is a spawn(8) service of
+ * master.cf, which runs every few seconds, and whenever an smtp process finds no watcher. So the
+ * watcher needs no systemd unit, and comes back after a crash.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <grp.h>
