@@ -182,9 +182,9 @@ class Gate(Case):
         explain = ("slotshare", "explain", "--json", "--host", MX)
         eventually("the rate has room", lambda: json.loads(self.host.call(*explain)[1])["would_admit"])
 
-    def rated_gate(self, messages: int, connections: int) -> "subprocess.Popen[str]":
+    def rated_gate(self, messages: int, connections: int, more: str = "") -> "subprocess.Popen[str]":
         self.host.configure(limit(connections, 'limit "both"') + f"hosts = {MX} 198.18.5.2\n"
-                            f"cluster_outbound_throttle_messages = {messages}/1\n")
+                            f"cluster_outbound_throttle_messages = {messages}/1\n{more}")
         gate = self.host.gate()
         self.await_room()
         return gate
@@ -209,16 +209,25 @@ class Gate(Case):
         eventually("the second one waits", waits)  # on a slow machine, a reservation expires
         burst([self.host])
 
+    def count_for_a_refused_waiter(self) -> int:
+        """Let a connection wait for a slot, and then fail. Return how many messages are counted for it."""
+        busy, before = self.greeted(), self.counted()
+        dead = self.begin("198.18.5.2")
+        eventually("it waits", lambda: self.counter("limit:both")["waiting"])
+        busy.close()
+        self.assertRaises(ConnectionRefusedError, dead.recv, 100)
+        return int(self.counted() - before)
+
+    def test_a_wait_for_a_slot_uses_no_quota(self) -> None:
+        self.rated_gate(100, 1)
+        self.assertEqual(self.count_for_a_refused_waiter(), 0)
+
     def test_a_waiter_that_sends_nothing_leaves_its_count_to_the_next(self) -> None:
         def is_passed_on() -> bool:
-            busy, before = self.greeted(), self.counted()
-            dead = self.begin("198.18.5.2")
-            eventually("it waits", lambda: self.counter("limit:both")["waiting"])
-            busy.close()
-            self.assertRaises(ConnectionRefusedError, dead.recv, 100)
+            in_advance, before = self.count_for_a_refused_waiter(), self.counted()
             burst([self.host])
-            return bool(self.counted() == before + 1)
-        self.rated_gate(100, 1)
+            return bool((in_advance, self.counted()) == (1, before))
+        self.rated_gate(100, 1, "cluster_outbound_throttle_connections = 100/1\n")
         eventually("one message counts once", is_passed_on)  # a count is passed on only for a few seconds
 
     def test_a_message_that_passes_while_the_gate_is_dead_counts(self) -> None:

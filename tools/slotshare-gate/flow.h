@@ -122,6 +122,7 @@ struct flow {
     bool is_syn_spent;       /**< its first SYN was dropped on purpose, or need not be */
     bool awaits_syn;         /**< it got its slot between that SYN and the next one */
     bool counts_first;       /**< its request for a slot also counts a message */
+    bool books_later;        /**< or it books that message when it has the slot */
     bool has_message_limit, has_recipient_limit;
     bool is_half_closed;   /**< conntrack has seen a FIN */
     bool has_receiver_fin; /**< the gate has seen it */

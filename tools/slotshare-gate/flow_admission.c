@@ -208,8 +208,18 @@ static bool use_credit(struct flow *flow) {
     return true;
 }
 
+static bool limits_connection_rate(const struct slotshare_explanation *limits,
+                                   const struct message_rates *rates) {
+    uint32_t count = 0;
+    for (uint32_t i = 0; i < limits->count; i++) {
+        const struct slotshare_limit *limit = &limits->counter[i];
+        count += limit->seconds != 0 && !limit->observed && limit->limit != SLOTSHARE_UNLIMITED;
+    }
+    return count > rates->count;
+}
+
 /* Try for a slot without counting the first message yet: see flow_booking.c.
- * @return false: the message must be counted with the slot */
+ * @return false: the flow must ask for its slot, as `counts_first` and `books_later` say */
 static bool book(struct flow *flow, const struct slotshare_explanation *limits) {
     const struct slotshare_connection to = flow_connection(flow);
     struct message_rates rates;
@@ -226,6 +236,9 @@ static bool book(struct flow *flow, const struct slotshare_explanation *limits) 
         return true;
     }
     if (slotshare_acquire(gate_segment.handle, &to, &flow->state.slot) != SLOTSHARE_OK) {
+        /* It may have to release its slot unused, and a connection rate would count that. */
+        flow->books_later = !limits_connection_rate(limits, &rates);
+        flow->counts_first = !flow->books_later;
         return false;
     }
     booking_reserve(flow, &rates);
@@ -233,9 +246,32 @@ static bool book(struct flow *flow, const struct slotshare_explanation *limits) 
     return true;
 }
 
+/* @return false: its limits have no room for a message any more */
+static bool book_after_wait(struct flow *flow) {
+    const struct slotshare_connection to = flow_connection(flow);
+    const struct slotshare_explanation *limits = flow_limits(flow);
+    struct message_rates rates = {.can_wait = false};
+    if (booking_has_credit(flow)) {
+        booking_take_credit(flow);
+        return true;
+    }
+    if (limits != NULL) {
+        message_rates_read(gate_segment.handle, &to, limits, &rates);
+    }
+    if (!rates.can_wait || !booking_has_room(&rates)) {
+        return false;
+    }
+    booking_reserve(flow, &rates);
+    return true;
+}
+
 /* If the request has counted a message, note that before the SYN passes. */
 static void take_counted(struct flow *flow, int result) {
     flow->booking.paid_at = result == SLOTSHARE_OK && flow->counts_first ? clock_ms() : 0;
+    if (result == SLOTSHARE_OK && flow->books_later && !book_after_wait(flow)) {
+        (void)slotshare_release(gate_segment.handle, flow->state.slot);
+        result = SLOTSHARE_FULL;
+    }
     apply_acquire_result(flow, result);
 }
 
@@ -269,6 +305,7 @@ static void acquire_for_flow(struct flow *flow) {
         return;
     }
     flow->counts_first = is_new && !flow->has_recipient_limit;
+    flow->books_later = false;
     /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
     if (flow->counts_first && flow->has_message_limit && limits != NULL &&
         flow->held.packet.data_size == 0 && book(flow, limits)) {

@@ -4,8 +4,8 @@
  * Many connections carry none: an attempt at an unreachable IPv6 address, the loser of happy
  * eyeballs, a health check. But a connection should not open while its message could not leave.
  *
- * So a flow that gets its slot at once only gets a reservation inside the gate, and its message
- * is counted at MAIL. A flow that has to wait does so in the library's queue, which counts the
+ * So with its slot, a flow only gets a reservation inside the gate, and its message is counted at
+ * MAIL. But a flow that waits for a rate limit does so in the library's queue, which counts the
  * message with the slot. If that flow then sends nothing, its count becomes a credit for the next
  * flow under the same limits. A credit expires soon, because the limit takes the message for as old
  * as its count.
