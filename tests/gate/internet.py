@@ -42,7 +42,8 @@ def enter() -> None:
     if "SLOTSHARE_OWN_NETWORK" not in os.environ:
         os.environ["PATH"] += ":/usr/sbin:/sbin"
         unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        rules = ('table inet t { flags owner; chain c { type nat hook prerouting priority 0; meta iifkind "veth" '
+        owner = "" if "SLOTSHARE_NO_TABLE_OWNER" in os.environ else "flags owner;"  # see ./kernel
+        rules = ('table inet t { ' + owner + ' chain c { type nat hook prerouting priority 0; meta iifkind "veth" '
                  "fib daddr type unicast log group 1 meta l4proto tcp redirect; }; }")
         probe = f"ip link add type veth && ip link add type bridge && nft '{rules}'"
         tried = subprocess.run([*unshare, "sh", "-c", probe], check=False, capture_output=True, text=True)
