@@ -87,3 +87,25 @@ def own_router(t):
     """Mail that a router of the operator sends elsewhere does not wait for the limits of its MX hosts."""
     past_a_closed_mx(t, {"conf.d/router/100_hub": "hub:\n  driver = manualroute\n  route_list = hub.example inside.example\n"
                                                   "  transport = remote_smtp\n"})
+
+
+@site(*EXIM)
+def deleted_in_burst(t):
+    """Spam arrives in a burst, and waits in processes that lock it. The operator closes the limit, which ends these waits
+    within 10 s, and deletes all of it with one command."""
+    receiver = t.receiver("mx.one.example", "one.example")
+    limit = t.limit(host="mx.one.example", connections=2)
+    t.start()
+    with t.slots_taken(receiver, "one.example", slots=2):
+        waiting = t.send(to("one.example", 6))
+        t.ignored += [sent.identity for sent in waiting]  # one of them leaves with slotshare
+        if t.with_slotshare:
+            limit.connections = 3  # new mail waits longer while its limit gives slots
+            t.reload_limits()
+            t.until("one more message flows", lambda: t.missing(waiting) < len(waiting))
+            t.servers[0].host.run("slotshare", "override", "set", "--host", limit.host, "0", "--for", "1h")
+            time.sleep(11)
+        else:
+            t.let_wait(waiting)
+        stuck = [sent.queue_id for sent in waiting if t.missing([sent])]
+        t.facts["spam is locked"] = "is locked" in t.servers[0].host.run("exim4", "-Mrm", *stuck, check=False)

@@ -368,6 +368,11 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
         }
         call->wait_ms = left < BURST_SLICE_MS ? (int)left : BURST_SLICE_MS;
         result = segment_call(settings, call, function);
+        if (result == SLOTSHARE_FULL &&
+            segment_call(settings, call, call_explain) == SLOTSHARE_OK &&
+            find_closed(&call->why) != NULL) {
+            break;
+        }
     }
     return result;
 }
