@@ -109,3 +109,53 @@ def deleted_in_burst(t):
             t.let_wait(waiting)
         stuck = [sent.queue_id for sent in waiting if t.missing([sent])]
         t.facts["spam is locked"] = "is locked" in t.servers[0].host.run("exim4", "-Mrm", *stuck, check=False)
+
+
+def beside_expired_host(t, preference=20, **settings):
+    """mx1.one.example has been down for five days, which is longer than any retry rule lasts."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example", *([] if settings else ["one.example"]), preference=preference)
+    limit = t.limit(host="mx2.one.example", connections=2)
+    t.start(days_ago=5, **settings)
+    t.send(to("one.example", 1 if preference == 20 else 5))  # of equal hosts, Exim tries either first
+    t.finish()
+    t.each("today")
+    t.until_ready()
+    if t.with_slotshare:
+        t.close(limit)
+    for _ in range(2):  # Exim tries the dead host for the first message, and skips it for the second
+        t.send(to("one.example", 1))
+        time.sleep(6)
+    t.open(limit)
+    t.finish()
+
+
+@site(*EXIM)
+def primary_expired(t):
+    """The primary MX host has been down for days, and the backup has no slot. That is no reason for a bounce."""
+    beside_expired_host(t)
+
+
+@site(*EXIM)
+def equal_mx_expired(t):
+    """The same with MX hosts of equal priority."""
+    beside_expired_host(t, preference=10)
+
+
+@site(*EXIM)
+def fallback_after_expiry(t):
+    """The same with a fallback host."""
+    beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
+
+
+@site(*EXIM)
+def cutthrough(t):
+    """Exim passes mail on while it receives it. A message without a slot is queued instead of being refused."""
+    t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(macros="MAIN_ACL_CHECK_RCPT = accept control = cutthrough_delivery\n")
+    t.send(to("one.example", 2))
+    t.open(closed)
+    t.send(to("one.example", 2))
+    t.finish()
