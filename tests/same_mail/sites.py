@@ -90,7 +90,7 @@ def many_tenants(t):
     provider = t.receiver("mx.provider.example", *domains, tls="none", message_s=0.01)
     t.receiver("mx.free.example", "free.example")
     t.limit(host="mx.provider.example", connections=5)
-    t.start()
+    t.start(connect_timeout=600)  # Haraka also waits so long for a reply, which the provider withholds
     if t.with_slotshare:
         provider.flowing.clear()
     t.send([(SENDER, f"u{n}@{domains[n % 150]}") for n in range(t.scaled(450))])
