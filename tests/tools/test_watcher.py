@@ -187,12 +187,14 @@ class WatcherTest(WatcherCase):
 
     def test_mail_that_a_deferral_would_bounce_waits_longer(self):
         """So does other mail for its domain, whose deferrals would suspend it. A lifetime without a unit is in days."""
-        self.begin(ONE, "wait=0", main_cf="maximal_queue_lifetime = 2\n")
+        self.begin(ONE + '[host "closed.example"]\ncluster_max_outbound_connections = 0\n', "wait=0",
+                   main_cf="maximal_queue_lifetime = 2\n")
         self.connected()
         old, young = (f"A1 {int(time.time()) - days * 86400}" for days in (2, 1))
         for _ in range(5):  # more than half of the processes
             self.assertTrue(self.is_waiting(self.job(name=old)))
         self.assertTrue(self.is_waiting(self.job(name=young)))
+        self.assertTrue(self.is_waiting(self.job(name=old, domain="c.example", hosts="10:closed.example")))
         self.assertEqual(self.job(name=young, domain="b.example").recv(9), b"y")
 
     def test_old_mail_for_a_closed_limit_leaves_processes_free(self):
