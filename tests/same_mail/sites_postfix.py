@@ -90,7 +90,8 @@ def six_hosts(t):
         number = int(sent.identity[1:])
         sender, recipient = message(number)
         kinds = t.facts.setdefault(f"mail from {sender} to {recipient.partition('@')[2]}", set())
-        kinds.add(tuple(found.get((sent.identity, recipient, "mail"), ())))
+        kinds.add(tuple(arrival._replace(source=arrival.source.replace(f"{sent.server.net}.", "its node."))
+                        for arrival in found.get((sent.identity, recipient, "mail"), ())))
         t.ignored += [sent.identity] * (number >= 240)
 
 
