@@ -430,7 +430,7 @@ class Members(Case):
         three.start()
         for node in (one, two):
             node.reload(cluster.config_of(node, limit(15)))
-        poll("the advice", lambda: "copy their file and reload" in type_on(three, "slotshare status")[1])
+        poll("the advice", lambda: "copy their file, except [node], and reload" in type_on(three, "slotshare status")[1])
         three.write_config(cluster.config_of(three, limit(15)))
         self.succeeds(three, "slotshare reload --wait 150")
         cluster.take_until([cluster.worker(2)], 15, 15)

@@ -168,6 +168,15 @@ class Life(Case):
         for one in others:
             one.close()
 
+        with self.subTest("each file lists other members, and still any member can send its own"):
+            text = Path(second.config).read_text()
+            second.write_config(text + '[host "new.example"]\ncluster_max_outbound_connections = 9\n')
+            status, _, warnings = second.ask("reload", "--all", "--wait", "150")
+            self.assertEqual((status, warnings), (0, ""))
+            self.assertRegex(third.status()["reverts"], r'^limit 9 of \[host "new.example"\] removed$')
+            third.write_config(Path(third.config).read_text() + '[host "new.example"]\ncluster_max_outbound_connections = 9\n')
+            self.assertEqual(third.ask("reload", "--all", "--wait", "150")[0], 0)
+
         with self.subTest("no key has left its host"):
             keys = [text for host in cluster.nodes for text in host.files().values() if b"PRIVATE KEY" in text]
             self.assertEqual((len(keys), len(set(keys))), (4, 4))

@@ -467,13 +467,18 @@ void print_reload(const char *file, const char *changes, bool differs) {
     print_line(stdout, "%s: %s", file, differs ? changes : "no limit changes");
 }
 
-/* Print what a file changes in a cluster, and its warnings if this user can read it. */
+/* Print what a file changes in a cluster, and its warnings. */
 static void print_proposed_config(const json_t *answer) {
-    struct conf *conf = load_file(field_text(answer, "file"));
+    const json_t *warnings = json_object_get(answer, "warnings"); /* since 0.3.0 */
+    struct conf *conf = warnings == NULL ? load_file(field_text(answer, "file")) : NULL;
     if (conf != NULL) {
         print_conf_warnings(conf);
     }
     conf_free(conf);
+    for (size_t i = 0; i < json_array_size(warnings); i++) {
+        const char *line = json_string_value(json_array_get(warnings, i));
+        print_line(stderr, "warning: %s", line != NULL ? line : "?");
+    }
     const char *changes = field_text(answer, "changes");
     /* A bridge before 0.3.0 has only the text. */
     const bool differs = json_object_get(answer, "differences") != NULL

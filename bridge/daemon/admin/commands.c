@@ -84,6 +84,20 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
     config_version_free(&file);
 }
 
+/* Only the bridge knows the members that the file lacks, and some warnings depend on them. */
+static void add_warnings(struct daemon *daemon, json_t *reply) {
+    struct config_version file;
+    if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
+        daemon_changes_add(daemon, &file) == 0) {
+        json_t *lines = json_array();
+        for (size_t i = 0; i < file.conf->warnings.count; i++) {
+            (void)json_array_append_new(lines, text_json(file.conf->warnings.line[i]));
+        }
+        set_field(reply, "warnings", lines);
+    }
+    config_version_free(&file);
+}
+
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
     const bool all = field_is_true(request, "all");
@@ -101,6 +115,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
     if (all && outcome.result != RELOAD_REFUSED) {
         daemon_push_begin(daemon);
     }
+    add_warnings(daemon, reply);
     add_outcome(daemon, &outcome, reply);
 }
 
@@ -111,6 +126,7 @@ static void answer_reload_dry(struct daemon *daemon, const json_t *request, json
     }
     daemon_reload_dry(daemon, field_is_true(request, "no_limits"), &outcome);
     add_outcome(daemon, &outcome, reply);
+    add_warnings(daemon, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
 }
 

@@ -163,21 +163,35 @@ bool daemon_push_is_current(const struct daemon *daemon) {
            configs->queued.conf == NULL;
 }
 
+/* Parse a file with the members that commands have added or removed, because what a file says about
+ * those has no effect. After `slotshare join`, each member's file has another list. */
+static bool with_members(const struct daemon *daemon, const struct config_version *file,
+                         struct config_version *out) {
+    const struct conf_changes *now = &daemon->changes.now;
+    struct conf_changes members = {.version = now->version, .nodes = now->nodes};
+    memcpy(members.node, now->node, sizeof members.node);
+    return config_version_with_changes(out, file, &members) == 0;
+}
+
 bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
     const char *path = daemon->config_path;
     const struct config_version *sent =
         daemon->push.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
     struct state_saved saved = {0};
+    struct config_version replaced = {0};
+    struct config_version own = {0};
     struct config_version base = {0};
     struct config_version current = {0};
     struct config_version edited = {0};
     const bool reverts =
         sent->conf != NULL && !daemon_push_is_current(daemon) &&
         state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1 &&
-        config_version_parse(&base, path, saved.text, saved.size) == 0 &&
-        config_version_with_changes(&current, sent, &(struct conf_changes){0}) == 0 &&
-        config_version_read(&edited, path, NULL) == 0 &&
+        config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
+        config_version_read(&own, path, NULL) == 0 && with_members(daemon, &replaced, &base) &&
+        with_members(daemon, sent, &current) && with_members(daemon, &own, &edited) &&
         conf_describe_reverts(base.conf, current.conf, edited.conf, out, size) > 0;
+    config_version_free(&replaced);
+    config_version_free(&own);
     config_version_free(&base);
     config_version_free(&current);
     config_version_free(&edited);

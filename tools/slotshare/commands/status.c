@@ -98,7 +98,8 @@ static void print_head(const json_t *status) {
                *adopted != '\0' ? ", replaced by what another member has sent: " : "", adopted);
     if (json_object_get(status, "reverts") != NULL) {
         print_line(stdout,
-                   "  outdated   it would undo: %s; copy the file of the member that has sent it",
+                   "  outdated   it would undo: %s; copy the file of the member that has sent it, "
+                   "except [node]",
                    field_text(status, "reverts"));
     }
     if (field_number(status, "epoch") != 0) {
@@ -114,7 +115,7 @@ static void print_head(const json_t *status) {
                field_is_true(foreign, "same_file")
                    ? "this node was removed meanwhile. End its workers and bridge, remove the "
                      "segment and its files in state, and start the bridge"
-                   : "copy their file and reload");
+                   : "copy their file, except [node], and reload");
     }
     if (field_is_true(status, "file_later")) {
         puts("later        the file has changed since, and is loaded after the commit");
