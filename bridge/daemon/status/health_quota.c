@@ -104,8 +104,8 @@ static void add_volatile_state(struct daemon *daemon, struct problem_list *out) 
     const struct problem_facts facts = {
         .kind = "state-in-memory",
         .cost = "after a boot, this host does not know what it has sent under its quotas",
-        .advice = "stop the bridge, move that directory to a disk, set state in [node], and start "
-                  "the bridge"};
+        .advice = "stop the bridge, move that directory to a disk, name it in state of [node] and "
+                  "in ReadWritePaths of the bridge's unit, and start the bridge"};
     struct statfs system;
     if (statfs(daemon->conf->state, &system) != 0 ||
         (system.f_type != TMPFS_MAGIC && (uint32_t)system.f_type != RAMFS_MAGIC)) {
