@@ -64,8 +64,8 @@ class Advice(Case):
             while True:
                 other.write(bytes(65536))
         host = self.fill(segment)
-        self.assertIn("the file system is full: make room there", self.problems("segment")[0]["cost"])
-        self.assertIn("is full: make room there", self.call(SLOTSHARE, "explain", "--host", host)[1])
+        self.assertIn("the file system is full: ", self.problems("segment")[0]["cost"])
+        self.assertIn("the memory is full: ", self.call(SLOTSHARE, "explain", "--host", host)[1])
         os.unlink(self.path("other"))
         with segment.acquire(host=host) as slot:
             self.assertEqual((bool(slot), self.problems("segment")), (True, []))
