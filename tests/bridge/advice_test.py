@@ -3,7 +3,7 @@
 # Labels: unsanitized
 """Cause a problem, do what `status` or `explain` advises, and see the effect that it promises.
 
-tests/docs/advice.tsv names the test of each piece of advice. With --long, the tests that fill a large table run, too."""
+tests/docs/advice.tsv names the test of each piece of advice. With --long, the slow tests run, too."""
 import json
 import os
 import re
@@ -194,6 +194,7 @@ class SingleHost(Case):
         self.succeeds(node, command)
         self.assertEqual(node.cluster.worker(0).take(9), 3)
 
+    @unittest.skipUnless(LONG, "needs --long")
     def test_a_full_table(self):
         """Sizes belong to the segment, so the advice must say that a reload is not enough."""
         for small, large, processes, request, slots in (
@@ -418,6 +419,7 @@ class Members(Case):
         cluster.take_until(workers[:2], 12, 12)
         ends(one, "down")
 
+    @unittest.skipUnless(LONG, "needs --long")
     def test_a_member_has_missed_a_commit(self):
         """It was removed as dead, and comes back although the operator has promised otherwise."""
         cluster = self.cluster(3)
