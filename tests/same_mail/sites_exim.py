@@ -92,7 +92,7 @@ def own_router(t):
 @site(*EXIM)
 def deleted_in_burst(t):
     """Spam arrives in a burst, and waits in processes that lock it. The operator closes the limit, which ends these waits
-    within 10 s, and deletes all of it with one command."""
+    within 10 s, and deletes it."""
     receiver = t.receiver("mx.one.example", "one.example")
     limit = t.limit(host="mx.one.example", connections=2)
     t.start()
@@ -107,8 +107,10 @@ def deleted_in_burst(t):
             time.sleep(11)
         else:
             t.let_wait(waiting)
-        stuck = [sent.queue_id for sent in waiting if t.missing([sent])]
-        t.facts["spam is locked"] = "is locked" in t.servers[0].host.run("exim4", "-Mrm", *stuck, check=False)
+        stuck = [sent for sent in waiting if t.missing([sent])]
+        log = t.servers[0].host.read("/var/log/exim4/mainlog")
+        t.require(all(f"{sent.queue_id} == " in log for sent in stuck), "new mail still waits for the closed limit")
+        t.on_queue("delete", stuck)
 
 
 def beside_expired_host(t, preference=20, **settings):
