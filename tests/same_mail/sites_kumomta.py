@@ -119,6 +119,19 @@ def behind_closed_domain(t, meanwhile):
 
 
 @site("kumomta")
+def many_held(t):
+    """Many messages for a closed domain come while another one has mail. KumoMTA offers one in 60 of them again at once, and a
+    debug build then has little stack left."""
+    t.receiver("mx.shared.example", "open.example", "closed.example", tls="none", message_s=0)
+    closed = t.limit(domain="closed.example", connections=2, closed=True)
+    t.start()
+    t.until_arrived(t.send(to("open.example", 1)), "mail without a limit has arrived")
+    t.send(to("closed.example", t.scaled(300)))
+    t.open(closed)
+    t.finish()
+
+
+@site("kumomta")
 def closed_over_restart(t):
     """A new slotshare-socket does not know which domains a ready queue holds, and still sends nothing to a closed one."""
     def restart_service():

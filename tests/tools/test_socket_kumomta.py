@@ -609,7 +609,7 @@ local function query(_, verb, ...)
 end
 package.loaded.redis = { open = function() return { query = query } end }
 function kumo.invoke_get_queue_config() return { protocol = { smtp = { mx_list = {} } } } end
-function kumo.make_throttle(name) return { delay_message_if_throttled = function() print(name) end } end
+function kumo.make_throttle(name) return { throttle = function() print(name) return { throttled = false } end } end
 kumo.configure_log_disposition_hook = RECENT and same or nil
 kumo.on('init', same)
 local function shape(_, _, _, as_table) return as_table and { connection_limit = 7 } end

@@ -12,7 +12,7 @@ enum {
     DOMAINS_MAX = 200000, /* of all sites */
     KEEP_MS = 600000,     /* least time for which a domain is remembered after its last mail */
     TICK_MS = 1000,       /* a domain is noted, and a queue's closed ones are sought, this often */
-    ENTER_MS = 1000,      /* an announced message is in its queue within this time */
+    ENTER_MS = 2000,      /* announced mail is in its queue by then; the module caches for 1 s */
     UNHEARD_MS = 3000,    /* the Lua module notices a new service within this time */
     EXHAUSTED_MS = 60000, /* a domain whose rate limit is exhausted for longer counts as closed */
     RESTART_MS = 120000   /* a queue that is older than the service asks within this time */

@@ -5,7 +5,7 @@
  *
  * A ready queue is a FIFO with the mail of one source for all domains of a site. Any of its
  * connections can get any of its messages, but its leases name only one domain. So the Lua module
- * announces each message before it enters, and a connection counts for every domain with a limit
+ * announces all mail before it enters, and a connection counts for every domain with a limit
  * whose mail can still be in the queue. That ends when the queue has passed more messages than it
  * can hold, when it has been idle, or when it has been flushed.
  *
