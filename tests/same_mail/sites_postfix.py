@@ -498,7 +498,7 @@ def slow_other_recipient(t):
 @site(*POSTFIX)
 def stalled_cache(t):
     """As many_logins, but scache pauses in each call that handles a descriptor, as on a busy machine. Any gap in which a
-    cached connection's descriptor number is free then leads to a wrong session. Needs strace."""
+    cached connection's descriptor number is free then shows in the log, and can lead to a wrong session. Needs strace."""
     logins = {f"c{n}@sender.example": f"secret{n}" for n in range(40)}
     t.receiver("relay.example", port=587, passwords=logins, tls="none", message_s=0)
     t.limit(host="relay.example", connections=10)
@@ -506,9 +506,11 @@ def stalled_cache(t):
     messages = [(f"c{n * n % 97 % 40}@sender.example", f"u{n}@far.example") for n in range(t.scaled(300))]
     t.until_arrived(t.send(messages[:t.options.nodes]), "scache has started")
     t.finish()
-    t.each("trace", "scache", "-etrace=dup2,fchdir", "-einject=dup2,fchdir:delay_enter=2000")
+    t.each("trace", "scache", "-etrace=dup2,fchdir", "-einject=dup2,fchdir:delay_enter=40000")
     t.send(messages[t.options.nodes:])
     t.finish()
+    t.facts["scache has lost a descriptor"] = any(re.search(
+        "scache.*(Bad file descriptor|Application error|cannot return)", server.host.read(server.logs[0])) for server in t.servers)
 
 
 @site(*POSTFIX)
