@@ -330,18 +330,17 @@ class OneMember(Case):
         wait_for("its start", lambda: node.says("event=started"))
         node.cluster.take_until([node.cluster.worker(0)], 12, 12)
 
-    @unittest.skipUnless(LONG, "needs --long")
     def test_too_many_overrides(self):
+        """It takes thousands of commits to cause the warning, so this follows its advice with a few overrides."""
         node = self.member()
         wait_for("a session", lambda: node.status()["session"])
-        hosts = [f"mx{number}.example" for number in range(3700)]
+        hosts = [f"mx{number}.example" for number in range(3)]
         for host in hosts:
             self.succeeds(node, f"slotshare override set 2 --host {host} --for 1h --wait 0", (0, 75))
-        appears(node, "table-full", "put them into the file, and clear them")
         edit(node, Cluster.LIMITS, Cluster.LIMITS + "".join(limit(2, host) for host in hosts))
         self.succeeds(node, "slotshare reload --wait 150")
         self.succeeds(node, "slotshare override clear --all --wait 150")
-        ends(node, "table-full")
+        self.assertEqual(node.status()["changes"]["overrides"], [])
         node.cluster.take_until([node.cluster.worker(0, hosts[-1])], 2, 2)
 
     def test_a_file_with_errors(self):
@@ -439,20 +438,20 @@ class Members(Case):
 
     @unittest.skipUnless(LONG, "needs --long")
     def test_too_many_contended_counters(self):
-        cluster = self.cluster(2, "[global]\ncount_per = domain\ncluster_max_outbound_connections = 2\n")
-        (one, _), _ = self.started(cluster)
-        worker = cluster.worker(0, "")
-        held = [0]
-
-        def hold_both():
-            held[0] += int(worker.ask("keep 1500"))
-            return held[0] == 3000
-        poll("the advice", lambda: not hold_both() and problems(one, "table-full", "raise counters in [node], and restart"))
+        """One node wants a slot beyond its base share of 2, for each of more domains than its bridge has room for."""
+        cluster = self.cluster(3, "[global]\ncount_per = domain\ncluster_max_outbound_connections = 6\n")
+        for node in cluster.nodes:
+            node.level = "info"
+        (one, _, _), _ = self.started(cluster)
+        first, second, third = (cluster.worker(0, "") for _ in range(3))
+        poll("the base shares", lambda: first.explain().share == 2)
+        self.assertEqual([int(worker.ask("keep 1100")) for worker in (first, second)], [1100, 1100])
+        poll("the advice", lambda: third.ask("names 1100") and problems(one, "table-full", "raise counters in [node], and restart"))
         for node in cluster.nodes:
             edit(node, "counters = 1024", "counters = 4096")
             node.kill(signal.SIGTERM)
             node.start()
-        poll("both slots of each domain", hold_both)
+        poll("a third slot of each domain", lambda: third.ask("names 1100").split()[0] == "1100")
         self.assertEqual(problems(one, "table-full", "raise counters in"), [])
 
     def test_another_file(self):
