@@ -98,6 +98,22 @@ class Words(unittest.TestCase):
             finally:
                 news.close()
 
+    def test_hours_open_although_one_file_differs(self) -> None:
+        """A higher limit waits until all members have the same file, but an opening must not."""
+        limits = Cluster.LIMITS + f"hours = {weekday(3)}-{weekday(4)} UTC\n" + '[host "other"]\ncluster_max_outbound_connections = '
+        with Cluster(limits=limits + "9\n", start=False) as cluster:
+            for node in cluster.nodes:
+                set_day(node, 0)
+                node.start()
+            workers = [cluster.worker(i) for i in range(3)]
+            cluster.wait_sessions(workers)
+            odd = cluster.nodes[2].reload(cluster.config_of(cluster.nodes[2], limits + "8\n"))
+            wait_for("its proposal", lambda: "pending" in odd.status())
+            self.assertEqual([w.take() for w in workers], [0] * 3)
+            for node in cluster.nodes:
+                set_day(node, 3)
+            wait_for("the opening", lambda: all(w.take_all(1) for w in workers))
+
     def test_hours_follow_the_time_of_most(self) -> None:
         """Two days are open, so that the test can run over midnight."""
         hours = f"hours = {weekday(0)}-{weekday(1)} UTC\n"

@@ -132,6 +132,13 @@ class Standard(Case):
 
 
 class Check(Case):
+    def test_localtime_is_no_zone_for_a_cluster(self):
+        shutil.copy("/usr/share/zoneinfo/UTC", self.path("localtime"))
+        status, _, errors = self.call(SLOTSHARE, "check", self.config(LIMIT + "hours = 9-17 localtime\n"),
+                                      environment={"TZDIR": self.folder})
+        self.assertEqual(status, 0)
+        self.assertIn("localtime can be another zone on each host", errors)
+
     def test_a_good_file(self):
         status, out, errors = self.call(SLOTSHARE, "check", self.config("[node]\nname = mta1\n" +
                                                                         LIMIT))

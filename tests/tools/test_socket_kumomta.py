@@ -392,6 +392,14 @@ class ReadyQueueTest(KumoCase):
         """Return the seconds for which the next message is put off; -1: it is sent."""
         return int(self.pool.ask("CL.THROTTLE", f"{self.NAME}:100000:100000:1", 100000, 100000, 1, 1)[3])
 
+    def test_a_huge_quantity_is_refused_instead_of_counted_in_a_loop(self) -> None:
+        self.serve(limit(5))
+        self.pool.ask("START")
+        self.connect()
+        with self.assertRaisesRegex(OSError, "at most 1000 messages"):
+            self.pool.ask("CL.THROTTLE", f"{self.NAME}:1:1:1", 1, 1, 1, 10 ** 9)
+        self.assertEqual(self.delay(), -1)
+
     def test_a_closed_domain_is_flushed_and_stays_outside(self) -> None:
         self.serve(limit(5) + limit(5, 'limit "b"') + "domains = b.example\n")
         self.pool.ask("START")
