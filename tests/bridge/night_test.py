@@ -130,7 +130,7 @@ class Night(unittest.TestCase):
             self.answers(node, r"^\S+: .*mail (WAITS|waits since).*1 is kept for mta5, which is down",
                          *shlex.split(waits["command"])[1:])
         self.answers(mta3, "mta4 runs, but this node does not hear it", "explain", "--host", FULL)
-        self.answers(mta2, rf"^webmail: mail WAITS for another limit.*: slotshare explain host:{FULL}\n", "explain", "webmail")
+        self.answers(mta2, rf"^webmail: mail WAITS for another limit.*: slotshare explain host:{FULL} --name mta2 ", "explain", "webmail")
         self.answers(mta2, rf"^{FULL}: mail WAITS", "explain", FULL, "--server", self.nowhere.removeprefix("tcp://"))
 
         # Who connects without asking? The spare slots of the workers do not hide it, and are named, too.

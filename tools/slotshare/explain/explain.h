@@ -9,6 +9,7 @@
 #include "tools/slotshare/explain/target.h"
 
 struct found {
+    const struct ask *ask; /* names the segment */
     struct target target;
     struct slotshare_connection connection; /* its names */
     unsigned recipients;                    /* of the message */
