@@ -39,6 +39,10 @@ void week_sample_begin(struct history *history, const struct problem_list *clust
 void week_sample_counter(struct history *history, const struct slotshare_counter_stat *stat);
 void week_sample_end(struct history *history, slotshare *segment);
 
+/** Return how many limits it had after the last sample, without waiting for the next one. NULL: 0
+ */
+uint32_t history_limits(const struct history *history);
+
 /** Store the hours now. NULL: do nothing */
 void history_store(struct history *history);
 

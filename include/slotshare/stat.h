@@ -163,6 +163,24 @@ SLOTSHARE_API int slotshare_stat_details(slotshare *handle, slotshare_detail_vis
 SLOTSHARE_API int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit,
                                          void *arg);
 
+/** The tables of a segment that can fill. Later versions can add more. */
+enum slotshare_table {
+    SLOTSHARE_TABLE_COUNTERS,
+    SLOTSHARE_TABLE_SLOTS,     /**< places that processes have set aside, one for each limit of a
+                                  connection */
+    SLOTSHARE_TABLE_OWNERS,    /**< threads, without the places that are kept for the bridge */
+    SLOTSHARE_TABLE_OVERRIDES, /**< of sections */
+    SLOTSHARE_TABLE_THROTTLES, /**< of single counters, by replies or operators */
+    SLOTSHARE_TABLE_REPLIES,   /**< recent ones that have not led to a throttle yet */
+};
+
+/**
+ * Get how many entries of a table are in use, and how many it can have.
+ * @return SLOTSHARE_OK; SLOTSHARE_EINVAL: an argument is NULL, or there is no such table.
+ */
+SLOTSHARE_API int slotshare_stat_table(slotshare *handle, enum slotshare_table table,
+                                       uint32_t *used, uint32_t *max);
+
 #ifdef __cplusplus
 }
 #endif

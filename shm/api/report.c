@@ -71,6 +71,43 @@ static uint64_t replies_count_since(const struct conf_override *found, bool obse
            ((step / 8 < PAUSE_MS ? step / 8 : PAUSE_MS) << (times > QUICK ? times - QUICK : 0));
 }
 
+/* Return whether the reply in a row of the ring can still lead to a throttle. */
+static bool report_is_live(const struct segment *segment, uint32_t row, uint64_t now) {
+    struct report note;
+    struct conf_override throttle;
+    if (atomic_copy_load_row(&note, segment->reports[row].word, sizeof note) == 0 ||
+        note.at + WITHIN_MS < now) {
+        return false;
+    }
+    const uint32_t index = (uint32_t)note.counter - 1;
+    return counter_at(segment, index) != NULL && counter_key(segment, index) == note.counter &&
+           (!throttle_read(segment, index, &throttle) ||
+            note.at > replies_count_since(&throttle, false));
+}
+
+uint32_t back_off_count_live_reports(const struct segment *segment) {
+    const uint64_t now = clock_boot();
+    uint32_t count = 0;
+    for (uint32_t row = 0; row < REPORTS; row++) {
+        count += report_is_live(segment, row, now);
+    }
+    return count;
+}
+
+/* Take the number of a new report. Its row is the next one that is not live, or else the next. */
+static uint64_t claim_report_number(const struct segment *segment, uint64_t now) {
+    uint64_t number = 0;
+    for (uint32_t i = 0; i <= REPORTS; i++) {
+        /* relaxed: any number that no other report has. Two processes write the same row only if
+         * REPORTS numbers came in between. At worst, a connection counts for another counter. */
+        number = atomic_fetch_add_explicit(&segment->header->reports, 1, memory_order_relaxed) + 1;
+        if (!report_is_live(segment, (uint32_t)(number % REPORTS), now)) {
+            break;
+        }
+    }
+    return number;
+}
+
 bool back_off_apply(const struct segment *segment, uint32_t index,
                     const struct conf_override *throttle, bool received) {
     const bool stored = throttle_store(segment, index, throttle, received);
@@ -100,10 +137,7 @@ static void record_reply_and_throttle(const struct segment *segment,
     uint32_t open = count_open(segment, index);
     open = note->in_use = note->in_use > open ? note->in_use : open;
     note->counter = counter_key(segment, index);
-    /* relaxed: any number that no other report has. Two processes write the same report only if
-     * REPORTS others came in between. At worst, a connection counts for another counter then. */
-    const uint64_t number =
-        atomic_fetch_add_explicit(&segment->header->reports, 1, memory_order_relaxed) + 1;
+    const uint64_t number = claim_report_number(segment, now);
     atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
     doorbell_ring(segment->header);
     if (!enough_refusals(segment, note->counter,

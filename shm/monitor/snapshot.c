@@ -148,7 +148,6 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     if (choice->visit != NULL) {
         choice->visit(stat, choice->arg);
     }
-    out->lowered += stat->lowered != 0;
     compared.overridden = stat->lowered || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {
         busy = compared.held_since != 0 || compared.overridden;
@@ -399,7 +398,6 @@ int segment_reader_stat(struct segment_reader *source, struct slotshare_segment_
 static void clear_rows(struct snapshot *out) {
     out->counters = out->owners = out->slots = out->members = out->idle = out->left_out = 0;
     out->nodes = out->events = out->waits = out->blocked_count = 0;
-    out->lowered = 0;
     out->from = NULL;
     out->answered = false;
     json_decref(out->answer);
@@ -438,6 +436,10 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     int counters = slotshare_stat_details(source->handle, visit_counter, &reading);
     int members = slotshare_stat_members(source->handle, visit_member, &reading);
     (void)slotshare_stat_blocked(source->handle, visit_blocked, out);
+    for (int i = 0; i < SNAPSHOT_TABLES; i++) {
+        (void)slotshare_stat_table(source->handle, (enum slotshare_table)i, &out->table[i].used,
+                                   &out->table[i].max);
+    }
     out->apart = slotshare_trouble(source->handle, out->problem, sizeof out->problem) == EXDEV;
     out->status_file = status_file_read(stat.path);
     gate_report_read(stat.path, &out->gate);

@@ -150,6 +150,10 @@ static void look(slotshare *handle) {
     (void)known(slotshare_stat_slots(handle, see_slot, &stat));
     (void)known(slotshare_stat_members(handle, see_member, NULL));
     (void)known(slotshare_stat_blocked(handle, see_blocked, NULL));
+    for (enum slotshare_table table = 0; table <= SLOTSHARE_TABLE_REPLIES; table++) {
+        uint32_t used, max;
+        (void)known(slotshare_stat_table(handle, table, &used, &max));
+    }
     for (size_t i = 0; i < CONNECTIONS; i++) {
         struct slotshare_explanation out;
         if (known(slotshare_explain(handle, &connections[i], &out)) == SLOTSHARE_OK) {

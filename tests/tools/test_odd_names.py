@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """Receivers choose their names and replies. Whatever they are, mail goes, displays stay apart, and printed commands work."""
+import contextlib
 import os
 import re
 import subprocess
@@ -60,6 +61,26 @@ class OddNames(unittest.TestCase):
                     self.assertEqual(self.run_program("bash", "-c", command[0]), (0, "in force\n"), command[0])
                     self.assertEqual(self.limit(segment, name), 8)
 
+    def test_printed_commands_name_the_segment(self):
+        segment = self.open(FILES[0])
+        self.lower(segment, "mx.a.test")
+        where = ("--name", "slotshare", "--directory", self.directory)
+        self.directory = os.path.join(self.directory, "elsewhere")  # in the environment of the commands
+        with segment.acquire(host="mx.a.test"):
+            said = self.run_program("slotshare", "explain", "--host", "mx.a.test", *where)[1]
+        self.assertEqual(self.run_program("bash", "-c", re.search("slotshare override clear.*", said)[0]), (0, "in force\n"))
+        self.assertEqual(self.limit(segment, "mx.a.test"), 8)
+
+    def test_a_receiver_that_blocks_is_no_pattern(self):
+        segment = self.open(FILES[0])
+        names = ("*.a.test", "mx[12].b.test", "mx?.c.test", "one.mail.d.test")
+        for name in names:
+            with segment.acquire(host=name) as slot:
+                slot.report("554 5.7.1 Client host [192.0.2.7] blocked using zen.spamhaus.org")
+        self.assertEqual([name for name in (*names, "mx.a.test", "mx1.b.test", "mx1.c.test", "two.mail.d.test")
+                          if "REFUSED" in self.run_program("slotshare", "explain", f"--host={name}")[1]],
+                         [*names, "two.mail.d.test"])
+
     def test_names_that_are_not_utf8_are_different_series(self):
         segment = self.open(FILES[0])
         with segment.acquire(host="m\udcfcller.test"), segment.acquire(host="m\udcf6ller.test"):
@@ -73,6 +94,34 @@ class OddNames(unittest.TestCase):
         for i in range(512):
             self.lower(segment, f"mx{i}.test")
         self.assertIn("the table of lowerings is nearly full", self.run_program("slotshare", "status")[1])
+
+    def test_a_table_is_told_before_it_refuses(self):
+        """A connection with two limits needs two places, and the bridge's places are of no use to workers."""
+        segment = self.open(f"[node]\nowners = 8\nslots = 256\n{FILES[0]}{FILES[1]}")
+        slots = [segment.acquire(host=f"mx{i}.test") for i in range(128)]
+        self.assertTrue(all(slots))
+        self.assertIn("the table of slots is nearly full", self.run_program("slotshare", "status")[1])
+        self.open(f"[node]\nowners = 4\n{FILES[0]}").close()
+        with contextlib.ExitStack() as stack:
+            for i in range(4):
+                self.assertTrue(stack.enter_context(slotshare.Segment(directory=self.directory)).acquire(host=f"mx{i}.test"))
+            self.assertIn("the table of owners is nearly full", self.run_program("slotshare", "status")[1])
+
+    def test_replies_that_have_had_their_effect_make_room(self):
+        segment = self.open(FILES[0])
+
+        def complain(name):
+            with segment.acquire(host=name) as slot:
+                slot.report("421 Too many connections")
+        complain("seldom.test")
+        for i in range(40):
+            self.lower(segment, f"mx{i}.test")
+        complain("seldom.test")
+        self.assertEqual(self.limit(segment, "seldom.test"), 1)
+        self.assertNotIn("table of replies", self.run_program("slotshare", "status")[1])
+        for i in range(64):
+            complain(f"once{i}.test")
+        self.assertIn("the table of replies is nearly full", self.run_program("slotshare", "status")[1])
 
 
 if __name__ == "__main__":

@@ -81,6 +81,15 @@ bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
     return kept;
 }
 
+uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_ms) {
+    uint32_t count[2] = {0, 0};
+    for (size_t i = 0;
+         i < audit_log->count && field_number(audit_log->entry[i], "at_ms") >= since_ms; i++) {
+        count[is_reply(audit_log->entry[i])]++;
+    }
+    return count[0] > count[1] ? count[0] : count[1];
+}
+
 static char *write_entries(const struct audit_log *audit_log, json_t *const *entry, size_t count) {
     json_t *list = json_array();
     bool whole = true;

@@ -40,6 +40,9 @@ int audit_log_order(const void *one, const void *other);
 /** Add an entry, and keep a reference to it. @return false: it is invalid, known, or too old */
 bool audit_log_add(struct audit_log *audit_log, json_t *entry);
 
+/** Count the entries since this time, of replies or of the other kinds, whichever are more. */
+uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_ms);
+
 /** Write all entries, as audit_log_receive() reads them. @return free() it; NULL: out of memory */
 char *audit_log_text(const struct audit_log *audit_log);
 

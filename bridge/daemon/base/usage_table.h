@@ -34,6 +34,9 @@ struct usage_table_range {
 /** @return NULL: out of memory. */
 struct usage_table *usage_table_create(void);
 
+/** Return how many counters it has. */
+uint32_t usage_table_rows(const struct usage_table *totals);
+
 /* ---- figures of members ---- */
 
 /** Store the figures of a message. member: here and below, less than CORE_MEMBERS_MAX */

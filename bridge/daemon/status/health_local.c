@@ -2,6 +2,7 @@
 /* Health checks of this node: shm/monitor/health/list.h. The sampler checks the segment, and this
  * file adds what only the bridge knows. */
 #include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/health_tables.h"
 #include "bridge/daemon/status/sampler.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/format/override_json.h"
@@ -141,34 +142,6 @@ static void add_duplicate_member(struct daemon *daemon, struct problem_list *out
     }
 }
 
-static void add_tables(const struct daemon *daemon, struct problem_list *out) {
-    static const struct problem_table overrides = {"overrides", "further ones are refused",
-                                                   "put them into the file, and clear them"};
-    static const struct problem_table contended = {
-        "contended counters", "further ones get only this node's base share",
-        "raise counters in [node], and restart the bridge; or count fewer names separately"};
-    problem_add_table(out, &overrides, conf_overrides_count(&daemon->changes.now),
-                      CONF_OVERRIDES_MAX);
-    if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
-        problem_add_table(out, &contended, daemon->keys_max, daemon->keys_max);
-    }
-}
-
-/* Log all tables that are nearly full, once a minute. */
-static void log_tables(struct daemon *daemon, const struct problem_list *problems) {
-    if (problem_list_find(problems, PROBLEM_TABLE, NULL, NULL) == NULL ||
-        !log_rate_ok(&daemon->table_rate, daemon->now, COMPLAIN_MS)) {
-        return;
-    }
-    for (size_t i = 0; i < problems->count; i++) {
-        const struct problem *row = &problems->row[i];
-        if (strcmp(row->kind, PROBLEM_TABLE) == 0) {
-            log_event(daemon->log, LOG_LEVEL_WARNING, "table_full", "table", row->about, "reason",
-                      row->cost, "note", row->advice, NULL);
-        }
-    }
-}
-
 static void add_member(struct daemon *daemon, struct problem_list *out) {
     char error[1024];
     const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
@@ -184,7 +157,6 @@ static void add_member(struct daemon *daemon, struct problem_list *out) {
     add_other_files(daemon, out);
     add_pending(daemon, out);
     add_overrides(&daemon->status, out);
-    add_tables(daemon, out);
     add_duplicate_member(daemon, out);
     problem_add_certificates(out, net_certificates_expiry(daemon->net));
 }
@@ -207,5 +179,5 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
     if (daemon->conf->clustered) {
         add_member(daemon, out);
     }
-    log_tables(daemon, out);
+    health_check_tables(daemon, out);
 }

@@ -13,7 +13,6 @@
 #include "shm/util/text.h"
 
 enum { FULL_PERCENT = 90, DAY_S = 86400 };
-enum { THROTTLES_MAX = 512, BLOCKED = 10 }; /* rows of these tables in a segment */
 
 static int64_t time_before(int64_t ms) {
     return time(NULL) - ms / 1000;
@@ -199,8 +198,8 @@ void problem_add_no_session(struct problem_list *out, int64_t since) {
 void problem_add_table(struct problem_list *out, const struct problem_table *table, uint32_t used,
                        uint32_t max) {
     char cost[PROBLEM_PART_MAX];
-    const struct problem_facts facts = {.kind = PROBLEM_TABLE,
-                                        .level = PROBLEM_WARNING,
+    const struct problem_facts facts = {.kind = table->is_record ? PROBLEM_RECORD : PROBLEM_TABLE,
+                                        .level = table->is_record ? PROBLEM_NOTE : PROBLEM_WARNING,
                                         .about = table->name,
                                         .cost = cost,
                                         .advice = table->advice};
@@ -214,18 +213,30 @@ void problem_add_table(struct problem_list *out, const struct problem_table *tab
 /* Sizes belong to the segment. */
 #define NEXT_BOOT ", which takes effect at the next boot"
 
-static const struct problem_table slots = {"slots", "further connections wait",
-                                           "raise slots in [node]" NEXT_BOOT};
-static const struct problem_table owners = {"owners", "the mail of further processes waits",
-                                            "raise owners in [node]" NEXT_BOOT};
-static const struct problem_table counters = {"counters", "mail to further receivers waits",
-                                              "raise counters_max in [node]" NEXT_BOOT};
-static const struct problem_table throttles = {
-    "lowerings", "replies lower no further counter",
-    "put the limits of 'slotshare override list' into the file, and clear them"};
+static const struct problem_table tables[SNAPSHOT_TABLES] = {
+    [SLOTSHARE_TABLE_COUNTERS] = {.name = "counters",
+                                  .when_full = "mail to further receivers waits",
+                                  .advice = "raise counters_max in [node]" NEXT_BOOT},
+    [SLOTSHARE_TABLE_SLOTS] = {.name = "slots",
+                               .when_full = "further connections wait",
+                               .advice = "raise slots in [node]" NEXT_BOOT},
+    [SLOTSHARE_TABLE_OWNERS] = {.name = "owners",
+                                .when_full = "the mail of further processes waits",
+                                .advice = "raise owners in [node]" NEXT_BOOT},
+    [SLOTSHARE_TABLE_OVERRIDES] = {.name = "overrides",
+                                   .when_full = "further ones are refused",
+                                   .advice = "put them into the file, and clear them"},
+    [SLOTSHARE_TABLE_THROTTLES] =
+        {.name = "lowerings",
+         .when_full = "replies lower no further counter",
+         .advice = "put the limits of 'slotshare override list' into the file, and clear them"},
+    [SLOTSHARE_TABLE_REPLIES] = {.name = "replies",
+                                 .when_full =
+                                     "a receiver that complains seldom is throttled late, or never",
+                                 .is_record = true},
+};
 
 static void add_tables(const struct snapshot *snapshot, struct problem_list *out) {
-    const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
     struct problem_facts facts = {.kind = "segment",
                                   .level = snapshot->apart ? PROBLEM_WARNING : PROBLEM_CRITICAL};
     if (snapshot->problem[0] != '\0') {
@@ -240,11 +251,10 @@ static void add_tables(const struct snapshot *snapshot, struct problem_list *out
                                        .command = "shmstat verify"};
         problem_add(out, &facts, "the segment is damaged");
     }
-    problem_add_table(out, &slots, stat->slots_used, stat->slots_max);
-    problem_add_table(out, &owners, stat->owners_used, stat->owners_max);
-    problem_add_table(out, &counters, stat->counters_used, stat->counters_max);
-    problem_add_table(out, &throttles, snapshot->lowered, THROTTLES_MAX);
-    if (snapshot->blocked_count >= BLOCKED) {
+    for (size_t i = 0; i < SNAPSHOT_TABLES; i++) {
+        problem_add_table(out, &tables[i], snapshot->table[i].used, snapshot->table[i].max);
+    }
+    if (snapshot->blocked_count >= SNAPSHOT_BLOCKED) {
         facts = (struct problem_facts){.kind = PROBLEM_TABLE,
                                        .level = PROBLEM_WARNING,
                                        .about = "blocked",

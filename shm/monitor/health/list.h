@@ -36,8 +36,9 @@ enum {
 /** Kinds whose `about` is a counter. */
 #define PROBLEM_WAITS "mail-waits"
 #define PROBLEM_OVERRIDE "override"
-/** The kind whose `about` is a table. */
+/** Kinds whose `about` is a table. */
 #define PROBLEM_TABLE "table-full"
+#define PROBLEM_RECORD "record-full"
 
 /** An entry to add. NULL is "", except for `node`. Kind, node and `about` identify the entry. */
 struct problem_facts {
@@ -123,6 +124,7 @@ void problem_add_override(struct problem_list *out, const struct conf_override *
 /** A table with a fixed bound. */
 struct problem_table {
     const char *name, *when_full, *advice;
+    bool is_record; /**< it only records what happened and refuses nothing, so this is a note */
 };
 
 /** Add a table if it is nearly full. */

@@ -1,0 +1,7 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+#include "bridge/daemon/internal.h"
+
+/** Add the tables of the bridge that are nearly full. Then log all such tables in the list, which
+ * also has those of the segment. */
+void health_check_tables(struct daemon *daemon, struct problem_list *out);
