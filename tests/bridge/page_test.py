@@ -224,6 +224,7 @@ class OnASingleHost(Case):
         node.kill()
         node.reboot()
         node.start()
+        wait_for("its counter", cluster.worker(0).take)  # the crash may have come before it was stored
         self.open(cluster)
         self.go("mx.example.com", "mx.example.com")
         self.see("#why", r"[01] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
