@@ -5,7 +5,6 @@
 #include <string.h>
 #include <time.h>
 
-#include "conf/base/name.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/gate_problems.h"
@@ -100,7 +99,7 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
     }
 }
 
-static void add_overridden(struct problem_list *out, const char *counter, const char *cost) {
+void problem_add_overridden(struct problem_list *out, const char *counter, const char *cost) {
     const struct problem_facts facts = {.kind = PROBLEM_OVERRIDE,
                                         .node = "",
                                         .about = counter,
@@ -108,20 +107,6 @@ static void add_overridden(struct problem_list *out, const char *counter, const 
                                         .advice = "who",
                                         .command = "slotshare override list"};
     problem_add(out, &facts, "%s has another limit than in the file", counter);
-}
-
-void problem_add_override(struct problem_list *out, const struct conf_override *override) {
-    char counter[SLOTSHARE_COUNTER_MAX + 1];
-    char number[16] = "lifted";
-    char cost[PROBLEM_PART_MAX];
-    name_of_section(override->scope, override->binding, override->name, override->option, counter);
-    if (override->limit >= 0) {
-        (void)snprintf(number, sizeof number, "%d", override->limit);
-    }
-    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number,
-                   text_when((int64_t) override->until).text,
-                   override->note.reason[0] != '\0' ? ": " : "", override->note.reason);
-    add_overridden(out, counter, cost);
 }
 
 static void add_limit(const struct snapshot *snapshot, const struct counter_row *row,
@@ -136,7 +121,7 @@ static void add_limit(const struct snapshot *snapshot, const struct counter_row 
         (void)fclose(text);
     }
     if (row->held_since == 0) {
-        add_overridden(out, name, cost);
+        problem_add_overridden(out, name, cost);
         return;
     }
     text = fmemopen(command, sizeof command - 1, "w");

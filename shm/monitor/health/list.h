@@ -117,8 +117,11 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
 void problem_add_segment(const struct snapshot *snapshot, int64_t wait_ms,
                          struct problem_list *out);
 
-/** Add the note for an override of a section, unless the list has one from its counter. */
+/** Add the note that a counter has another limit than in the file. */
+void problem_add_overridden(struct problem_list *out, const char *counter, const char *cost);
+
 struct conf_override;
+/** Add the note for an override of a section, unless the list has one from its counter. */
 void problem_add_override(struct problem_list *out, const struct conf_override *override);
 
 /** A table with a fixed bound. */

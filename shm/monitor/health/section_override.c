@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: MIT */
+/* The note for an override of a section. It is apart from detect.c because it needs conf/, which
+ * shmstat must not link. */
+#include <stdio.h>
+
+#include "conf/base/name.h"
+#include "shm/monitor/health/list.h"
+#include "shm/util/text.h"
+
+void problem_add_override(struct problem_list *out, const struct conf_override *override) {
+    char counter[SLOTSHARE_COUNTER_MAX + 1];
+    char number[16] = "lifted";
+    char cost[PROBLEM_PART_MAX];
+    name_of_section(override->scope, override->binding, override->name, override->option, counter);
+    if (override->limit >= 0) {
+        (void)snprintf(number, sizeof number, "%d", override->limit);
+    }
+    (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number,
+                   text_when((int64_t) override->until).text,
+                   override->note.reason[0] != '\0' ? ": " : "", override->note.reason);
+    problem_add_overridden(out, counter, cost);
+}
