@@ -301,8 +301,8 @@ static void log_unreachable_reason(struct net *net, struct subscriber *subscribe
 }
 
 /* Use what a probe has found. */
-static void apply_probe_result(struct net *net, struct subscriber *subscriber,
-                               const struct net_probe_result *result, uint64_t now) {
+static void apply_reachability_probe(struct net *net, struct subscriber *subscriber,
+                                     const struct net_probe_result *result, uint64_t now) {
     subscriber->next_probe_ms = now + PROBE_EVERY_MS;
     subscriber->lost = result->reached ? subscriber->lost + 1 : 0;
     if (result->reached) {
@@ -323,7 +323,7 @@ static void probe_member(struct net *net, struct subscriber *subscriber, uint64_
         subscriber->next_probe_ms = now + PROBE_FIRST_MS;
     }
     if (result != NULL) {
-        apply_probe_result(net, subscriber, result, now);
+        apply_reachability_probe(net, subscriber, result, now);
     }
     if (subscriber->probe == NULL && now >= subscriber->next_probe_ms) {
         subscriber->probe = net_probe_start(&subscriber->member, &net->files);

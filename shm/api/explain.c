@@ -84,7 +84,8 @@ static bool yields_to_priority(const struct segment *segment, const struct rules
 }
 
 /* Return how long a message must leave the room of a rate limit to another one: rate_claim.h. */
-static uint64_t wait_for_claim(const struct segment *segment, uint32_t index, uint32_t count) {
+static uint64_t delay_for_claimed_capacity(const struct segment *segment, uint32_t index,
+                                           uint32_t count) {
     const uint32_t claimed = rate_claimed(&segment->counters[index]);
     uint32_t in_use;
     if (claimed == 0 || claimed == count) {
@@ -136,7 +137,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
                 rate_demand(counter) < decisive->count) {
                 out->retry_ms = 0; /* the bridge stores so many only when a message asks for them */
             }
-            const uint64_t claim_ms = wait_for_claim(segment, index, decisive->count);
+            const uint64_t claim_ms = delay_for_claimed_capacity(segment, index, decisive->count);
             out->retry_ms = claim_ms > out->retry_ms ? claim_ms : out->retry_ms;
         } else {
             out->in_use = counter_in_use(segment, counter);
@@ -169,13 +170,13 @@ static int explain_limit(struct question *question, const struct ruleset_match *
 }
 
 /* Does this counter count one MX host, and not several? */
-static bool is_of_one_host(const struct ruleset_match *match) {
+static bool counts_single_mx_host(const struct ruleset_match *match) {
     return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
 }
 
 /* Explain why a rate limit admits or refuses a connection. */
-static void write_rate(const struct slotshare_limit *limit, const struct decisive *decisive,
-                       char *text, size_t size) {
+static void describe_rate_limit(const struct slotshare_limit *limit,
+                                const struct decisive *decisive, char *text, size_t size) {
     const int count = (int)decisive->count;
     const bool room = decisive->room;
     char what[48];
@@ -228,8 +229,10 @@ static void write_rate(const struct slotshare_limit *limit, const struct decisiv
 }
 
 /* Explain why this limit admits or refuses a connection. */
-static void write_reason(const struct segment *segment, const struct slotshare_limit *limit,
-                         const struct decisive *decisive, struct slotshare_explanation *out) {
+static void format_decision_reason(const struct segment *segment,
+                                   const struct slotshare_limit *limit,
+                                   const struct decisive *decisive,
+                                   struct slotshare_explanation *out) {
     const bool cap_generation = out->clustered && !decisive->of_node;
     const bool room = decisive->room;
     char *text = out->reason;
@@ -254,7 +257,7 @@ static void write_reason(const struct segment *segment, const struct slotshare_l
     } else if (limit->limit == 0) {
         (void)snprintf(text, size, "the limit is 0: closed");
     } else if (limit->seconds != 0) {
-        write_rate(limit, decisive, text, size);
+        describe_rate_limit(limit, decisive, text, size);
     } else if (room) {
         (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
                        limit->in_use, limit->share,
@@ -286,7 +289,7 @@ static void write_reason(const struct segment *segment, const struct slotshare_l
     }
 }
 
-static void explain_begin(const struct readonly_view *view, struct slotshare_explanation *out) {
+static void begin_explanation(const struct readonly_view *view, struct slotshare_explanation *out) {
     memset(out, 0, sizeof *out);
     out->clustered = segment_is_clustered(&view->segment);
     out->session = readonly_in_session(view);
@@ -295,8 +298,8 @@ static void explain_begin(const struct readonly_view *view, struct slotshare_exp
 }
 
 /* Add a limit to the explanation. */
-static int explain_match(struct question *question, const struct ruleset_match *match,
-                         struct slotshare_explanation *out) {
+static int add_limit_to_explanation(struct question *question, const struct ruleset_match *match,
+                                    struct slotshare_explanation *out) {
     struct decisive *decisive = &question->decisive;
     struct slotshare_limit *limit = &out->counter[out->count];
     struct decisive found;
@@ -312,15 +315,15 @@ static int explain_match(struct question *question, const struct ruleset_match *
         *decisive = found;
     }
     out->would_admit = out->would_admit && limit->would_admit;
-    out->another_host = out->another_host && (limit->would_admit || is_of_one_host(match));
+    out->another_host = out->another_host && (limit->would_admit || counts_single_mx_host(match));
     out->count++;
     return SLOTSHARE_OK;
 }
 
-static void explain_end(const struct readonly_view *view, const struct decisive *decisive,
-                        struct slotshare_explanation *out) {
+static void finish_explanation(const struct readonly_view *view, const struct decisive *decisive,
+                               struct slotshare_explanation *out) {
     out->another_host = out->another_host && !out->would_admit;
-    write_reason(&view->segment, &out->counter[out->decisive], decisive, out);
+    format_decision_reason(&view->segment, &out->counter[out->decisive], decisive, out);
     if (decisive->full == NULL || !decisive->room) {
         return;
     }
@@ -364,16 +367,16 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     }
     question.binding = connection->binding != NULL ? connection->binding : "";
     readonly_open(handle, &question.view);
-    explain_begin(&question.view, out);
+    begin_explanation(&question.view, out);
     for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
         result = caps_resolve(&question.view.segment, connection, message != 0, &matches,
                               &question.rules);
         for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
-            result = explain_match(&question, &matches.match[i], out);
+            result = add_limit_to_explanation(&question, &matches.match[i], out);
         }
     }
     if (result == SLOTSHARE_OK) {
-        explain_end(&question.view, &question.decisive, out);
+        finish_explanation(&question.view, &question.decisive, out);
         add_priority_note(&question, out);
     }
     readonly_close(&question.view);
@@ -398,10 +401,10 @@ static int explain_counter(slotshare *handle, const char *counter, uint32_t reci
     readonly_open(handle, &question.view);
     int result = caps_resolve_counter(&question.view.segment, counter, &match, &question.rules);
     if (result == SLOTSHARE_OK) {
-        explain_begin(&question.view, out);
-        result = explain_match(&question, &match, out);
-        explain_end(&question.view, &question.decisive, out);
-        out->another_host = is_of_one_host(&match);
+        begin_explanation(&question.view, out);
+        result = add_limit_to_explanation(&question, &match, out);
+        finish_explanation(&question.view, &question.decisive, out);
+        out->another_host = counts_single_mx_host(&match);
     }
     readonly_close(&question.view);
     return result;
@@ -412,8 +415,8 @@ int slotshare_explain_counter(slotshare *handle, const char *counter,
     return explain_counter(handle, counter, 1, out);
 }
 
-static int find_detail(const struct segment *segment, const char *counter, const char *binding,
-                       struct slotshare_detail *out) {
+static int look_up_limit_details(const struct segment *segment, const char *counter,
+                                 const char *binding, struct slotshare_detail *out) {
     struct ruleset_match match;
     struct counter_setup setup;
     uint64_t rules;
@@ -457,7 +460,8 @@ int slotshare_explain_detail(slotshare *handle, const char *counter, const char 
         return SLOTSHARE_EGONE;
     }
     readonly_open(handle, &view);
-    const int result = find_detail(&view.segment, counter, binding != NULL ? binding : "", &detail);
+    const int result =
+        look_up_limit_details(&view.segment, counter, binding != NULL ? binding : "", &detail);
     readonly_close(&view);
     memset(out, 0, size);
     if (result == SLOTSHARE_OK) {

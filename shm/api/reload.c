@@ -137,7 +137,7 @@ static int edit_active_config(struct change *change) {
 }
 
 /* Compile the limits after a change, which is not made. *rules: free it with free() */
-static int compile_change(struct change *change, void **rules, size_t *size) {
+static int compile_previewed_change(struct change *change, void **rules, size_t *size) {
     int result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
         result = reload_compile(&change->handle->segment, change->conf, rules, size, change->error);
@@ -151,8 +151,8 @@ static void set_session_end(const struct segment *segment, uint64_t end) {
     atomic_store_explicit(&segment->header->session_end, end, memory_order_release);
 }
 
-static int activate_rules(const struct segment *segment, uint32_t me, const struct conf *conf,
-                          const struct error_text *error) {
+static int activate_rule_set(const struct segment *segment, uint32_t me, const struct conf *conf,
+                             const struct error_text *error) {
     const uint64_t before =
         atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
     const uint64_t end = conf_changes_next_expiry(conf, host_clock_offset(segment));
@@ -171,7 +171,7 @@ static int activate_rules(const struct segment *segment, uint32_t me, const stru
 
 /* Claim the right to change limits, and lock the mutex. One thread of all processes has both.
  * @return false: the time is over */
-static bool begin_change(slotshare *handle, int timeout_ms) {
+static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= timeout_ms; waited++) {
@@ -188,12 +188,12 @@ static bool begin_change(slotshare *handle, int timeout_ms) {
 }
 
 /* relaxed: only the process that changes limits writes it */
-static bool has_ceiling(const struct segment *segment) {
+static bool segment_has_ceiling_rules(const struct segment *segment) {
     return atomic_load_explicit(&segment->header->ceiling, memory_order_relaxed) % 2 != 0;
 }
 
 /* Change the limits of a single host. @return SLOTSHARE_OK; what change->edit returns; an error */
-static int make_change(struct change *change, int timeout_ms) {
+static int change_single_host_limits(struct change *change, int timeout_ms) {
     slotshare *handle = change->handle;
     const struct segment *segment = &handle->segment;
     struct thread *self;
@@ -201,7 +201,7 @@ static int make_change(struct change *change, int timeout_ms) {
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (!begin_change(handle, timeout_ms)) {
+    if (!lock_limits_for_change(handle, timeout_ms)) {
         errno = ETIMEDOUT;
         return segment_error(segment->lock_path, "change limits", change->error);
     }
@@ -209,9 +209,9 @@ static int make_change(struct change *change, int timeout_ms) {
     track_wall_clock(segment);
     result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
-        result = activate_rules(segment, self->owner, change->conf, change->error);
+        result = activate_rule_set(segment, self->owner, change->conf, change->error);
     }
-    if (result == SLOTSHARE_OK && change->ends_ceiling && has_ceiling(segment)) {
+    if (result == SLOTSHARE_OK && change->ends_ceiling && segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, self->owner, NULL, 0);
     }
     conf_free(change->conf);
@@ -231,11 +231,11 @@ int reload_set_ceiling(slotshare *handle, uint32_t me, const void *rules, size_t
                        const struct error_text *error) {
     enum { WAIT_MS = 1000 };
     struct segment *segment = &handle->segment;
-    if (!begin_change(handle, WAIT_MS)) {
+    if (!lock_limits_for_change(handle, WAIT_MS)) {
         errno = ETIMEDOUT;
         return segment_error(segment->lock_path, "change limits", error);
     }
-    if (size > 0 || has_ceiling(segment)) {
+    if (size > 0 || segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, me, rules, size);
     }
     liveness_unlock(&segment->header->changing);
@@ -257,13 +257,14 @@ static int expire_overrides(struct change *change) {
 
 COLD bool reload_expire(slotshare *handle) {
     struct change change = {.handle = handle, .edit = expire_overrides, .error = &nowhere};
-    return make_change(&change, SOON_MS) == SLOTSHARE_OK || !reload_is_due(&handle->segment);
+    return change_single_host_limits(&change, SOON_MS) == SLOTSHARE_OK ||
+           !reload_is_due(&handle->segment);
 }
 
 void *reload_preview(slotshare *handle, size_t *size) {
     struct change change = {.handle = handle, .error = &nowhere};
     void *rules = NULL;
-    if (compile_change(&change, &rules, size) != SLOTSHARE_OK) {
+    if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
         free(rules);
         rules = NULL;
     }
@@ -329,11 +330,11 @@ static int change_by_operator(struct change *change) {
                   "in a cluster the bridge does that: see slotshare(1), override and drain");
         return SLOTSHARE_ECONFIG;
     }
-    return make_change(change, LOCK_WAIT_MS);
+    return change_single_host_limits(change, LOCK_WAIT_MS);
 }
 
 /* The same for the override of a section. */
-static int change_section(struct change *change, const struct slotshare_section *section) {
+static int change_section_override(struct change *change, const struct slotshare_section *section) {
     const char *problem = "";
     const int result = conf_override_name(&change->override, section, &problem);
     error_set(change->error, "%s", problem);
@@ -353,7 +354,7 @@ int slotshare_override_set(slotshare *handle, const struct slotshare_section *se
     change.override.ms = clock_boot() + UINT64_C(1000) * seconds;
     return override_names_one_counter(section)
                ? override_counter_set(handle, section, &change.override, &error)
-               : change_section(&change, section);
+               : change_section_override(&change, section);
 }
 
 int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
@@ -366,7 +367,7 @@ int slotshare_override_clear(slotshare *handle, const struct slotshare_section *
         return override_counter_clear(handle, section, &ended, &error);
     }
     const int result =
-        section != NULL ? change_section(&change, section) : change_by_operator(&change);
+        section != NULL ? change_section_override(&change, section) : change_by_operator(&change);
     /* The names of a section mean its counters only if the section has no override itself. */
     const bool of_counters = section == NULL
                                  ? result == SLOTSHARE_OK
@@ -395,7 +396,7 @@ int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
 }
 
 /* Add the throttles in force. If possible, name each by a section. @return false: out of memory */
-static bool add_throttles(const struct segment *segment, struct conf_changes *changes) {
+static bool add_throttles_to_listing(const struct segment *segment, struct conf_changes *changes) {
     struct throttle_entry found;
     struct counter_setup setup;
     for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
@@ -427,8 +428,9 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
     if (!segment_is_clustered(&handle->segment)) {
         drop_expired_overrides(&changes);
     }
-    char *text =
-        add_throttles(&handle->segment, &changes) ? conf_changes_text(&changes, false) : NULL;
+    char *text = add_throttles_to_listing(&handle->segment, &changes)
+                     ? conf_changes_text(&changes, false)
+                     : NULL;
     conf_changes_free(&changes);
     if (text == NULL) {
         return SLOTSHARE_ESYSTEM;
@@ -483,8 +485,9 @@ static int reload_from_file(slotshare *handle, const char *config, unsigned flag
         result = SLOTSHARE_ECONFIG;
     }
     if (result == SLOTSHARE_OK) {
-        result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0 ? compile_change(&change, &rules, &size)
-                                                         : make_change(&change, LOCK_WAIT_MS);
+        result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0
+                     ? compile_previewed_change(&change, &rules, &size)
+                     : change_single_host_limits(&change, LOCK_WAIT_MS);
     }
     free(rules);
     conf_free(change.file);

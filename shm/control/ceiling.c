@@ -14,7 +14,8 @@ struct throttled {
 };
 
 /* @return false: the counter gets no ceiling */
-static bool read_throttled(const struct segment *segment, uint32_t index, struct throttled *out) {
+static bool read_throttled_counter(const struct segment *segment, uint32_t index,
+                                   struct throttled *out) {
     const struct counter *counter = counter_at(segment, index);
     if (counter == NULL || !throttle_exists(segment, index) ||
         !throttle_read(segment, index, &out->throttle) || out->throttle.over) {
@@ -29,7 +30,8 @@ static bool read_throttled(const struct segment *segment, uint32_t index, struct
            out->members.count > 1;
 }
 
-static void set_ceiling(const struct segment *segment, uint32_t index, uint32_t ceiling) {
+static void set_local_throttle_ceiling(const struct segment *segment, uint32_t index,
+                                       uint32_t ceiling) {
     if (throttle_set_ceiling(segment, index, ceiling)) {
         caps_apply_throttle(segment, index);
     }
@@ -38,32 +40,34 @@ static void set_ceiling(const struct segment *segment, uint32_t index, uint32_t 
 void control_ceiling_hold(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
-    if (read_throttled(segment, index, &found)) {
+    if (read_throttled_counter(segment, index, &found)) {
         const uint32_t usable = segment_in_session(segment)
                                     ? cap_share(found.cap)
                                     : segment_sessionless_share(segment, found.cap, clock_boot());
-        set_ceiling(segment, index, cap_lower(usable, throttle_ceiling(segment, index)));
+        set_local_throttle_ceiling(segment, index,
+                                   cap_lower(usable, throttle_ceiling(segment, index)));
     }
 }
 
 void control_ceiling_reserve(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
-    if (read_throttled(segment, index, &found)) {
+    if (read_throttled_counter(segment, index, &found)) {
         const int32_t reserve = base_reserve_of(&found.members, found.self, found.throttle.limit);
         /* A reply slows mail down, but never stops it. */
-        set_ceiling(segment, index,
-                    reserve == 0 && conf_is_back_off(&found.throttle) ? 1 : (uint32_t)reserve);
+        set_local_throttle_ceiling(
+            segment, index,
+            reserve == 0 && conf_is_back_off(&found.throttle) ? 1 : (uint32_t)reserve);
     }
 }
 
 void control_ceiling_lift(struct control *control, uint32_t index) {
-    set_ceiling(&control->handle->segment, index, UINT32_MAX);
+    set_local_throttle_ceiling(&control->handle->segment, index, UINT32_MAX);
 }
 
 void control_ceiling_grant(struct control *control, uint32_t index, int32_t share) {
     struct throttled found;
-    if (read_throttled(&control->handle->segment, index, &found) &&
+    if (read_throttled_counter(&control->handle->segment, index, &found) &&
         (uint32_t)share > cap_share(found.cap) && share <= found.throttle.limit) {
         control_ceiling_lift(control, index);
     }
@@ -79,14 +83,14 @@ uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index
 void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_others) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
-    if (!read_throttled(segment, index, &found)) {
+    if (!read_throttled_counter(segment, index, &found)) {
         return;
     }
     const int64_t left = found.throttle.limit - of_others;
     if (left >= cap_share(found.cap)) {
         control_ceiling_lift(control, index);
     } else if (left > throttle_ceiling(segment, index)) {
-        set_ceiling(segment, index, (uint32_t)left);
+        set_local_throttle_ceiling(segment, index, (uint32_t)left);
     }
 }
 
@@ -94,7 +98,7 @@ bool control_ceiling_is_idle(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     const struct counter *counter = &segment->counters[index];
     struct throttled found;
-    return read_throttled(segment, index, &found) &&
+    return read_throttled_counter(segment, index, &found) &&
            cap_share(found.cap) <= (uint32_t)found.throttle.limit &&
            readonly_cluster_in_use(counter, counter_in_use(segment, counter)) == 0;
 }

@@ -109,7 +109,7 @@ void control_unpin(struct control *control, uint32_t index) {
 }
 
 /* Count the waiting owners of each counter, unless that was done just before. */
-static void count_waiting(struct control *control, uint64_t now) {
+static void count_waiting_threads(struct control *control, uint64_t now) {
     const struct segment *segment = &control->handle->segment;
     if (control->round != 0 && now - control->counted < COUNT_EVERY_MS) {
         return;
@@ -127,7 +127,7 @@ static void count_waiting(struct control *control, uint64_t now) {
 }
 
 /* Was a connection refused recently that also needs a slot of this counter? */
-static bool is_needed(const struct counter *counter) {
+static bool is_needed_by_refused_caller(const struct counter *counter) {
     /* relaxed: control_each_wanted() orders it. Unsigned: the clock may wrap. */
     uint32_t needed = atomic_load_explicit(&counter->needed, memory_order_relaxed);
     return needed != 0 && (uint32_t)clock_coarse() - needed < RECENT_MS;
@@ -135,8 +135,8 @@ static bool is_needed(const struct counter *counter) {
 
 /* Note new refusals. If they come again after a pause, a caller polls. It is expected back after
  * the same pause, unless it has got a slot. Callers that wait are counted as such. */
-static void note_refusals(struct sample *sample, uint64_t refusals, int32_t in_use, bool waiting,
-                          uint64_t now) {
+static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t in_use,
+                               bool waiting, uint64_t now) {
     const uint64_t pause = now - sample->grown;
     if (refusals != sample->refusals) {
         uint64_t growth = refusals > sample->refusals ? refusals - sample->refusals : 1;
@@ -191,7 +191,7 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
 /* Return what is in use, and the callers that wait or were refused recently. A single caller that
  * tries again and again looks like many. So refusals count for at most what is in use plus two.
  * That lets a host without slots double its share with each round trip. */
-static int32_t demand_of(struct control *control, uint32_t index, int32_t in_use) {
+static int32_t estimate_counter_demand(struct control *control, uint32_t index, int32_t in_use) {
     const struct counter *counter = &control->handle->segment.counters[index];
     struct sample *sample = &control->sample[index];
     uint64_t now = clock_boot();
@@ -204,17 +204,17 @@ static int32_t demand_of(struct control *control, uint32_t index, int32_t in_use
                          : 0;
     in_use -= beyond;
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
-    count_waiting(control, now);
+    count_waiting_threads(control, now);
     if (sample->generation != generation) {
         sample->generation = generation;
         sample->refusals = sample->grown = sample->recent = 0;
     }
     int32_t waiting = sample->round == control->round ? (int32_t)sample->waiting : 0;
-    note_refusals(sample, refusals, in_use, waiting > 0, now);
+    track_new_refusals(sample, refusals, in_use, waiting > 0, now);
     int32_t most = in_use + 2;
     int32_t tried = (int32_t)sample->recent < most ? (int32_t)sample->recent : most;
     int32_t more = waiting > tried ? waiting : tried;
-    more = more == 0 && is_needed(counter) ? 1 : more;
+    more = more == 0 && is_needed_by_refused_caller(counter) ? 1 : more;
     if (counter_is_rate(&control->handle->segment, counter)) {
         more = rate_demand_of(control, index, in_use, more, now);
     }
@@ -283,7 +283,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .in_use = in_use,
         .oldest_ms = control->sample[index].oldest,
         .first = priority_demand_of(control, index, in_use),
-        .wants = demand_of(control, index, in_use),
+        .wants = estimate_counter_demand(control, index, in_use),
         .assumed = assumed_sum(control, index, (uint32_t)in_use, UINT32_MAX)};
     return SLOTSHARE_OK;
 }
@@ -355,7 +355,7 @@ void control_set_contended(struct control *control, uint32_t index, bool contend
 /* relaxed: the next visit sees what changes meanwhile */
 #define READ(place) atomic_load_explicit(&(place), memory_order_relaxed)
 
-static void note_used(struct control *control, uint32_t index, uint64_t held_ms) {
+static void record_counter_in_use(struct control *control, uint32_t index, uint64_t held_ms) {
     struct sample *sample = &control->sample[index];
     const uint32_t oldest = held_ms < UINT32_MAX ? (uint32_t)held_ms : UINT32_MAX;
     if (sample->walk != control->walk) {
@@ -368,7 +368,7 @@ static void note_used(struct control *control, uint32_t index, uint64_t held_ms)
 
 /* List the counters with slots in use. This reads slots, not counters, because there can be many
  * more counters. Rate limits have no slots, and are read in slices. */
-static void find_used(struct control *control) {
+static void list_counters_in_use(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     const uint32_t count = counter_count(segment);
     const uint64_t now = clock_coarse();
@@ -379,13 +379,13 @@ static void find_used(struct control *control) {
         const uint32_t index = READ(slot->counter);
         if (slot_state(READ(slot->word)) != SLOT_FREE && index < count) {
             const uint64_t since = clock_tick_ms(READ(slot->since));
-            note_used(control, index, now > since ? now - since : 1);
+            record_counter_in_use(control, index, now > since ? now - since : 1);
         }
     }
     for (uint32_t i = 0; (i = counter_set_next(segment, segment->carried_over, i)) != UINT32_MAX;
          i++) {
         if (counter_carried_over(&segment->counters[i]) > 0) {
-            note_used(control, i, 0);
+            record_counter_in_use(control, i, 0);
         }
     }
 }
@@ -393,26 +393,27 @@ static void find_used(struct control *control) {
 typedef bool (*wanted_entry)(const struct segment *segment, uint32_t index);
 
 /* Visit a counter if `wanted` returns true, or is NULL. @return true: the visitor wants to stop */
-static bool visit_one(struct control *control, uint32_t index, wanted_entry wanted,
-                      control_visitor visit, void *arg) {
+static bool visit_counter_if(struct control *control, uint32_t index, wanted_entry wanted,
+                             control_visitor visit, void *arg) {
     struct control_counter counter;
     return (wanted == NULL || wanted(&control->handle->segment, index)) &&
            control_counter_read(control, index, &counter) == SLOTSHARE_OK &&
            visit(&counter, arg) != 0;
 }
 
-static void visit_list(struct control *control, const uint32_t *list, uint32_t count,
-                       wanted_entry wanted, control_visitor visit, void *arg) {
-    for (uint32_t i = 0; i < count && !visit_one(control, list[i], wanted, visit, arg); i++) {
+static void visit_counter_list(struct control *control, const uint32_t *list, uint32_t count,
+                               wanted_entry wanted, control_visitor visit, void *arg) {
+    for (uint32_t i = 0; i < count && !visit_counter_if(control, list[i], wanted, visit, arg);
+         i++) {
     }
 }
 
-static void visit_set(struct control *control, const _Atomic uint64_t *set, wanted_entry wanted,
-                      control_visitor visit, void *arg) {
+static void visit_counter_set(struct control *control, const _Atomic uint64_t *set,
+                              wanted_entry wanted, control_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
     uint32_t i = 0;
     while ((i = counter_set_next(segment, set, i)) != UINT32_MAX &&
-           !visit_one(control, i, wanted, visit, arg)) {
+           !visit_counter_if(control, i, wanted, visit, arg)) {
         i++;
     }
 }
@@ -422,7 +423,7 @@ static bool exceeds_pending_share(const struct segment *segment, uint32_t index)
     return base_share >= 0 && counter_in_use(segment, &segment->counters[index]) > base_share;
 }
 
-static bool over_reserve(const struct segment *segment, uint32_t index) {
+static bool is_above_reserve(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     caps_revalidate(segment, index);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_relaxed);
@@ -464,7 +465,7 @@ bool control_fits(struct control *control, bool *more) {
     *more = false;
     /* Twice, because the second pass finds takes that were under way during the first. */
     for (int look = 0; look < 2; look++) {
-        find_used(control);
+        list_counters_in_use(control);
         for (uint32_t i = 0; i < control->used_count; i++) {
             struct sample *sample = &control->sample[control->used[i]];
             if (sample->fits == limits_gen) {
@@ -480,18 +481,19 @@ bool control_fits(struct control *control, bool *more) {
     return rates_fit(control, limits_gen, more);
 }
 
-static bool has_record(const struct segment *segment, uint32_t index) {
+static bool counter_has_granted_share(const struct segment *segment, uint32_t index) {
     return counter_has_grant(&segment->counters[index]);
 }
 
 void control_each_record(struct control *control, control_visitor visit, void *arg) {
-    visit_set(control, control->handle->segment.known, has_record, visit, arg);
+    visit_counter_set(control, control->handle->segment.known, counter_has_granted_share, visit,
+                      arg);
 }
 
 /* Workers read the exact clock once per tick (take.h). So some can use a session that has ended
  * until the next tick. Those that take later see the end, and those that took before are counted.
  */
-static void await_tick(void) {
+static void await_next_clock_tick(void) {
     const struct timespec pause = {.tv_nsec = 1000000};
     const uint64_t tick = clock_tick();
     while (clock_tick() == tick) {
@@ -500,9 +502,9 @@ static void await_tick(void) {
 }
 
 void control_each_over_reserve(struct control *control, control_visitor visit, void *arg) {
-    await_tick();
-    find_used(control);
-    visit_list(control, control->used, control->used_count, over_reserve, visit, arg);
+    await_next_clock_tick();
+    list_counters_in_use(control);
+    visit_counter_list(control, control->used, control->used_count, is_above_reserve, visit, arg);
 }
 
 uint32_t control_rates_over_reserve(struct control *control, uint32_t from, control_visitor visit,
@@ -514,23 +516,24 @@ uint32_t control_rates_over_reserve(struct control *control, uint32_t from, cont
             return i;
         }
         if (counter_in_use(segment, &segment->counters[i]) > 0) {
-            (void)visit_one(control, i, over_reserve, visit, arg);
+            (void)visit_counter_if(control, i, is_above_reserve, visit, arg);
         }
     }
     return UINT32_MAX;
 }
 
 void control_each_unfit(struct control *control, control_visitor visit, void *arg) {
-    find_used(control);
-    visit_list(control, control->used, control->used_count, exceeds_pending_share, visit, arg);
+    list_counters_in_use(control);
+    visit_counter_list(control, control->used, control->used_count, exceeds_pending_share, visit,
+                       arg);
 }
 
-static void list_busy(struct control *control) {
+static void list_busy_counters(struct control *control) {
     const struct segment *segment = &control->handle->segment;
-    find_used(control);
+    list_counters_in_use(control);
     for (uint32_t i = 0; (i = counter_set_next(segment, segment->known, i)) != UINT32_MAX; i++) {
         if (READ(segment->counters[i].contended) && control->sample[i].walk != control->walk) {
-            note_used(control, i, 0);
+            record_counter_in_use(control, i, 0);
         }
     }
     uint32_t *list = control->used;
@@ -572,7 +575,7 @@ static void list_busy_rates(struct control *control) {
 bool control_each_busy(struct control *control, control_visitor visit, void *arg) {
     enum { VISITS = 1000 };
     if (control->busy_at == control->busy_count && !control->busy_rates.listing) {
-        list_busy(control);
+        list_busy_counters(control);
     }
     if (control->busy_rates.listing) {
         list_busy_rates(control);
@@ -583,7 +586,7 @@ bool control_each_busy(struct control *control, control_visitor visit, void *arg
     const uint32_t left = control->busy_count - control->busy_at;
     const uint32_t count = left < VISITS ? left : VISITS;
     control->busy_at += count;
-    visit_list(control, control->busy + control->busy_at - count, count, NULL, visit, arg);
+    visit_counter_list(control, control->busy + control->busy_at - count, count, NULL, visit, arg);
     return count < left;
 }
 
@@ -595,5 +598,5 @@ static bool fetch_and_clear_wanted(const struct segment *segment, uint32_t index
 }
 
 void control_each_wanted(struct control *control, control_visitor visit, void *arg) {
-    visit_set(control, control->handle->segment.wanted, fetch_and_clear_wanted, visit, arg);
+    visit_counter_set(control, control->handle->segment.wanted, fetch_and_clear_wanted, visit, arg);
 }

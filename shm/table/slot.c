@@ -52,7 +52,7 @@ static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
     }
 }
 
-static struct proof *proof_entry_for(struct owner *self, uint64_t word) {
+static struct proof *evidence_entry_for(struct owner *self, uint64_t word) {
     return &self->proof[word_owner(word) % PROOFS];
 }
 
@@ -75,7 +75,7 @@ static inline void save_recovery_proof(const struct segment *segment, uint32_t m
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
     }
-    struct proof *proof = proof_entry_for(&segment->owners[me], word);
+    struct proof *proof = evidence_entry_for(&segment->owners[me], word);
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) != other)) {
         replace_recovery_proof(segment, proof, word, index);
@@ -250,7 +250,7 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 static bool has_recovery_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
     uint64_t tag = word_make(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
-        if (atomic_load_explicit(&proof_entry_for(&segment->owners[i], tag)->tag,
+        if (atomic_load_explicit(&evidence_entry_for(&segment->owners[i], tag)->tag,
                                  memory_order_acquire) == tag) {
             return true;
         }

@@ -51,7 +51,7 @@ static void put_labels(struct nlmsghdr *request, unsigned labels) {
     mnl_attr_put(request, CTA_LABELS_MASK, sizeof mask, &mask);
 }
 
-static void put_established(struct nlmsghdr *request, struct nf_ct_tcp_flags flags) {
+static void put_established_state(struct nlmsghdr *request, struct nf_ct_tcp_flags flags) {
     struct nlattr *info = mnl_attr_nest_start(request, CTA_PROTOINFO);
     struct nlattr *tcp = mnl_attr_nest_start(request, CTA_PROTOINFO_TCP);
     mnl_attr_put_u8(request, CTA_PROTOINFO_TCP_STATE, TCP_CONNTRACK_ESTABLISHED);
@@ -88,11 +88,11 @@ void conntrack_reopen(const struct tuple *tuple) {
     union netlink_request room;
     struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
     netlink_put32(request, CTA_TIMEOUT, UNTIL_NEXT_PACKET_S);
-    put_established(request, (struct nf_ct_tcp_flags){0, IP_CT_TCP_FLAG_CLOSE_INIT});
+    put_established_state(request, (struct nf_ct_tcp_flags){0, IP_CT_TCP_FLAG_CLOSE_INIT});
     (void)send_request(request, NULL);
 }
 
-static int create_refused(const struct tuple *tuple, uint32_t status) {
+static int create_refused_flow_entry(const struct tuple *tuple, uint32_t status) {
     enum { LIFE_S = 10, LIBERAL = IP_CT_TCP_FLAG_BE_LIBERAL };
     const struct tuple reply = tuple_reverse(tuple);
     union netlink_request room;
@@ -102,7 +102,7 @@ static int create_refused(const struct tuple *tuple, uint32_t status) {
     netlink_put32(request, CTA_TIMEOUT, LIFE_S);
     netlink_put32(request, CTA_STATUS, status | IPS_SEEN_REPLY | IPS_FIXED_TIMEOUT);
     put_labels(request, IS_REFUSED);
-    put_established(request, (struct nf_ct_tcp_flags){LIBERAL, LIBERAL});
+    put_established_state(request, (struct nf_ct_tcp_flags){LIBERAL, LIBERAL});
     return send_request(request, NULL);
 }
 
@@ -111,8 +111,8 @@ bool conntrack_create_refused(const struct tuple *tuple) {
     (void)send_request(begin_request(&room, IPCTNL_MSG_CT_DELETE, NLM_F_ACK, tuple),
                        NULL); /* of an earlier SYN */
     /* Kernels differ in whether a new entry already counts as confirmed. */
-    int why = create_refused(tuple, IPS_CONFIRMED);
-    why = why == EBUSY ? create_refused(tuple, 0) : why;
+    int why = create_refused_flow_entry(tuple, IPS_CONFIRMED);
+    why = why == EBUSY ? create_refused_flow_entry(tuple, 0) : why;
     errno = why;
     return why == 0;
 }
@@ -139,7 +139,7 @@ static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
     return true;
 }
 
-static bool read_entry(const struct nlmsghdr *answer, struct tracked *out) {
+static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked *out) {
     const struct nlattr *tcp =
         netlink_nested(netlink_find(answer, CTA_PROTOINFO), CTA_PROTOINFO_TCP);
     struct label_bits bits = {{0}};
@@ -164,7 +164,7 @@ bool conntrack_find(const struct tuple *tuple, struct tracked *out) {
     union netlink_request room;
     const struct nlmsghdr *answer = NULL;
     return send_request(begin_request(&room, IPCTNL_MSG_CT_GET, 0, tuple), &answer) == 0 &&
-           answer != NULL && read_entry(answer, out);
+           answer != NULL && parse_conntrack_entry(answer, out);
 }
 
 struct lister {
@@ -173,7 +173,7 @@ struct lister {
 
 static void on_dumped_entry(const struct nlmsghdr *answer, void *arg) {
     struct tracked entry;
-    if (read_entry(answer, &entry) && (entry.labels & IS_CHOSEN) != 0) {
+    if (parse_conntrack_entry(answer, &entry) && (entry.labels & IS_CHOSEN) != 0) {
         ((const struct lister *)arg)->take(&entry);
     }
 }

@@ -21,7 +21,7 @@ static size_t flow_count;
 
 /* ---- the table ---- */
 
-static struct flow **find_link(const struct tuple *tuple) {
+static struct flow **find_hash_chain_link(const struct tuple *tuple) {
     struct flow **link = &buckets[XXH3_64bits(tuple, sizeof *tuple) % BUCKETS];
     /* NOLINTNEXTLINE(bugprone-suspicious-memory-comparison,cert-*): see address_make() */
     while (*link != NULL && memcmp(&(*link)->state.tuple, tuple, sizeof *tuple) != 0) {
@@ -31,7 +31,7 @@ static struct flow **find_link(const struct tuple *tuple) {
 }
 
 struct flow *flow_find(const struct tuple *tuple) {
-    return *find_link(tuple);
+    return *find_hash_chain_link(tuple);
 }
 
 struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer) {
@@ -47,7 +47,7 @@ struct flow *flow_add(const struct flow_state *state) {
     if (flow != NULL) {
         flow->state = *state;
         flow->since = clock_ms();
-        *find_link(&state->tuple) = flow;
+        *find_hash_chain_link(&state->tuple) = flow;
         cds_list_add_tail(&flow->place, &flows);
         flow_count++;
     }
@@ -78,7 +78,7 @@ void flow_end(struct flow *flow) {
         booking_cancel(flow);
         flow_release(flow, CLAIM_NEEDLESS);
         flow_store_erase(flow->row);
-        *find_link(&flow->state.tuple) = flow->next;
+        *find_hash_chain_link(&flow->state.tuple) = flow->next;
         flow->state.stage = FLOW_GONE;
         flow_count--;
     }
@@ -166,7 +166,7 @@ void flows_start(void) {
     sees_sockets = sock_diag_query(&none, true, ignore_socket, NULL);
 }
 
-static bool note_socket(const struct inet_diag_msg *found, void *arg) {
+static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     struct sock_diag_traffic use = {0};
     if (found->idiag_state != TCP_LISTEN) { /* the kernel offers a listener if there is no other */
         (void)sock_diag_traffic(found, &use);
@@ -192,7 +192,7 @@ bool flow_socket(const struct flow_state *state, struct local_socket *out) {
     memcpy(wanted.id.idiag_dst, ip_bytes(&tuple->to.any), ip_size(family));
     *out = (struct local_socket){0};
     return sees_sockets && state->is_local &&
-           (sock_diag_query(&wanted, false, note_socket, out) || errno == ENOENT);
+           (sock_diag_query(&wanted, false, store_socket_info, out) || errno == ENOENT);
 }
 
 bool flow_is_abandoned(const struct flow *flow) {

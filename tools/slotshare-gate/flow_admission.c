@@ -22,7 +22,7 @@ static const char no_slot[] = "no slot is free, try again later";
 
 /* ---- letting the SYN pass ---- */
 
-static void pass_syn(struct flow *flow) {
+static void let_held_syn_pass(struct flow *flow) {
     enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
     struct packet *syn = &flow->held.packet;
     const int64_t held_ms = clock_ms() - flow->held.since;
@@ -61,7 +61,7 @@ static void admit_flow(struct flow *flow, enum flow_claim claim) {
     messages_begin(flow, is_new);
     flow_store_write(flow);
     if (is_new) {
-        pass_syn(flow);
+        let_held_syn_pass(flow);
     } else {
         flow_label(flow);
     }
@@ -78,7 +78,7 @@ struct lender {
     uint64_t found; /* hash of a counter with a slot to spare */
 };
 
-static int64_t count_borrowers(pid_t slot_owner, uint64_t counter) {
+static int64_t count_flows_on_borrowed_slots(pid_t slot_owner, uint64_t counter) {
     const struct flow *flow;
     int64_t count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
@@ -88,7 +88,7 @@ static int64_t count_borrowers(pid_t slot_owner, uint64_t counter) {
     return count;
 }
 
-static int count_slot(const struct slotshare_slot_stat *slot, void *arg) {
+static int count_lender_slot(const struct slotshare_slot_stat *slot, void *arg) {
     struct lender *lender = arg;
     lender->slots += slot->pid == lender->pid && slot->counter == lender->counter;
     return 0;
@@ -106,21 +106,23 @@ static bool is_same_destination(const char *counter, const char *other) {
            is_same_name(a.connection.host, b.connection.host);
 }
 
-static bool limits_destination(const struct slotshare_limit *limit) {
+static bool is_destination_connection_limit(const struct slotshare_limit *limit) {
     return limit->seconds == 0 && limit_names_destination(limit);
 }
 
-static int try_counter(const struct slotshare_counter_stat *counter, void *arg) {
+static int try_borrow_from_counter(const struct slotshare_counter_stat *counter, void *arg) {
     struct lender *lender = arg;
     for (uint32_t i = 0; counter->in_use > 0 && counter->seconds == 0 && i < lender->limits->count;
          i++) {
         const struct slotshare_limit *limit = &lender->limits->counter[i];
-        if (limits_destination(limit) && is_same_destination(limit->counter, counter->name)) {
+        if (is_destination_connection_limit(limit) &&
+            is_same_destination(limit->counter, counter->name)) {
             const uint64_t hash = counter_hash(counter->name);
             lender->counter = counter->index;
             lender->slots = 0;
-            (void)slotshare_stat_slots(gate_segment.handle, count_slot, lender);
-            lender->found = lender->slots > count_borrowers(lender->pid, hash) ? hash : 0;
+            (void)slotshare_stat_slots(gate_segment.handle, count_lender_slot, lender);
+            lender->found =
+                lender->slots > count_flows_on_borrowed_slots(lender->pid, hash) ? hash : 0;
             return lender->found != 0;
         }
     }
@@ -128,7 +130,8 @@ static int try_counter(const struct slotshare_counter_stat *counter, void *arg) 
 }
 
 static int64_t count_unused_slots(pid_t slot_owner) {
-    return slot_owner_count_slots(gate_segment.handle, slot_owner) - count_borrowers(slot_owner, 0);
+    return slot_owner_count_slots(gate_segment.handle, slot_owner) -
+           count_flows_on_borrowed_slots(slot_owner, 0);
 }
 
 static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
@@ -143,10 +146,11 @@ static bool borrow_program_slot(struct flow *flow) {
     }
     lender.limits = flow_limits(flow);
     for (uint32_t i = 0; lender.limits != NULL && i < lender.limits->count; i++) {
-        has_own_limit = has_own_limit || limits_destination(&lender.limits->counter[i]);
+        has_own_limit =
+            has_own_limit || is_destination_connection_limit(&lender.limits->counter[i]);
     }
     if (has_own_limit) {
-        (void)slotshare_stat_counters(gate_segment.handle, try_counter, &lender);
+        (void)slotshare_stat_counters(gate_segment.handle, try_borrow_from_counter, &lender);
         if (lender.found == 0) {
             return false;
         }
@@ -159,7 +163,7 @@ static bool borrow_program_slot(struct flow *flow) {
 
 /* If the program has released the slot or has ended, its connection needs one of the gate. Look
  * twice, because the gate may not know yet that another connection has ended. */
-static void check_borrowed(struct flow *flow, int64_t now) {
+static void check_borrowed_slot(struct flow *flow, int64_t now) {
     if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
         flow->look_at = now + CHECK_MS;
         flow->doubts = count_unused_slots(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
@@ -184,7 +188,7 @@ static void apply_acquire_result(struct flow *flow, int result) {
 
 /* Mail for a container of this host, as from a proxy for inbound mail, is not outgoing. It counts
  * only if a limit names it. */
-static bool is_exempt(const struct flow *flow, const struct slotshare_explanation *limits) {
+static bool flow_is_exempt(const struct flow *flow, const struct slotshare_explanation *limits) {
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
         if (limit_names_destination(&limits->counter[i])) {
             return false;
@@ -194,7 +198,7 @@ static bool is_exempt(const struct flow *flow, const struct slotshare_explanatio
 }
 
 /* Take a slot for a message that another flow has counted and not sent. */
-static bool use_credit(struct flow *flow) {
+static bool acquire_with_message_credit(struct flow *flow) {
     const struct slotshare_connection to = flow_connection(flow);
     slotshare_slot slot;
     if (!booking_has_credit(flow) ||
@@ -220,12 +224,13 @@ static bool limits_connection_rate(const struct slotshare_explanation *limits,
 
 /* Try for a slot without counting the first message yet: see flow_booking.c.
  * @return false: the flow must ask for its slot, as `counts_first` and `books_later` say */
-static bool book(struct flow *flow, const struct slotshare_explanation *limits) {
+static bool acquire_and_reserve_message(struct flow *flow,
+                                        const struct slotshare_explanation *limits) {
     const struct slotshare_connection to = flow_connection(flow);
     struct message_rates rates;
     message_rates_read(gate_segment.handle, &to, limits, &rates);
     flow->booking.key = rates.key;
-    if (use_credit(flow)) {
+    if (acquire_with_message_credit(flow)) {
         return true;
     }
     if (!rates.can_wait) {
@@ -266,7 +271,7 @@ static bool book_after_wait(struct flow *flow) {
 }
 
 /* If the request has counted a message, note that before the SYN passes. */
-static void take_counted(struct flow *flow, int result) {
+static void apply_counted_acquire(struct flow *flow, int result) {
     flow->booking.paid_at = result == SLOTSHARE_OK && flow->counts_first ? clock_ms() : 0;
     if (result == SLOTSHARE_OK && flow->books_later && !book_after_wait(flow)) {
         (void)slotshare_release(gate_segment.handle, flow->state.slot);
@@ -275,7 +280,7 @@ static void take_counted(struct flow *flow, int result) {
     apply_acquire_result(flow, result);
 }
 
-static bool has_waiters(const struct slotshare_explanation *limits) {
+static bool any_limit_has_waiters(const struct slotshare_explanation *limits) {
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
         if (limits->counter[i].waiting > 0) {
             return true;
@@ -291,7 +296,7 @@ static void acquire_for_flow(struct flow *flow) {
     const bool is_new = flow->state.stage == FLOW_WAITING;
     slotshare_slot *slot = &flow->state.slot;
     messages_note_limits(flow, limits);
-    if (is_exempt(flow, limits)) {
+    if (flow_is_exempt(flow, limits)) {
         admit_flow(flow, CLAIM_NEEDLESS);
         return;
     }
@@ -301,19 +306,19 @@ static void acquire_for_flow(struct flow *flow) {
         return;
     }
     const bool stands_back = is_new && fallback_is_silent(flow);
-    if (stands_back && has_waiters(limits)) {
+    if (stands_back && any_limit_has_waiters(limits)) {
         return;
     }
     flow->counts_first = is_new && !flow->has_recipient_limit;
     flow->books_later = false;
     /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
     if (flow->counts_first && flow->has_message_limit && limits != NULL &&
-        flow->held.packet.data_size == 0 && book(flow, limits)) {
+        flow->held.packet.data_size == 0 && acquire_and_reserve_message(flow, limits)) {
         return;
     }
-    take_counted(flow, flow->counts_first
-                           ? slotshare_acquire_for(gate_segment.handle, &to, 1, slot, 0, -1)
-                           : slotshare_acquire(gate_segment.handle, &to, slot));
+    apply_counted_acquire(
+        flow, flow->counts_first ? slotshare_acquire_for(gate_segment.handle, &to, 1, slot, 0, -1)
+                                 : slotshare_acquire(gate_segment.handle, &to, slot));
     if (flow->result == SLOTSHARE_FULL && !stands_back &&
         (flow->counts_first
              ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
@@ -323,7 +328,7 @@ static void acquire_for_flow(struct flow *flow) {
     }
 }
 
-static bool choose_names(struct flow *flow) {
+static bool choose_domain_and_host(struct flow *flow) {
     struct names names;
     if (!flow->is_named && reverse_names_choose(gate_segment.handle, flow->state.binding,
                                                 &flow->state.tuple.to, &names)) {
@@ -341,7 +346,7 @@ static void request_slot(struct flow *flow) {
     flow->result = gate_segment.result;
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
-    } else if (gate_segment.result == SLOTSHARE_OK && choose_names(flow) &&
+    } else if (gate_segment.result == SLOTSHARE_OK && choose_domain_and_host(flow) &&
                !fallback_must_wait(flow) && !borrow_program_slot(flow)) {
         acquire_for_flow(flow);
     }
@@ -353,7 +358,7 @@ void admission_fetch(void) {
         struct flow *flow = ready.cookie;
         flow->state.slot = ready.slot;
         gate_segment.uses--;
-        take_counted(flow, ready.result);
+        apply_counted_acquire(flow, ready.result);
     }
 }
 
@@ -407,7 +412,7 @@ static void begin_flow(const struct tuple *tuple, struct queued *queued) {
 }
 
 /* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate limit. */
-static void measure_clock(struct flow *flow, const struct packet *syn) {
+static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *syn) {
     enum { ENOUGH_MS = 500 };
     const int64_t between_ms = clock_ms() - flow->held.since;
     uint32_t first, second;
@@ -435,14 +440,14 @@ void admission_take_syn(struct queued *queued) {
         packet_accept(&queued->ticket, NULL);
         flow_label(flow);
     } else {
-        measure_clock(flow, &queued->packet);
+        measure_tcp_timestamp_rate(flow, &queued->packet);
         const int64_t gap_ms = clock_ms() - flow->held.since;
         flow->syn_gap_ms = gap_ms > flow->syn_gap_ms ? gap_ms : flow->syn_gap_ms;
         flow->state.outer.v4.sin_port = queued->packet.tuple.from.v4.sin_port;
         flow->is_syn_spent = true;
         flow_hold(flow, queued);
         if (flow->state.stage == FLOW_CONNECTING) {
-            pass_syn(flow);
+            let_held_syn_pass(flow);
         }
     }
 }
@@ -451,19 +456,19 @@ void admission_take_syn(struct queued *queued) {
 
 /* A guest says nothing when it gives up. But until then, TCP at most doubles the time between SYNs.
  * A waiter that has gone must not cost another program its idle connection. */
-static bool has_stopped_asking(const struct flow *flow, int64_t now) {
+static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
     enum { ENOUGH_MS = 500, MARGIN_MS = 2000 };
     return !flow->state.is_local && flow->syn_gap_ms >= ENOUGH_MS &&
            now - flow->held.since > 2 * flow->syn_gap_ms + MARGIN_MS;
 }
 
 /* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
-static void check_waiting(struct flow *flow, int64_t now) {
+static void check_waiting_flow(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
     struct local_socket socket;
     flow->check_at = now + CHECK_MS;
     if (!flow_socket(&flow->state, &socket)) {
-        if (has_stopped_asking(flow, now)) {
+        if (syn_retries_have_stopped(flow, now)) {
             flow_end(flow);
         }
     } else if (socket.state != TCP_SYN_SENT) {
@@ -499,7 +504,7 @@ void admission_begin_sweep(void) {
 void admission_sweep(struct flow *flow, int64_t now) {
     const struct flow_state *state = &flow->state;
     if (state->stage == FLOW_WAITING && now >= flow->check_at) {
-        check_waiting(flow, now);
+        check_waiting_flow(flow, now);
     }
     if (state->claim == CLAIM_QUEUED &&
         (gate_segment.result != SLOTSHARE_OK ||
@@ -507,7 +512,7 @@ void admission_sweep(struct flow *flow, int64_t now) {
         flow_release(flow, CLAIM_MISSING);
     }
     if (state->claim == CLAIM_QUEUED && flow->counts_first) {
-        (void)use_credit(flow);
+        (void)acquire_with_message_credit(flow);
     }
     if (state->claim == CLAIM_MISSING) {
         request_slot(flow);
@@ -516,7 +521,7 @@ void admission_sweep(struct flow *flow, int64_t now) {
     } else if (state->claim == CLAIM_QUEUED && state->slot_owner != exhausted_asker) {
         (void)borrow_program_slot(flow);
     } else if (state->claim == CLAIM_BORROWED) {
-        check_borrowed(flow, now);
+        check_borrowed_slot(flow, now);
     }
     if (fallback_must_wait(flow)) {
         flow->since = now; /* it is not in the queue yet, so its --wait has not begun */

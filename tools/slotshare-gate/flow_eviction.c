@@ -28,7 +28,7 @@ static int32_t demand[COUNTERS];
 static int32_t total_demand;
 
 /* Return how long a waiter must have waited to be urgent. */
-static int64_t urgent_ms(void) {
+static int64_t urgency_threshold_ms(void) {
     const int64_t wait_ms = settings.syn_wait_ms;
     return settings.ends_idle_early          ? 0
            : wait_ms > AHEAD_MS * INT64_C(2) ? wait_ms - AHEAD_MS
@@ -43,14 +43,14 @@ static bool can_half_close(const struct flow *flow, int64_t now) {
 }
 
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
-static bool is_idle(const struct flow *flow, int64_t now) {
+static bool flow_is_idle(const struct flow *flow, int64_t now) {
     enum { OPAQUE_TIMES = 5, IN_MESSAGE_TIMES = 30 };
     const struct flow_state *state = &flow->state;
     const int times = state->is_opaque ? OPAQUE_TIMES : state->in_message ? IN_MESSAGE_TIMES : 1;
     return can_half_close(flow, now) && now - state->active_at >= times * settings.idle_ms;
 }
 
-static bool is_dead(const struct flow *flow, int64_t now) {
+static bool flow_is_silent_too_long(const struct flow *flow, int64_t now) {
     return (flow->state.stage == FLOW_OPEN || flow->state.stage == FLOW_LEAVING) &&
            now - flow->state.active_at >= REPLY_PATIENCE_MS && now - flow->since >= AHEAD_MS &&
            (flow->spared_until != 0 || !can_half_close(flow, now));
@@ -69,7 +69,7 @@ static bool evict_idle_flow(struct flow *flow) {
 /* ---- slots that other hosts need ---- */
 
 /* Return the time until the connection must be closed, in ms; INT64_MAX: there is no such time. */
-static int64_t time_left(struct flow *flow, int64_t now) {
+static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
     uint64_t deadline = UINT64_MAX;
     if (gate_segment.result != SLOTSHARE_OK) {
         return segment_facts.is_clustered ? gate_segment.failed_at + LOST_MS - now : INT64_MAX;
@@ -82,43 +82,44 @@ static int64_t time_left(struct flow *flow, int64_t now) {
                : INT64_MAX;
 }
 
-static void enforce_deadline(struct flow *flow, int64_t now) {
-    const int64_t left_ms = time_left(flow, now);
-    const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgent_ms();
+static void close_if_share_was_lost(struct flow *flow, int64_t now) {
+    const int64_t left_ms = ms_until_forced_close(flow, now);
+    const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgency_threshold_ms();
     const bool is_quiet = can_half_close(flow, now) && now - flow->state.active_at >= CHECK_MS;
     if (left_ms <= 0) {
         flow_reset(flow, "the slot of this connection has ended, try again later", false);
     } else if ((left_ms <= CLOSE_MS && is_quiet) ||
-               ((is_wanted || left_ms <= AHEAD_MS) && is_idle(flow, now))) {
+               ((is_wanted || left_ms <= AHEAD_MS) && flow_is_idle(flow, now))) {
         (void)evict_idle_flow(flow);
     }
 }
 
 /* ---- waiters on this host ---- */
 
-static int32_t *demand_of(const char *counter) {
+static int32_t *waiter_count_of_counter(const char *counter) {
     return &demand[counter_hash(counter) % COUNTERS];
 }
 
-static bool is_full(const struct slotshare_limit *limit) {
+static bool connection_limit_is_full(const struct slotshare_limit *limit) {
     return limit->seconds == 0 && !limit->would_admit;
 }
 
 /* Add a waiter, or with -1 a slot that is about to be free. */
-static void add_demand(const struct flow *flow, int32_t count) {
+static void adjust_waiter_counts(const struct flow *flow, int32_t count) {
     const struct slotshare_explanation *limits = flow_limits(flow);
     total_demand += count;
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (is_full(&limits->counter[i])) {
-            *demand_of(limits->counter[i].counter) += count;
+        if (connection_limit_is_full(&limits->counter[i])) {
+            *waiter_count_of_counter(limits->counter[i].counter) += count;
         }
     }
 }
 
-static bool is_demanded(const struct flow *flow) {
+static bool slot_is_wanted_by_waiter(const struct flow *flow) {
     const struct slotshare_explanation *limits = flow_limits(flow);
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (is_full(&limits->counter[i]) && *demand_of(limits->counter[i].counter) > 0) {
+        if (connection_limit_is_full(&limits->counter[i]) &&
+            *waiter_count_of_counter(limits->counter[i].counter) > 0) {
             return true;
         }
     }
@@ -132,75 +133,76 @@ struct other_waiters {
     size_t count;
 };
 
-static int note_waiter(const struct slotshare_owner_stat *owner, void *arg) {
+static int collect_urgent_waiter(const struct slotshare_owner_stat *owner, void *arg) {
     struct other_waiters *waiters = arg;
-    if (owner->waiting && owner->pid != getpid() && owner->waiting_ms >= urgent_ms()) {
+    if (owner->waiting && owner->pid != getpid() && owner->waiting_ms >= urgency_threshold_ms()) {
         waiters->counter[waiters->count++] = owner->waiting_on;
     }
     return waiters->count == sizeof waiters->counter / sizeof *waiters->counter;
 }
 
-static int add_waiters(const struct slotshare_counter_stat *counter, void *arg) {
+static int add_other_programs_waiters(const struct slotshare_counter_stat *counter, void *arg) {
     const struct other_waiters *waiters = arg;
     for (size_t i = 0; i < waiters->count; i++) {
-        *demand_of(counter->name) += waiters->counter[i] == counter->index;
+        *waiter_count_of_counter(counter->name) += waiters->counter[i] == counter->index;
     }
     return 0;
 }
 
 /* No connection ends for a waiter that has gone, for a program's second attempt, or for one that is
  * unlikely to succeed. A guest that still waits repeats its SYN within 3 s (RFC 6298). */
-static bool is_urgent(const struct flow *flow, int64_t now) {
+static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
     enum { REPEAT_MS = 3500 };
-    return flow->state.stage == FLOW_WAITING && now - flow->since >= urgent_ms() &&
+    return flow->state.stage == FLOW_WAITING && now - flow->since >= urgency_threshold_ms() &&
            (flow->state.is_local || flow->syn_gap_ms != 0 || now - flow->held.since < REPEAT_MS) &&
            !fallback_must_wait(flow) && !fallback_is_silent(flow) && !flow_is_abandoned(flow);
 }
 
 /* @return false: nobody is urgent */
-static bool count_demand(int64_t now) {
+static bool count_waiters_per_limit(int64_t now) {
     enum { MOST = 1000 }; /* the oldest come first, and each costs time */
     struct other_waiters others = {.count = 0};
     const struct flow *flow;
     memset(demand, 0, sizeof demand);
     total_demand = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (total_demand < MOST && is_urgent(flow, now)) {
-            add_demand(flow, 1);
+        if (total_demand < MOST && waiter_justifies_eviction(flow, now)) {
+            adjust_waiter_counts(flow, 1);
         }
     }
     if (gate_segment.result == SLOTSHARE_OK) {
-        (void)slotshare_stat_owners(gate_segment.handle, note_waiter, &others);
+        (void)slotshare_stat_owners(gate_segment.handle, collect_urgent_waiter, &others);
     }
     if (others.count > 0) {
-        (void)slotshare_stat_counters(gate_segment.handle, add_waiters, &others);
+        (void)slotshare_stat_counters(gate_segment.handle, add_other_programs_waiters, &others);
     }
     const bool has_demand = total_demand > 0 || others.count > 0;
     cds_list_for_each_entry(flow, &flows, place) {
         /* One that is slow to close may be checking a message. Then another must go. */
         if (has_demand && flow->state.claim == CLAIM_HELD && now - flow->since < CLOSE_MS &&
             (flow->state.stage == FLOW_LEAVING || flow->state.stage == FLOW_CUT)) {
-            add_demand(flow, -1);
+            adjust_waiter_counts(flow, -1);
         }
     }
     return has_demand;
 }
 
 /* @return whether a connection was ended */
-static bool serve_waiters(int64_t now) {
+static bool evict_for_waiters(int64_t now) {
     const int32_t before = total_demand;
     struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->state.claim != CLAIM_HELD || !(is_idle(flow, now) || is_dead(flow, now)) ||
-            !is_demanded(flow)) {
+        if (flow->state.claim != CLAIM_HELD ||
+            !(flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now)) ||
+            !slot_is_wanted_by_waiter(flow)) {
             continue;
         }
-        if (is_dead(flow, now)) {
+        if (flow_is_silent_too_long(flow, now)) {
             flow_reset(flow, "others need this connection, which has been silent for too long",
                        false);
-            add_demand(flow, -1);
+            adjust_waiter_counts(flow, -1);
         } else if (evict_idle_flow(flow)) {
-            add_demand(flow, -1);
+            adjust_waiter_counts(flow, -1);
         }
     }
     return total_demand != before;
@@ -213,12 +215,14 @@ void eviction_sweep(int64_t now) {
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->state.claim == CLAIM_HELD &&
             (flow->state.stage == FLOW_OPEN || flow->state.stage == FLOW_LEAVING)) {
-            enforce_deadline(flow, now);
-            has_candidate = has_candidate || is_idle(flow, now) || is_dead(flow, now);
+            close_if_share_was_lost(flow, now);
+            has_candidate =
+                has_candidate || flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
         }
     }
     if (has_candidate && now >= pass_at) {
         /* A waiter needs a moment to get the free slot, and must not end a second connection. */
-        pass_at = now + (count_demand(now) && serve_waiters(now) ? CHECK_MS : PASS_MS);
+        pass_at =
+            now + (count_waiters_per_limit(now) && evict_for_waiters(now) ? CHECK_MS : PASS_MS);
     }
 }

@@ -37,13 +37,13 @@ static struct silence {
     int64_t noted_at; /* 0: none */
 } silences[SILENT_ADDRESSES];
 
-static struct silence *find_silence(const union address *address) {
+static struct silence *find_silent_address_entry(const union address *address) {
     return &silences[XXH3_64bits(address, address_size(address)) % SILENT_ADDRESSES];
 }
 
 static bool was_silent_within(const struct flow *flow, int64_t ms) {
     const union address *to = &flow->state.tuple.to;
-    const struct silence *known = find_silence(to);
+    const struct silence *known = find_silent_address_entry(to);
     return known->noted_at != 0 && clock_ms() - known->noted_at < ms &&
            memcmp(&known->address.any, &to->any, address_size(to)) == 0;
 }
@@ -56,13 +56,13 @@ void fallback_note_unanswered(const struct flow *flow) {
     const union address *to = &flow->state.tuple.to;
     const int64_t now = clock_ms();
     if (now - flow->since >= CLOSE_MS) {
-        *find_silence(to) = (struct silence){*to, now};
+        *find_silent_address_entry(to) = (struct silence){*to, now};
     }
 }
 
 void fallback_note_answer(const struct flow *flow) {
     if (was_silent_within(flow, SUSPECT_MS)) {
-        find_silence(&flow->state.tuple.to)->noted_at = 0;
+        find_silent_address_entry(&flow->state.tuple.to)->noted_at = 0;
     }
 }
 
@@ -74,7 +74,7 @@ static bool is_ipv6(const struct flow *flow) {
     return flow->state.tuple.to.any.sa_family == AF_INET6;
 }
 
-static bool are_alternatives(const struct flow *one, const struct flow *other) {
+static bool are_dual_stack_alternatives(const struct flow *one, const struct flow *other) {
     return is_ipv6(one) != is_ipv6(other) &&
            one->state.tuple.to.v4.sin_port == other->state.tuple.to.v4.sin_port &&
            one->state.is_local == other->state.is_local &&
@@ -95,7 +95,7 @@ static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(cons
     }
     for (; at != &flow->place && count < SIBLINGS_MAX; at = at->next) {
         out[count] = cds_list_entry(at, struct flow, place);
-        count += are_alternatives(out[count], flow) && is_wanted(out[count]);
+        count += are_dual_stack_alternatives(out[count], flow) && is_wanted(out[count]);
     }
     return count;
 }
@@ -114,7 +114,7 @@ static bool can_get_fallback(const struct flow *first) {
            !fallback_is_silent(first);
 }
 
-static uint32_t find_inode(struct flow *flow) {
+static uint32_t find_socket_inode(struct flow *flow) {
     struct local_socket socket;
     if (flow->attempt.inode == 0 && flow_socket(&flow->state, &socket)) {
         flow->attempt.inode = socket.inode;
@@ -132,7 +132,7 @@ static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, i
         return flow->attempt.guest != 0 ? 0 : -1;
     }
     for (int i = 0; i < count; i++) {
-        inodes[i] = find_inode(firsts[i]);
+        inodes[i] = find_socket_inode(firsts[i]);
     }
     return flow_socket(&flow->state, &socket) && socket.inode != 0
                ? slot_owner_find_sibling(socket.inode, socket.user, inodes)
@@ -175,7 +175,7 @@ bool fallback_must_wait(const struct flow *flow) {
 
 /* ---- refusing ---- */
 
-static bool awaits_answer(const struct flow *flow) {
+static bool flow_awaits_syn_ack(const struct flow *flow) {
     return flow->state.stage == FLOW_CONNECTING &&
            (flow->attempt.passed_at == 0 || clock_ms() - flow->attempt.passed_at < CLOSE_MS);
 }
@@ -188,7 +188,7 @@ void fallback_refuse(struct flow *flow, const char *reason) {
     if (was_silent_within(flow, SUSPECT_MS)) {
         flow_end(flow); /* its next SYN asks again */
     } else if ((first == NULL || first->state.stage != FLOW_WAITING) &&
-               find_earlier_attempts(flow, awaits_answer, earlier) == 0) {
+               find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) == 0) {
         flow_refuse(flow, reason);
     }
 }

@@ -22,7 +22,7 @@ enum { UNSEEN_MS = 60000 };
 
 /* ---- the end ---- */
 
-static void end_soon(struct flow *flow, int64_t now) {
+static void schedule_flow_end(struct flow *flow, int64_t now) {
     const bool is_sooner = flow->ends_at != 0 && flow->ends_at < now + CLOSE_MS;
     flow->ends_at = is_sooner ? flow->ends_at : now + CLOSE_MS;
 }
@@ -50,8 +50,8 @@ static void revoke_admission(struct flow *flow) {
 }
 
 /* entry: NULL: there is none, because the SYN was lost, is still to come, or was refused */
-static void check_connecting(struct flow *flow, const struct tracked *entry, int64_t now,
-                             bool is_reset) {
+static void check_connecting_flow(struct flow *flow, const struct tracked *entry, int64_t now,
+                                  bool is_reset) {
     enum { CONNECT_MS = 135000 }; /* until Linux gives up */
     struct local_socket socket;
     const bool is_known = flow_socket(&flow->state, &socket);
@@ -79,14 +79,14 @@ static bool is_closed_by_receiver(const struct local_socket *socket) {
 
 /* A socket can end without a packet, after a timeout. It also knows what has passed while no gate
  * ran. The counters have the resolution of a kernel tick, so a tie says nothing. */
-static void check_socket(struct flow *flow, int64_t now) {
+static void check_socket_still_exists(struct flow *flow, int64_t now) {
     struct flow_state *state = &flow->state;
     struct local_socket socket;
     if (!flow_socket(state, &socket)) {
         return;
     }
     if (is_closed_by_receiver(&socket)) {
-        end_soon(flow, now);
+        schedule_flow_end(flow, now);
     } else if (socket.sent_ms != socket.heard_ms) {
         state->is_answered = socket.heard_ms < socket.sent_ms && socket.unacked == 0;
         const int64_t active_at = now - (state->is_answered ? socket.heard_ms : socket.sent_ms);
@@ -95,11 +95,11 @@ static void check_socket(struct flow *flow, int64_t now) {
 }
 
 /* The entry was flushed, or has expired. The connection's next packet creates another. */
-static void check_untracked(struct flow *flow, int64_t now) {
+static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
     struct local_socket socket;
     flow->untracked_at = flow->untracked_at != 0 ? flow->untracked_at : now;
     if (flow_socket(&flow->state, &socket)) {
-        check_socket(flow, now);
+        check_socket_still_exists(flow, now);
     } else if (flow->is_half_closed || now - flow->untracked_at >= UNSEEN_MS) {
         flow_end(flow);
     }
@@ -113,11 +113,12 @@ static void check_second_fin(struct flow *flow, const struct tracked *entry, int
     } else if (!flow_socket(&flow->state, &socket)) {
         flow->ends_at = flow->ends_at != 0 ? flow->ends_at : now + UNSEEN_MS;
     } else if (is_closed_by_receiver(&socket)) {
-        end_soon(flow, now);
+        schedule_flow_end(flow, now);
     }
 }
 
-static void check_open(struct flow *flow, const struct tracked *entry, int64_t now, bool is_reset) {
+static void check_open_flow(struct flow *flow, const struct tracked *entry, int64_t now,
+                            bool is_reset) {
     enum { SOCKET_MS = 5000 };
     flow->untracked_at = 0;
     flow->is_half_closed = entry->state > TCP_CONNTRACK_ESTABLISHED;
@@ -135,10 +136,10 @@ static void check_open(struct flow *flow, const struct tracked *entry, int64_t n
     /* An entry that a reply has created again has the receiver as its client. */
     const bool is_reversed = entry->tuple.to.v4.sin_port != flow->state.tuple.to.v4.sin_port;
     if (entry->state == TCP_CONNTRACK_CLOSE || (entry->server_closed_first && !is_reversed)) {
-        end_soon(flow, now);
+        schedule_flow_end(flow, now);
     } else if (now >= flow->socket_at && now - flow->state.active_at >= CHECK_MS) {
         flow->socket_at = now + SOCKET_MS;
-        check_socket(flow, now);
+        check_socket_still_exists(flow, now);
     }
     if (entry->labels != flow_labels(flow)) {
         flow_label(flow);
@@ -151,13 +152,13 @@ static void check_flow(struct flow *flow, int64_t now, bool is_reset) {
     const bool is_tracked = conntrack_find(&flow->state.tuple, &entry);
     flow->check_at = now + CHECK_MS;
     if (flow->state.stage == FLOW_CONNECTING) {
-        check_connecting(flow, is_tracked ? &entry : NULL, now, is_reset);
+        check_connecting_flow(flow, is_tracked ? &entry : NULL, now, is_reset);
     } else if (flow->state.stage == FLOW_CUT) {
-        end_soon(flow, now);
+        schedule_flow_end(flow, now);
     } else if (!is_tracked) {
-        check_untracked(flow, now);
+        check_flow_without_conntrack(flow, now);
     } else if (flow->state.stage == FLOW_OPEN || entry.state == TCP_CONNTRACK_CLOSE) {
-        check_open(flow, &entry, now, is_reset);
+        check_open_flow(flow, &entry, now, is_reset);
     } else {
         ending_continue(flow, now);
     }
@@ -181,7 +182,7 @@ static bool starts_with(const char *text, size_t size, const char *word) {
 }
 
 /* Report the lines that may be refusals, but not those of an endless reply. */
-static void report_lines(struct flow *flow, const char *text, size_t size) {
+static void report_reply_lines(struct flow *flow, const char *text, size_t size) {
     enum { MOST = 200, CODE = 3 };
     for (size_t at = 0; at + CODE < size && flow->reports < MOST;) {
         const char *line = text + at, *end = memchr(line, '\n', size - at);
@@ -198,7 +199,7 @@ static void report_lines(struct flow *flow, const char *text, size_t size) {
 }
 
 /* Does this text end with a line such as "220-", after which the receiver must go on? */
-static bool is_unfinished(const char *text, size_t size) {
+static bool reply_is_unfinished(const char *text, size_t size) {
     enum { CODE = 3 };
     const char *end = size > 1 ? memrchr(text, '\n', size - 1) : NULL;
     const size_t last = end != NULL ? (size_t)(end - text) + 1 : 0;
@@ -207,7 +208,7 @@ static bool is_unfinished(const char *text, size_t size) {
 
 /* The log has only the beginning of each last packet of a write. That is enough to guess how soon
  * an idle connection may be ended. It is never the reason to believe that no reply is owed. */
-static void follow_text(struct flow *flow, const struct packet *packet, bool is_reply) {
+static void track_smtp_text(struct flow *flow, const struct packet *packet, bool is_reply) {
     enum { TLS_HANDSHAKE = 0x16, TLS_DATA = 0x17, TLS_MAJOR = 3 };
     struct flow_state *state = &flow->state;
     const char *text = (const char *)packet->bytes + packet->data_at;
@@ -217,9 +218,9 @@ static void follow_text(struct flow *flow, const struct packet *packet, bool is_
         state->is_opaque = true;
     } else if (is_reply) {
         state->in_message =
-            state->in_message || starts_with(text, size, "3") || is_unfinished(text, size);
+            state->in_message || starts_with(text, size, "3") || reply_is_unfinished(text, size);
         if (state->claim == CLAIM_HELD) {
-            report_lines(flow, text, size);
+            report_reply_lines(flow, text, size);
         }
     } else {
         state->in_message = starts_with(text, size, "MAIL") || starts_with(text, size, "RCPT") ||
@@ -227,11 +228,11 @@ static void follow_text(struct flow *flow, const struct packet *packet, bool is_
     }
 }
 
-static void follow_data(struct flow *flow, const struct packet *packet, bool is_reply) {
+static void track_payload_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
     enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
     struct flow_state *state = &flow->state;
     if (!state->is_opaque) {
-        follow_text(flow, packet, is_reply);
+        track_smtp_text(flow, packet, is_reply);
     } else if (is_reply && !state->is_answered && ++flow->turns == TURNS_OF_ONE_MESSAGE) {
         messages_note_opaque(flow, true);
     }
@@ -254,7 +255,7 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
     if (seq_after(next, *known)) {
         *known = next;
         if (packet->data_size > 0) {
-            follow_data(flow, packet, is_reply);
+            track_payload_packet(flow, packet, is_reply);
         }
     }
     if (is_reply && seq_after(packet->ack, state->acked)) {

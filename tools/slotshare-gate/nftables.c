@@ -69,7 +69,7 @@ static bool start_nft(void) {
 
 /* Run a line of commands, all or none. nft prints only errors, so a further command marks their
  * end. @return false, and the first error; "": there was no answer */
-static bool try_nft(const char *commands, char error[ERROR_BYTES]) {
+static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
     enum { ANSWER_MS = 60000 };
     static const char mark[] = "\ndescribe meta mark\n";
     char text[ERROR_BYTES];
@@ -107,7 +107,7 @@ static bool run_nft(const char *commands, int tries) {
         return false;
     }
     do {
-        if (try_nft(commands, error)) {
+        if (try_nft_commands(commands, error)) {
             return true;
         }
     } while (--tries > 0 && error[0] != '\0' && poll(NULL, 0, PAUSE_MS) == 0);
@@ -125,7 +125,7 @@ static bool is_number(const char *word, unsigned long most) {
 }
 
 /* field: saddr or daddr */
-static bool write_network(FILE *out, const char *field, const char *word) {
+static bool write_network_match(FILE *out, const char *field, const char *word) {
     char address[INET6_ADDRSTRLEN];
     struct in6_addr bytes;
     const size_t length = strcspn(word, "/");
@@ -136,12 +136,12 @@ static bool write_network(FILE *out, const char *field, const char *word) {
            fprintf(out, "%s %s %s accept; ", v6 ? "ip6" : "ip", field, word) > 0;
 }
 
-static bool write_to(void *out, const char *word) {
-    return write_network(out, "daddr", word);
+static bool write_destination_match(void *out, const char *word) {
+    return write_network_match(out, "daddr", word);
 }
 
-static bool write_from(void *out, const char *word) {
-    if (write_network(out, "saddr", word)) {
+static bool write_source_match(void *out, const char *word) {
+    if (write_network_match(out, "saddr", word)) {
         return true;
     }
     const struct passwd *user = getpwnam(word);
@@ -178,7 +178,7 @@ static void write_own_addresses(FILE *out) {
         if (address != NULL && (own->ifa_flags & IFF_LOOPBACK) == 0 &&
             inet_ntop(address->sa_family, ip_bytes(address), text, sizeof text) != NULL &&
             strncmp(text, "fe80:", strlen("fe80:")) != 0) {
-            (void)write_to(out, text);
+            (void)write_destination_match(out, text);
         }
     }
     freeifaddrs(all);
@@ -186,7 +186,7 @@ static void write_own_addresses(FILE *out) {
 }
 
 /* What arrives by a default route is from other hosts, even if the interface is a bridge. */
-static void write_uplinks(FILE *out) {
+static void write_uplink_interface_rules(FILE *out) {
     for (size_t i = 0; i < host_networks.uplinks.count; i++) {
         (void)fprintf(out, "iif %u accept; ", host_networks.uplinks.index[i]);
     }
@@ -203,9 +203,10 @@ enum { AFTER_NAT = -90, AFTER_GATE = -80 };
 static bool write_match_chains(FILE *out) {
     (void)fputs("chain mail { ", out);
     if (!gate_read_list("except-to", settings.except_to,
-                        "an address or a network, such as 192.0.2.0/24", write_to, out) ||
+                        "an address or a network, such as 192.0.2.0/24", write_destination_match,
+                        out) ||
         !gate_read_list("except-from", settings.except_from, "a user, an address or a network",
-                        write_from, out)) {
+                        write_source_match, out)) {
         return false;
     }
     write_exempt_users(out);
@@ -218,14 +219,14 @@ static bool write_match_chains(FILE *out) {
     return true;
 }
 
-static bool write_relay_choice(FILE *out, const char *type, int priority) {
+static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
     const bool good = write_match_chains(out);
     (void)fprintf(out,
                   "chain host { type %s hook output priority %d; " SYN
                   "meta mark != %d goto ports; }; "
                   "chain containers { type %s hook prerouting priority %d; ",
                   type, priority, GATE_MARK, type, priority);
-    write_uplinks(out);
+    write_uplink_interface_rules(out);
     /* The last test leaves out connections between containers of one network. */
     (void)fputs(SYN FROM_CONTAINER "fib daddr . iif oif missing goto ports; }; ", out);
     return good;
@@ -233,23 +234,23 @@ static bool write_relay_choice(FILE *out, const char *type, int priority) {
 
 static bool write_relay_gate(FILE *out) {
     (void)fprintf(out, "chain lead { meta l4proto tcp redirect to :%d; }; ", (int)settings.listen);
-    return write_relay_choice(out, "nat", AFTER_NAT);
+    return write_relay_match_rules(out, "nat", AFTER_NAT);
 }
 
-static bool write_relay_hold(FILE *out) {
+static bool write_relay_hold_table(FILE *out) {
     (void)fputs("chain ends { type nat hook output priority 0; ct state invalid accept; }; ", out);
     if (settings.holds) {
         (void)fputs("chain lead { drop; }; ", out);
     }
-    return !settings.holds || write_relay_choice(out, "filter", AFTER_GATE);
+    return !settings.holds || write_relay_match_rules(out, "filter", AFTER_GATE);
 }
 
 /* With br_netfilter, the forward hook also sees frames that a bridge only switches. The rules name
  * each bridge, because Linux before 5.19 refuses `fib ... oif` in this hook. */
-static bool write_direct_choice(FILE *out, int priority) {
+static bool write_direct_match_rules(FILE *out, int priority) {
     const bool good = write_match_chains(out);
     (void)fputs("chain guests { ", out);
-    write_uplinks(out);
+    write_uplink_interface_rules(out);
     for (size_t i = 0; i < host_networks.bridges.count; i++) {
         const uint32_t bridge = host_networks.bridges.index[i];
         (void)fprintf(out, "iif %u oif %u accept; ", bridge, bridge);
@@ -292,12 +293,12 @@ static bool write_direct_gate(FILE *out) {
                   " tcp dport %d " SYN "ct label set %d; }; ",
                   group, LABEL_CHOSEN, AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
     write_log_rules(out, group);
-    return write_direct_choice(out, AFTER_NAT);
+    return write_direct_match_rules(out, AFTER_NAT);
 }
 
 /* Without a gate, the label lets the next one find the connections that have passed. Mail for
  * containers of this host waits, too, because only a gate knows whether a limit names them. */
-static bool write_direct_hold(FILE *out) {
+static bool write_direct_hold_table(FILE *out) {
     (void)fprintf(out, "chain lead { %sct label set %d; }; ",
                   settings.holds ? "ct state { invalid, untracked } drop; " : "", LABEL_CHOSEN);
     if (settings.holds) {
@@ -306,11 +307,11 @@ static bool write_direct_hold(FILE *out) {
                       "ct label %d accept; ct label %d " SYN "drop; }; ",
                       LABEL_ADMITTED, LABEL_CHOSEN);
     }
-    return write_direct_choice(out, AFTER_GATE);
+    return write_direct_match_rules(out, AFTER_GATE);
 }
 
 /* @return the commands that replace both tables; free() them. NULL, after a message */
-static char *write_tables(void) {
+static char *write_nftables_tables(void) {
     char *text = NULL;
     size_t size = 0;
     char answers[128];
@@ -333,7 +334,7 @@ static char *write_tables(void) {
                   "meta oifkind " CONTAINERS " %s; }; }; "
                   "table " HOLD "; flush table " HOLD "; table " HOLD " { ",
                   answers, answers);
-    good = good && (settings.relay ? write_relay_hold(out) : write_direct_hold(out));
+    good = good && (settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out));
     (void)fputs("}", out);
     if (fclose(out) != 0 || !good) {
         free(text);
@@ -343,7 +344,7 @@ static char *write_tables(void) {
 }
 
 bool firewall_check(void) {
-    char *text = write_tables();
+    char *text = write_nftables_tables();
     const bool good = text != NULL;
     free(text);
     return good;
@@ -356,7 +357,7 @@ bool firewall_update(void) {
     enum { AGAIN_MS = 60000 }; /* because others can change slotshare_hold */
     enum { FIRST_TRIES = 10 };
     static int64_t loaded_at;
-    char *text = write_tables();
+    char *text = write_nftables_tables();
     if (line >= 0 && poll(&(struct pollfd){.fd = line}, 1, 0) > 0) {
         service_log("nft has ended, so the rules are loaded again");
         (void)close(line);
@@ -380,7 +381,7 @@ bool firewall_is_loaded(void) {
     return is_loaded;
 }
 
-static void note_rule(const struct nlmsghdr *rule, void *has_rule) {
+static void set_rule_found(const struct nlmsghdr *rule, void *has_rule) {
     (void)rule;
     *(bool *)has_rule = true;
 }
@@ -392,7 +393,7 @@ bool firewall_restore(void) {
         netlink_begin(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE, NLM_F_DUMP, NFPROTO_INET, 0);
     mnl_attr_put_strz(request, NFTA_RULE_TABLE, "slotshare_hold");
     mnl_attr_put_strz(request, NFTA_RULE_CHAIN, settings.relay ? "ends" : "host");
-    return !netlink_dump(request, note_rule, &has_rule) || has_rule || line < 0 ||
+    return !netlink_dump(request, set_rule_found, &has_rule) || has_rule || line < 0 ||
            run_nft(loaded, 1) || firewall_update();
 }
 

@@ -178,7 +178,7 @@ static int load_table(int owner, int family, bool is_native) {
                          (size_t)((char *)mnl_nlmsg_get_payload_tail(at) - (char *)batch));
 }
 
-static int load_family(int owner, int family) {
+static int load_table_for_family(int owner, int family) {
     const int why = load_table(owner, family, true);
     return why == ENOENT ? load_table(owner, family, false) : why;
 }
@@ -206,15 +206,16 @@ int packet_queue_open(int number) {
     const int owner = netlink_open(); /* stays open */
     int why = line < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
     why = why == 0 ? bind_queue(QUEUE_INSPECTED) : why;
-    why = why == 0 ? load_family(owner, NFPROTO_IPV4) : why;
+    why = why == 0 ? load_table_for_family(owner, NFPROTO_IPV4) : why;
     if (why == 0 && access("/proc/net/if_inet6", F_OK) == 0) {
-        why = load_family(owner, NFPROTO_IPV6);
+        why = load_table_for_family(owner, NFPROTO_IPV6);
     }
     errno = why;
     return why == 0 ? line : -1;
 }
 
-static void give_verdict(struct ticket *ticket, uint32_t verdict, const struct packet *edited) {
+static void send_packet_verdict(struct ticket *ticket, uint32_t verdict,
+                                const struct packet *edited) {
     static union netlink_datagram room;
     if (ticket->queue == QUEUE_NONE) {
         return;
@@ -231,11 +232,11 @@ static void give_verdict(struct ticket *ticket, uint32_t verdict, const struct p
 }
 
 void packet_accept(struct ticket *ticket, const struct packet *edited) {
-    give_verdict(ticket, NF_ACCEPT, edited);
+    send_packet_verdict(ticket, NF_ACCEPT, edited);
 }
 
 void packet_drop(struct ticket *ticket) {
-    give_verdict(ticket, NF_DROP, NULL);
+    send_packet_verdict(ticket, NF_DROP, NULL);
 }
 
 struct reader {
@@ -259,7 +260,8 @@ static void on_queue_message(const struct nlmsghdr *message, void *arg) {
                                       &queued.packet)) {
         ((const struct reader *)arg)->take(&queued);
     } else { /* a SYN that passed would be a connection without a slot */
-        give_verdict(&queued.ticket, queued.ticket.queue == QUEUE_SYN ? NF_DROP : NF_ACCEPT, NULL);
+        send_packet_verdict(&queued.ticket, queued.ticket.queue == QUEUE_SYN ? NF_DROP : NF_ACCEPT,
+                            NULL);
     }
 }
 

@@ -40,7 +40,7 @@ static bool may_own_socket(uid_t user, const struct question *question) {
 /* ---- the child ---- */
 
 /* Return the descriptor of the next socket in /proc/PID/fd, and set its inode. -1: there is none */
-static int next_socket(DIR *files, uint32_t *inode) {
+static int next_socket_of_process(DIR *files, uint32_t *inode) {
     for (const struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
         *inode = text_socket_inode(dirfd(files), file->d_name);
         if (*inode != 0) {
@@ -56,10 +56,10 @@ static DIR *open_files(pid_t pid) {
     return opendir(path);
 }
 
-static bool has_socket(pid_t pid, uint32_t wanted) {
+static bool process_has_socket(pid_t pid, uint32_t wanted) {
     DIR *files = open_files(pid);
     uint32_t inode = 0;
-    while (inode != wanted && next_socket(files, &inode) >= 0) {
+    while (inode != wanted && next_socket_of_process(files, &inode) >= 0) {
     }
     if (files != NULL) {
         (void)closedir(files);
@@ -67,7 +67,7 @@ static bool has_socket(pid_t pid, uint32_t wanted) {
     return inode == wanted;
 }
 
-static bool is_new(const pid_t *all, size_t count, pid_t pid) {
+static bool pid_is_unlisted(const pid_t *all, size_t count, pid_t pid) {
     while (count > 0 && all[count - 1] != pid) {
         count--;
     }
@@ -76,17 +76,18 @@ static bool is_new(const pid_t *all, size_t count, pid_t pid) {
 
 /* List the processes that are connected to slotshare-socket. Only a copy of its socket tells the
  * process at the other end. @return their number */
-static size_t list_clients(const struct question *question, pid_t *all, size_t room) {
+static size_t list_socket_service_clients(const struct question *question, pid_t *all,
+                                          size_t room) {
     const int service = (int)syscall(SYS_pidfd_open, question->pid, 0);
     DIR *files = open_files(question->pid);
     uint32_t inode;
     size_t count = 0;
-    for (int fd; count < room && (fd = next_socket(files, &inode)) >= 0;) {
+    for (int fd; count < room && (fd = next_socket_of_process(files, &inode)) >= 0;) {
         const int copy = (int)syscall(SYS_pidfd_getfd, service, fd, 0);
         struct ucred peer;
         socklen_t size = sizeof peer;
         if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
-            may_own_socket(peer.uid, question) && is_new(all, count, peer.pid)) {
+            may_own_socket(peer.uid, question) && pid_is_unlisted(all, count, peer.pid)) {
             all[count++] = peer.pid;
         }
         (void)close(copy);
@@ -121,9 +122,9 @@ static bool is_in_family(const struct question *question) {
     enum { FAMILY = 256 };
     pid_t family[FAMILY] = {question->pid};
     bool found = false;
-    size_t count = question->serves ? list_clients(question, family, FAMILY) : 1;
+    size_t count = question->serves ? list_socket_service_clients(question, family, FAMILY) : 1;
     for (size_t i = 0; i < count && !found; i++) {
-        found = has_socket(family[i], question->inode);
+        found = process_has_socket(family[i], question->inode);
         count = found ? count : add_children(family[i], family, count, FAMILY);
     }
     return found;
@@ -147,7 +148,7 @@ static bool search_process(pid_t pid, const struct question *question,
     }
     const bool may_own =
         fstat(dirfd(files), &process) == 0 && may_own_socket(process.st_uid, question);
-    while (may_own && search->sockets_left-- > 0 && next_socket(files, &inode) >= 0) {
+    while (may_own && search->sockets_left-- > 0 && next_socket_of_process(files, &inode) >= 0) {
         found = found || inode == question->inode;
         for (int i = 0; i < search->first; i++) {
             search->first = question->others[i] == inode ? i : search->first;
@@ -176,7 +177,7 @@ static int find_sibling(const struct question *question) {
     return found && search.first < SIBLINGS_MAX ? search.first : -1;
 }
 
-static void answer_questions(void) {
+static void serve_socket_owner_queries(void) {
     struct question question;
     while (read(STDIN_FILENO, &question, sizeof question) == sizeof question) {
         const int answer = question.pid != 0 ? is_in_family(&question) : find_sibling(&question);
@@ -188,7 +189,7 @@ static void answer_questions(void) {
 
 static int line = -1;
 
-/* Some containers forbid the call that list_clients() needs. */
+/* Some containers forbid the call that list_socket_service_clients() needs. */
 static void warn_if_forbidden(void) {
     const int self = (int)syscall(SYS_pidfd_open, getpid(), 0);
     const int copy = (int)syscall(SYS_pidfd_getfd, self, self, 0);
@@ -209,7 +210,8 @@ bool slot_owner_start(void) {
     int pair[2];
     warn_if_forbidden();
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
-        gate_fork("slotshare-find", (const int[]){pair[1], pair[1]}, 2, answer_questions) < 0 ||
+        gate_fork("slotshare-find", (const int[]){pair[1], pair[1]}, 2,
+                  serve_socket_owner_queries) < 0 ||
         syscall(SYS_capget, &self, caps) != 0) {
         return false;
     }
@@ -222,7 +224,7 @@ bool slot_owner_start(void) {
 }
 
 /* @return -1: the child has ended */
-static int ask_child(const struct question *question) {
+static int ask_privileged_helper(const struct question *question) {
     int answer = -1;
     return send(line, question, sizeof *question, MSG_NOSIGNAL) > 0 &&
                    recv(line, &answer, sizeof answer, 0) == sizeof answer
@@ -240,7 +242,7 @@ int slot_owner_find_sibling(uint32_t inode, uid_t user, const uint32_t others[SI
         return -1;
     }
     memcpy(question.others, others, sizeof question.others);
-    const int answer = ask_child(&question);
+    const int answer = ask_privileged_helper(&question);
     empty_at = (empty_at > now ? empty_at : now) + SHARE * (clock_ms() - now);
     return answer;
 }
@@ -252,7 +254,7 @@ struct search {
     struct question question;
 };
 
-static bool note_socket(const struct inet_diag_msg *found, void *arg) {
+static bool store_socket_identity(const struct inet_diag_msg *found, void *arg) {
     struct search *search = arg;
     search->question.user = found->idiag_uid;
     search->question.inode = found->idiag_inode;
@@ -270,11 +272,11 @@ static void find_socket(struct search *search) {
                .idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}}};
     memcpy(wanted.id.idiag_src, ip_bytes(&search->tuple->from.any), size);
     memcpy(wanted.id.idiag_dst, ip_bytes(&search->tuple->to.any), size);
-    (void)sock_diag_query(&wanted, false, note_socket, search);
+    (void)sock_diag_query(&wanted, false, store_socket_identity, search);
     search->is_asked = true;
 }
 
-static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
+static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, void *arg) {
     struct search *search = arg;
     char path[PATH_BYTES];
     struct stat process;
@@ -292,7 +294,7 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
         return 0;
     }
     search->question.pid = owner->pid;
-    if (ask_child(&search->question) != 1) {
+    if (ask_privileged_helper(&search->question) != 1) {
         search->question.pid = 0;
     }
     return search->question.pid != 0;
@@ -300,7 +302,7 @@ static int try_owner(const struct slotshare_owner_stat *owner, void *arg) {
 
 pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device) {
     struct search search = {.tuple = tuple, .device = device};
-    (void)slotshare_stat_owners(handle, try_owner, &search);
+    (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
     return search.question.pid;
 }
 
@@ -309,7 +311,7 @@ struct sum {
     uint32_t held;
 };
 
-static int add_slots(const struct slotshare_owner_stat *owner, void *arg) {
+static int sum_slots_of_pid(const struct slotshare_owner_stat *owner, void *arg) {
     struct sum *sum = arg;
     sum->held += owner->pid == sum->pid ? owner->held : 0;
     return 0;
@@ -317,6 +319,6 @@ static int add_slots(const struct slotshare_owner_stat *owner, void *arg) {
 
 uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid) {
     struct sum sum = {.pid = pid};
-    (void)slotshare_stat_owners(handle, add_slots, &sum);
+    (void)slotshare_stat_owners(handle, sum_slots_of_pid, &sum);
     return sum.held;
 }

@@ -112,8 +112,8 @@ static bool is_in_excess(const struct service *service, struct limited *limited,
 }
 
 /* Note that a connection of this lease is active. @return its ready queue; NULL: there is none */
-static const struct ready_queue *update_queue(struct service *service, const struct client *client,
-                                              const char *text) {
+static const struct ready_queue *
+record_queue_activity(struct service *service, const struct client *client, const char *text) {
     char line[NAME_LENGTH_MAX + 1];
     struct lease_name name;
     return read_name(&name, line, text) == NAME_SLOT
@@ -124,7 +124,7 @@ static const struct ready_queue *update_queue(struct service *service, const str
 
 /* Answer ZADD NAME XX CH EXPIRES ID: extend a lease. KumoMTA does that before it connects, and
  * before each message. If it cannot, it ends the connection. */
-static void answer_extend(struct service *service, struct client *client, char **word) {
+static void answer_lease_extension(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[5]);
     double expires = 0;
     if (!number_read(word[4], 0, 1e12, &expires)) {
@@ -144,9 +144,9 @@ static void answer_extend(struct service *service, struct client *client, char *
                         : lease->same_netns && lease->slots.limited ? CANDIDATES_LATER
                                                                     : CANDIDATES_FOUND;
     }
-    append_number(
-        client, lease != NULL && !is_in_excess(service, limited, lease) &&
-                    ready_queue_is_covered(update_queue(service, client, word[1]), &lease->slots));
+    append_number(client, lease != NULL && !is_in_excess(service, limited, lease) &&
+                              ready_queue_is_covered(
+                                  record_queue_activity(service, client, word[1]), &lease->slots));
 }
 
 /* Answer ZREM NAME ID: release a lease. KumoMTA does that just after it has closed the connection,
@@ -154,7 +154,7 @@ static void answer_extend(struct service *service, struct client *client, char *
 static void answer_release(struct service *service, struct client *client, char **word) {
     struct lease *lease = find_lease(service, word[1], word[2]);
     if (lease != NULL) {
-        (void)update_queue(service, client, word[1]);
+        (void)record_queue_activity(service, client, word[1]);
         lease_end(lease);
         service->outgoing_table.at = 0; /* read them again, even in the same millisecond */
         (void)lease_sweep(service, &(*find_name(service, word[1]))->leases);
@@ -163,7 +163,7 @@ static void answer_release(struct service *service, struct client *client, char 
 }
 
 /* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
-static void add_domain(struct service *service, struct client *client, char **word) {
+static void answer_domain_command(struct service *service, struct client *client, char **word) {
     ready_note_domain(service, word[1], kumomta_read_domain(word[2]));
     client_append(client, "+OK\r\n");
 }
@@ -177,7 +177,7 @@ static void answer_start(struct service *service, struct client *client, char **
 
 /* Answer CLOSED SOURCE SITE BEST ALL with those of ALL hosts that are closed, or with none if the
  * BEST ones all are, because their mail must not go to a backup. */
-static void answer_closed(struct service *service, struct client *client, char **word) {
+static void answer_closed_hosts_query(struct service *service, struct client *client, char **word) {
     struct slotshare_connection to = {.binding = kumomta_read_source(word[1]), .host = word[3]};
     char closed[LINE_BYTES / 4] = "";
     if (service->segment.handle != NULL && !site_is_closed(service->segment.handle, &to, -1)) {
@@ -190,7 +190,8 @@ static void answer_closed(struct service *service, struct client *client, char *
     client_append(client, "$%zu\r\n%s\r\n", strlen(closed), closed);
 }
 
-static void answer_blocked(struct service *service, struct client *client, char **word) {
+static void answer_blocked_requests_query(struct service *service, struct client *client,
+                                          char **word) {
     (void)word;
     client_append(client, ":%" PRIu32 "\r\n", hash_blocked_requests(service, client->pid));
 }
@@ -273,7 +274,7 @@ static const struct {
     void (*answer)(struct service *, struct client *, char **word);
     const char *text; /* instead of `answer` */
 } requests[] = {{"EVALSHA", 8, 8, answer_acquire, NULL},
-                {"ZADD", 6, 6, answer_extend, NULL},
+                {"ZADD", 6, 6, answer_lease_extension, NULL},
                 {"ZREM", 3, 3, answer_release, NULL},
                 {"CL.THROTTLE", 6, 6, answer_cl_throttle, NULL},
                 {"COMMAND", 3, 3, answer_command_info, NULL},
@@ -282,10 +283,10 @@ static const struct {
                 {"AUTH", 2, 3, NULL, "+OK\r\n"},
                 {"SELECT", 2, 2, NULL, "+OK\r\n"},
                 {"CLIENT", 2, 4, NULL, "+OK\r\n"},
-                {"DOMAIN", 3, 3, add_domain, NULL},
+                {"DOMAIN", 3, 3, answer_domain_command, NULL},
                 {"START", 1, 1, answer_start, NULL},
-                {"CLOSED", 5, 5, answer_closed, NULL},
-                {"BLOCKED", 1, 1, answer_blocked, NULL},
+                {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
+                {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
                 {"REPORT", 5, 5, answer_report, NULL}};
 
 void redis_answer(struct service *service, struct client *client, const struct redisReply *reply) {

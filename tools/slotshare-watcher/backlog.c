@@ -113,7 +113,7 @@ static struct destination *find_destination(const char *service, const char *dom
     return found != NULL ? *found : NULL;
 }
 
-static void add_entry(const char *queue_id, struct parked entry) {
+static void add_deferred_message(const char *queue_id, struct parked entry) {
     enum { ENTRIES_MAX = 1000000 };
     if (entry_count == entry_room && entry_room < ENTRIES_MAX) {
         struct parked *more = reallocarray(entries, 2 * entry_room + 64, sizeof *entries);
@@ -138,17 +138,17 @@ static struct delivery_key delivery_key(const char *queue_id, const char *domain
     return key;
 }
 
-static void put(json_t **map, const char *key, json_t *value) {
+static void put_in_lazy_map(json_t **map, const char *key, json_t *value) {
     *map = *map != NULL ? *map : json_object();
     (void)json_object_set_new_nocheck(*map, key, value);
 }
 
-static const char *refusal_name(const json_t *refusal, const char *key) {
+static const char *refusal_field(const json_t *refusal, const char *key) {
     const char *name = json_string_value(json_object_get(refusal, key));
     return name != NULL ? name : "";
 }
 
-static void forget_refusals(int64_t before) {
+static void forget_old_refusals(int64_t before) {
     const char *queue_id;
     json_t *refusal;
     void *next;
@@ -188,20 +188,21 @@ void backlog_add(const char *queue_id, const struct route *route, unsigned recip
     if (queue_id[0] == '\0') {
         return;
     }
-    put(&refused, queue_id,
-        json_pack("{ss ss ss si sI}", "service", route->service, "domain", route->domain, "host",
-                  route->host, "recipients", (int)recipients, "at", (json_int_t)now));
-    add_entry(queue_id, (struct parked){.destination = destination,
-                                        .arrival = time(NULL),
-                                        .noted_at = now,
-                                        .due_at = now + DEFER_MS,
-                                        .recipients = recipients});
+    put_in_lazy_map(&refused, queue_id,
+                    json_pack("{ss ss ss si sI}", "service", route->service, "domain",
+                              route->domain, "host", route->host, "recipients", (int)recipients,
+                              "at", (json_int_t)now));
+    add_deferred_message(queue_id, (struct parked){.destination = destination,
+                                                   .arrival = time(NULL),
+                                                   .noted_at = now,
+                                                   .due_at = now + DEFER_MS,
+                                                   .recipients = recipients});
 }
 
 /* ---- listing the queue ---- */
 
 /* Postfix calls a refusal within a session a lost connection, and copies that reason, too. */
-static struct destination *find_aborted(const char *host) {
+static struct destination *find_aborted_destination(const char *host) {
     struct destination *destination;
     LIST_FOREACH(destination, &destinations, link) {
         if (destination->aborted_at != 0 && strcmp(destination->route.host, host) == 0 &&
@@ -214,7 +215,7 @@ static struct destination *find_aborted(const char *host) {
 
 /* A refused message stays in the active queue while Postfix tries its other recipients, which can
  * take hours. Only a later listing finds it in the deferred queue. */
-static void note_listed(const struct listed_message *message) {
+static void record_message_in_listing(const struct listed_message *message) {
     json_t *refusal = json_object_get(refused, message->queue_id);
     active += message->is_active;
     if (message->is_active && (refusal != NULL || message->has_route_tag)) {
@@ -224,7 +225,7 @@ static void note_listed(const struct listed_message *message) {
     expiry_note(message);
 }
 
-static void add_listed(const struct deferral *deferral) {
+static void add_deferral_from_listing(const struct deferral *deferral) {
     json_t *refusal = json_object_get(refused, deferral->queue_id);
     struct parked entry = {
         .arrival = deferral->arrival, .noted_at = scan_began_at, .is_listed = true};
@@ -232,21 +233,21 @@ static void add_listed(const struct deferral *deferral) {
     if (deferral->service[0] != '\0') {
         entry.destination = find_destination(deferral->service, deferral->domain, deferral->host);
     } else if (deferral->host[0] != '\0') {
-        if ((entry.destination = find_aborted(deferral->host)) == NULL) {
+        if ((entry.destination = find_aborted_destination(deferral->host)) == NULL) {
             return;
         }
     } else if (refusal != NULL) {
         (void)json_integer_set(json_object_get(refusal, "at"), now);
         recipients = json_integer_value(json_object_get(refusal, "recipients"));
         entry.destination =
-            find_destination(refusal_name(refusal, "service"), refusal_name(refusal, "domain"),
-                             refusal_name(refusal, "host"));
+            find_destination(refusal_field(refusal, "service"), refusal_field(refusal, "domain"),
+                             refusal_field(refusal, "host"));
     } else {
         return;
     }
     const int64_t most = settings->recipient_limit; /* in one delivery */
     entry.recipients = (unsigned)(recipients < most ? recipients : most);
-    add_entry(deferral->queue_id, entry);
+    add_deferred_message(deferral->queue_id, entry);
 }
 
 static int by_arrival(const void *one, const void *other) {
@@ -271,7 +272,7 @@ static void free_unused_destinations(void) {
     }
 }
 
-static bool is_stale(const struct parked *entry) {
+static bool deferral_is_stale(const struct parked *entry) {
     return entry->destination == NULL ||
            json_integer_value(json_object_get(
                tried, delivery_key(entry->queue_id, entry->destination->route.domain).text)) >
@@ -279,12 +280,12 @@ static bool is_stale(const struct parked *entry) {
 }
 
 /* The listing replaces what was known, except for the refusals that it may have missed. */
-static void end_scan(bool succeeded) {
+static void apply_queue_listing(bool succeeded) {
     const int64_t oldest = scan_began_at - ARRIVAL_MS;
     size_t kept = 0;
     for (size_t i = 0; i < entry_count; i++) {
         const struct parked *entry = &entries[i];
-        if (!is_stale(entry) &&
+        if (!deferral_is_stale(entry) &&
             (!succeeded || entry->noted_at >= (entry->is_listed ? scan_began_at : oldest))) {
             entry->destination->is_used = true;
             entries[kept++] = *entry;
@@ -298,7 +299,7 @@ static void end_scan(bool succeeded) {
     json_object_clear(tried);
     expiry_end_listing();
     if (succeeded) {
-        forget_refusals(oldest - SCAN_IDLE_MS);
+        forget_old_refusals(oldest - SCAN_IDLE_MS);
         problem_clear(PROBLEM_LISTING);
     } else {
         problem_set(PROBLEM_LISTING,
@@ -321,7 +322,8 @@ static void end_scan(bool succeeded) {
 }
 
 static void scan_if_due(void) {
-    static const struct listing_handlers handlers = {note_listed, add_listed};
+    static const struct listing_handlers handlers = {record_message_in_listing,
+                                                     add_deferral_from_listing};
     const int64_t quiet = now - refused_at;
     const bool may_grow = quiet < settings->backoff_ms + SCAN_MAX_MS;
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
@@ -336,14 +338,15 @@ static void scan_if_due(void) {
     scan_began_at = now;
     is_scanning = true;
     active = 0;
-    if (!queue_scan_start(&handlers, end_scan)) {
-        end_scan(false);
+    if (!queue_scan_start(&handlers, apply_queue_listing)) {
+        apply_queue_listing(false);
     }
 }
 
 /* ---- retries ---- */
 
-static struct retry *find_retry(const char *queue_id, const char *service, const char *domain) {
+static struct retry *find_running_retry(const char *queue_id, const char *service,
+                                        const char *domain) {
     for (size_t i = 0; i < retry_count; i++) {
         if (strcmp(retries[i].queue_id, queue_id) == 0 &&
             strcmp(retries[i].route.service, service) == 0 &&
@@ -356,12 +359,12 @@ static struct retry *find_retry(const char *queue_id, const char *service, const
 
 unsigned backlog_begin(const char *queue_id, const char *service, const char *domain) {
     if (entry_count > 0 || is_scanning) {
-        put(&tried, delivery_key(queue_id, domain).text, json_integer(now));
+        put_in_lazy_map(&tried, delivery_key(queue_id, domain).text, json_integer(now));
     }
-    if (strcmp(refusal_name(json_object_get(refused, queue_id), "domain"), domain) == 0) {
+    if (strcmp(refusal_field(json_object_get(refused, queue_id), "domain"), domain) == 0) {
         (void)json_object_del(refused, queue_id);
     }
-    struct retry *retry = find_retry(queue_id, service, domain);
+    struct retry *retry = find_running_retry(queue_id, service, domain);
     if (retry == NULL) {
         return 0;
     }
@@ -370,7 +373,7 @@ unsigned backlog_begin(const char *queue_id, const char *service, const char *do
 }
 
 void backlog_end(const char *queue_id, const char *service, const char *domain) {
-    struct retry *retry = find_retry(queue_id, service, domain);
+    struct retry *retry = find_running_retry(queue_id, service, domain);
     if (retry != NULL && retry->expires_at == 0) {
         *retry = retries[--retry_count];
     }
@@ -381,7 +384,7 @@ struct ahead {
     int weight, count, started_now;
 };
 
-static struct ahead find_ahead(const struct bound *bound) {
+static struct ahead count_retries_ahead(const struct bound *bound) {
     struct ahead ahead = {0};
     for (size_t i = 0; i < retry_count; i++) {
         if (route_has_line(&retries[i].route, bound->line)) {
@@ -415,7 +418,8 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
 /* Retries may wait even if their service is crowded, so they get at most half of its processes. The
  * second quarter is for lines that have few, so that the oldest backlog does not starve the others.
  */
-static bool is_fair(const struct bound *bound, struct ahead ahead, unsigned processes) {
+static bool retry_fits_process_budget(const struct bound *bound, struct ahead ahead,
+                                      unsigned processes) {
     return ahead.started_now < COMMANDS_MAX / 2 &&
            (retry_count < processes / 4 || ahead.count == 0 ||
             (ahead.count < bound->share && (unsigned)ahead.count < processes / 8));
@@ -425,7 +429,7 @@ static bool is_fair(const struct bound *bound, struct ahead ahead, unsigned proc
 static uint64_t full[SNAPSHOTS_MAX];
 static size_t full_count;
 
-static bool is_behind(const struct route *route) {
+static bool route_has_full_limit(const struct route *route) {
     for (size_t i = 0; i < full_count; i++) {
         if (route_has_line(route, full[i])) {
             return true;
@@ -434,7 +438,7 @@ static bool is_behind(const struct route *route) {
     return false;
 }
 
-static void note_full(uint64_t line) {
+static void mark_limit_full(uint64_t line) {
     const size_t row = line % (sizeof waited / sizeof *waited);
     full[full_count++] = waited[row].line = line;
     waited[row].at = now;
@@ -454,16 +458,16 @@ static bool may_retry(struct parked *entry) {
     }
     for (unsigned i = 0; i < route->bounds; i++) {
         const struct bound *bound = &route->bound[i];
-        const struct ahead ahead = find_ahead(bound);
+        const struct ahead ahead = count_retries_ahead(bound);
         if (!route_admits_retry(bound, entry->recipients, ahead) ||
-            !is_fair(bound, ahead, processes)) {
-            note_full(bound->line);
+            !retry_fits_process_budget(bound, ahead, processes)) {
+            mark_limit_full(bound->line);
             destination->look_at =
                 now + (ahead.count == 0 ? FULL_PAUSE_MS + destination_count : FEED_EVERY_MS);
             return false;
         }
     }
-    if ((route->result != SLOTSHARE_OK && !segment_is_absent()) || is_behind(route) ||
+    if ((route->result != SLOTSHARE_OK && !segment_is_absent()) || route_has_full_limit(route) ||
         (retry_count > 0 && retry_count >= processes / 2)) {
         destination->look_at = now + FEED_EVERY_MS;
         return false;
@@ -473,13 +477,13 @@ static bool may_retry(struct parked *entry) {
 
 /* `postqueue -i` overrides defer_transports, for all recipients of the message. Only a listing
  * shows whether it has some on another transport. */
-static bool is_paused(const struct parked *entry) {
+static bool transport_is_deferred(const struct parked *entry) {
     return settings->paused[0] != '\0' &&
            (!entry->is_listed || settings_pause(entry->destination->route.service));
 }
 
 /* @return NULL: too many commands are running */
-static pid_t *find_free_command(void) {
+static pid_t *find_free_postqueue_entry(void) {
     pid_t *found = NULL;
     for (size_t i = 0; i < COMMANDS_MAX; i++) {
         bool succeeded = false;
@@ -512,7 +516,7 @@ static void start_retry(struct parked *entry, pid_t *command) {
 
 static void retry_admitted_mail(void) {
     size_t snapshots = 0;
-    pid_t *command = find_free_command();
+    pid_t *command = find_free_postqueue_entry();
     full_count = 0;
     if (entry_count == 0 || settings_are_stale()) {
         return;
@@ -523,17 +527,19 @@ static void retry_admitted_mail(void) {
         struct parked *entry = &entries[i];
         struct destination *destination = entry->destination;
         if (destination == NULL || now < entry->due_at || now < destination->look_at ||
-            is_paused(entry)) {
+            transport_is_deferred(entry)) {
             continue;
         }
-        if (is_behind(&destination->route) && now - destination->route.read_at < SCAN_MAX_MS) {
+        if (route_has_full_limit(&destination->route) &&
+            now - destination->route.read_at < SCAN_MAX_MS) {
             destination->look_at = now + 1;
-        } else if (is_stale(entry) || find_retry(entry->queue_id, destination->route.service,
-                                                 destination->route.domain) != NULL) {
+        } else if (deferral_is_stale(entry) ||
+                   find_running_retry(entry->queue_id, destination->route.service,
+                                      destination->route.domain) != NULL) {
             entry->destination = NULL;
         } else if (snapshots++, may_retry(entry)) {
             start_retry(entry, command);
-            command = find_free_command();
+            command = find_free_postqueue_entry();
         }
     }
 }

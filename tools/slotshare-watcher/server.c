@@ -141,7 +141,7 @@ static void accept_client(struct event_source *source) {
 
 /* ---- retiring ---- */
 
-static void note_signal(int number) {
+static void on_stop_signal(int number) {
     (void)number;
     was_signalled = 1;
 }
@@ -152,7 +152,7 @@ static bool has_own_socket(void) {
            named.st_ctim.tv_nsec == own_socket.st_ctim.tv_nsec;
 }
 
-static bool is_replaced(pid_t master) {
+static bool program_file_was_replaced(pid_t master) {
     static const char mark[] = " (deleted)";
     static int64_t next;
     char program[4096];
@@ -174,7 +174,7 @@ static void stop_listening(void) {
     events_close(&listener);
 }
 
-static void wind_down(void) {
+static void drop_clients_without_connection(void) {
     struct connection *connection;
     for (struct client *client = LIST_FIRST(&clients), *next; client != NULL; client = next) {
         next = LIST_NEXT(client, link);
@@ -192,7 +192,7 @@ static void wind_down(void) {
 void server_run(int fd, pid_t master) {
     static struct event_source accepting = {accept_client};
     listener = fd;
-    (void)signal(SIGTERM, note_signal);
+    (void)signal(SIGTERM, on_stop_signal);
     (void)stat(WATCHER_SOCKET, &own_socket);
     if (!events_add(listener, EPOLLIN, &accepting)) {
         stop_listening();
@@ -200,12 +200,12 @@ void server_run(int fd, pid_t master) {
     for (int timeout_ms = 0; listener >= 0 || !TAILQ_EMPTY(&connections);) {
         events_run(timeout_ms);
         segment_check();
-        if (listener >= 0 &&
-            (was_signalled || supervisor_is_retiring(&segment) || is_replaced(master))) {
+        if (listener >= 0 && (was_signalled || supervisor_is_retiring(&segment) ||
+                              program_file_was_replaced(master))) {
             stop_listening();
         }
         if (listener < 0) {
-            wind_down();
+            drop_clients_without_connection();
         }
         const bool is_closing = connections_sweep();
         const bool is_waiting = scheduler_run();

@@ -39,7 +39,7 @@ static const struct key_value_row rows[] = {
 /* ---- main.cf ---- */
 
 /* Return the value in the lines "NAME = VALUE", up to its newline; "": there is none. */
-static const char *value_of(const char *lines, const char *name) {
+static const char *find_postconf_value(const char *lines, const char *name) {
     const size_t length = strlen(name);
     for (const char *at = lines; (at = strstr(at, name)) != NULL; at++) {
         if ((at == lines || at[-1] == '\n') && strncmp(at + length, " = ", 3) == 0) {
@@ -49,22 +49,23 @@ static const char *value_of(const char *lines, const char *name) {
     return "";
 }
 
-static int64_t number_of(const char *text, int64_t fallback) {
+static int64_t parse_positive_number(const char *text, int64_t fallback) {
     const long number = strtol(text, NULL, 10);
     return *text >= '1' && *text <= '9' && number <= INT_MAX ? number : fallback;
 }
 
 /* default_unit: of a number without one, and of the fallback */
-static int64_t ms_of(const char *text, int64_t fallback, char default_unit) {
+static int64_t parse_postfix_time_ms(const char *text, int64_t fallback, char default_unit) {
     static const char units[] = "mhdw";
     static const int64_t seconds[] = {60, 3600, 86400, 604800};
     const char letter = text[strspn(text, "0123456789")];
     const char *unit = strchr(units, letter != '\0' && letter != '\n' ? letter : default_unit);
-    return 1000 * number_of(text, fallback) * (unit != NULL ? seconds[unit - units] : 1);
+    return 1000 * parse_positive_number(text, fallback) *
+           (unit != NULL ? seconds[unit - units] : 1);
 }
 
-static int64_t lifetime_of(const char *text) {
-    return *text == '0' ? 0 : ms_of(text, 5, 'd') / 1000;
+static int64_t parse_queue_lifetime_s(const char *text) {
+    return *text == '0' ? 0 : parse_postfix_time_ms(text, 5, 'd') / 1000;
 }
 
 static void copy_line(char *out, size_t size, const char *text) {
@@ -101,31 +102,39 @@ static void read_main_cf(const char *lines, struct settings *out) {
     (void)key_value_parse(rows, out, out->text, ",");
     /* Postfix kills a process whose delivery takes daemon_timeout, and its queue manager with it.
      */
-    int64_t most_ms = ms_of(value_of(lines, "daemon_timeout"), 18000, 's') / 2;
+    int64_t most_ms =
+        parse_postfix_time_ms(find_postconf_value(lines, "daemon_timeout"), 18000, 's') / 2;
     most_ms = most_ms < INT64_C(1000) * WAIT_MAX_S ? most_ms : INT64_C(1000) * WAIT_MAX_S;
     out->longest_wait_ms = most_ms;
     out->wait_ms = out->wait_ms < most_ms ? out->wait_ms : most_ms;
-    out->lifetime_s = lifetime_of(value_of(lines, "maximal_queue_lifetime"));
-    out->notice_lifetime_s = lifetime_of(value_of(lines, "bounce_queue_lifetime"));
-    out->smtp_port = number_of(value_of(lines, "smtp_tcp_port"), PORT_SMTP);
-    out->kept_ms = ms_of(value_of(lines, "smtp_connection_cache_time_limit"), 2, 's');
-    const int64_t cached_ms = ms_of(value_of(lines, "connection_cache_ttl_limit"), 2, 's');
+    out->lifetime_s = parse_queue_lifetime_s(find_postconf_value(lines, "maximal_queue_lifetime"));
+    out->notice_lifetime_s =
+        parse_queue_lifetime_s(find_postconf_value(lines, "bounce_queue_lifetime"));
+    out->smtp_port = parse_positive_number(find_postconf_value(lines, "smtp_tcp_port"), PORT_SMTP);
+    out->kept_ms = parse_postfix_time_ms(
+        find_postconf_value(lines, "smtp_connection_cache_time_limit"), 2, 's');
+    const int64_t cached_ms =
+        parse_postfix_time_ms(find_postconf_value(lines, "connection_cache_ttl_limit"), 2, 's');
     out->kept_ms = out->kept_ms < cached_ms ? out->kept_ms : cached_ms;
-    out->backoff_ms = ms_of(value_of(lines, "minimal_backoff_time"), 300, 's');
-    out->recipient_limit =
-        number_of(value_of(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
-    out->process_limit = number_of(value_of(lines, "default_process_limit"), INT_MAX);
-    out->active_limit = number_of(value_of(lines, "qmgr_message_active_limit"), INT_MAX);
-    out->has_log_file = *value_of(lines, "maillog_file") == '/';
-    copy_line(out->paused, sizeof out->paused, value_of(lines, "defer_transports"));
-    copy_line(out->mail_owner, sizeof out->mail_owner, value_of(lines, "mail_owner"));
-    copy_line(out->directory, sizeof out->directory, value_of(lines, "config_directory"));
+    out->backoff_ms =
+        parse_postfix_time_ms(find_postconf_value(lines, "minimal_backoff_time"), 300, 's');
+    out->recipient_limit = parse_positive_number(
+        find_postconf_value(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
+    out->process_limit =
+        parse_positive_number(find_postconf_value(lines, "default_process_limit"), INT_MAX);
+    out->active_limit =
+        parse_positive_number(find_postconf_value(lines, "qmgr_message_active_limit"), INT_MAX);
+    out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
+    copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
+    copy_line(out->mail_owner, sizeof out->mail_owner, find_postconf_value(lines, "mail_owner"));
+    copy_line(out->directory, sizeof out->directory,
+              find_postconf_value(lines, "config_directory"));
 }
 
 /* ---- master.cf ---- */
 
 /* @return false: the line is not that of an SMTP client */
-static bool read_service(char *line, int64_t process_limit, struct service *out) {
+static bool parse_master_cf_service(char *line, int64_t process_limit, struct service *out) {
     enum { NAME, PROCESS_LIMIT = 6, COMMAND };
     const char *field[COMMAND + 1] = {NULL};
     char *rest = NULL;
@@ -147,8 +156,8 @@ static bool read_service(char *line, int64_t process_limit, struct service *out)
         return false;
     }
     (void)snprintf(out->name, sizeof out->name, "%s", field[NAME]);
-    out->processes = (unsigned)number_of(field[PROCESS_LIMIT],
-                                         field[PROCESS_LIMIT][0] == '-' ? process_limit : INT_MAX);
+    out->processes = (unsigned)parse_positive_number(
+        field[PROCESS_LIMIT], field[PROCESS_LIMIT][0] == '-' ? process_limit : INT_MAX);
     return true;
 }
 
@@ -159,7 +168,8 @@ static bool read_master_cf(char *lines, struct settings *out) {
     }
     out->service = calloc(most, sizeof *out->service);
     for (char *line; out->service != NULL && (line = strsep(&lines, "\n")) != NULL;) {
-        out->services += read_service(line, out->process_limit, &out->service[out->services]);
+        out->services +=
+            parse_master_cf_service(line, out->process_limit, &out->service[out->services]);
     }
     for (size_t i = 0; i < out->services; i++) {
         struct service *service = &out->service[i];
@@ -176,12 +186,12 @@ static bool read_master_cf(char *lines, struct settings *out) {
 
 /* ---- loading ---- */
 
-static bool differ(const char *one, const char *other) {
+static bool strings_differ(const char *one, const char *other) {
     return strcmp(one != NULL ? one : "", other != NULL ? other : "") != 0;
 }
 
 /* @return all zero: there is no such file */
-static struct stat status_of(const char *name) {
+static struct stat stat_config_file(const char *name) {
     char path[PATH_MAX];
     struct stat status;
     (void)snprintf(path, sizeof path, "%s/%s", settings->directory, name);
@@ -214,13 +224,13 @@ static bool load_settings(bool *has_moved) {
         return false;
     }
     if (loaded != NULL) {
-        *has_moved = differ(loaded->place.name, next->place.name) ||
-                     differ(loaded->place.directory, next->place.directory);
+        *has_moved = strings_differ(loaded->place.name, next->place.name) ||
+                     strings_differ(loaded->place.directory, next->place.directory);
         free(loaded->service);
         free(loaded);
     }
     settings = loaded = next;
-    loaded_file = status_of("main.cf");
+    loaded_file = stat_config_file("main.cf");
     return true;
 }
 
@@ -230,15 +240,15 @@ bool settings_load(void) {
 }
 
 bool settings_are_stale(void) {
-    const struct stat file = status_of("main.cf");
+    const struct stat file = stat_config_file("main.cf");
     const time_t age = time(NULL) - file.st_ctime;
     return (file.st_ino != loaded_file.st_ino || file.st_size != loaded_file.st_size) && age >= 0 &&
            age <= SETTLED_S + 2;
 }
 
 bool settings_update(void) {
-    const time_t main_cf = status_of("main.cf").st_ctime;
-    const time_t master_cf = status_of("master.cf").st_ctime;
+    const time_t main_cf = stat_config_file("main.cf").st_ctime;
+    const time_t master_cf = stat_config_file("master.cf").st_ctime;
     const time_t changed = main_cf > master_cf ? main_cf : master_cf;
     bool has_moved = false;
     if (changed >= loaded_at && changed + SETTLED_S <= time(NULL)) {

@@ -7,7 +7,7 @@
 #include "shm/monitor/format/override_json.h"
 #include "tools/slotshare/commands.h"
 
-static json_t *make_list(const struct conf_changes *changes) {
+static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
     json_t *overrides = json_array();
     json_t *drained = json_array();
     json_t *drained_by = json_object();
@@ -24,7 +24,7 @@ static json_t *make_list(const struct conf_changes *changes) {
 }
 
 /* Does the list have this override, or this node? */
-static bool is_listed(const json_t *list, const json_t *wanted) {
+static bool list_has_change(const json_t *list, const json_t *wanted) {
     size_t i;
     json_t *item;
     json_array_foreach(list, i, item) {
@@ -48,7 +48,7 @@ static void add_uncommitted_changes(json_t *list, const json_t *status) {
     size_t i;
     json_t *item;
     json_array_foreach(json_object_get(changes, "overrides"), i, item) {
-        if (!is_listed(overrides, item) && json_object_get(item, "counter") == NULL) {
+        if (!list_has_change(overrides, item) && json_object_get(item, "counter") == NULL) {
             json_t *copy = json_copy(item);
             (void)json_object_set(copy, "waits_for", waits);
             (void)json_array_append_new(overrides, copy);
@@ -56,7 +56,7 @@ static void add_uncommitted_changes(json_t *list, const json_t *status) {
     }
     json_array_foreach(json_object_get(changes, "drained"), i, item) {
         const char *node = json_string_value(item);
-        if (node != NULL && !is_listed(drained, item)) {
+        if (node != NULL && !list_has_change(drained, item)) {
             json_t *copy = json_copy(json_object_get(json_object_get(changes, "drained_by"), node));
             (void)json_object_set(copy, "waits_for", waits);
             (void)json_array_append(drained, item);
@@ -81,7 +81,7 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
     struct conf_changes changes = {0};
     const int result = changes_read(handle, &changes);
     if (result == SLOTSHARE_OK) {
-        *out = make_list(&changes);
+        *out = runtime_changes_to_json(&changes);
         add_uncommitted_changes(*out, status);
     }
     conf_changes_free(&changes);

@@ -12,7 +12,7 @@
 #include "shm/monitor/bridge_reply.h"
 
 /* Add the absolute path of the configuration, and of the file of a member that replaces it. */
-static void add_file(const struct daemon *daemon, bool pushed, json_t *reply) {
+static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *reply) {
     char *path = realpath(daemon->config_path, NULL);
     set_field(reply, "file", text_json(path != NULL ? path : daemon->config_path));
     set_field(reply, "adopted", pushed ? text_json(state_path(daemon->state, STATE_PUSHED)) : NULL);
@@ -20,7 +20,8 @@ static void add_file(const struct daemon *daemon, bool pushed, json_t *reply) {
 }
 
 /* Say what this node's file would undo, and refuse to send such a file. @return false: refused */
-static bool check_reverts(struct daemon *daemon, const json_t *request, json_t *reply) {
+static bool check_push_reverts_nothing(struct daemon *daemon, const json_t *request,
+                                       json_t *reply) {
     char reverts[1000];
     if (!daemon_push_reverts(daemon, reverts, sizeof reverts)) {
         return true;
@@ -36,9 +37,9 @@ static bool check_reverts(struct daemon *daemon, const json_t *request, json_t *
 }
 
 static void answer_status(struct daemon *daemon, const json_t *request, json_t *reply) {
-    add_file(daemon, daemon->push.used, reply);
+    add_config_paths(daemon, daemon->push.used, reply);
     if (field_is_true(request, "reverts")) { /* only on request, because it parses three files */
-        (void)check_reverts(daemon, NULL, reply);
+        (void)check_push_reverts_nothing(daemon, NULL, reply);
     }
     admin_add_status(daemon, reply);
 }
@@ -46,14 +47,14 @@ static void answer_status(struct daemon *daemon, const json_t *request, json_t *
 /* ---- reload, reload-dry-run, change, member-dead ---- */
 
 /* Answer with the result of a reload or a change. Frees the errors of *outcome. */
-static void add_outcome(const struct daemon *daemon, struct reload_outcome *outcome,
-                        json_t *reply) {
+static void add_reload_outcome(const struct daemon *daemon, struct reload_outcome *outcome,
+                               json_t *reply) {
     static const char *const certificates[] = {[NET_RENEWAL_NONE] = "none",
                                                [NET_RENEWAL_SAME] = "the same",
                                                [NET_RENEWAL_NEW] = "new",
                                                [NET_RENEWAL_BAD] = "refused"};
     set_field(reply, "result", json_string(daemon_reload_word(outcome->result)));
-    add_file(daemon, outcome->pushed, reply);
+    add_config_paths(daemon, outcome->pushed, reply);
     set_field(reply, "digest", hex_json(outcome->digest));
     set_field(reply, "changes", text_json(outcome->difference));
     set_field(reply, "differences", json_integer(outcome->differences));
@@ -101,7 +102,7 @@ static void add_warnings(struct daemon *daemon, json_t *reply) {
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
     const bool all = field_is_true(request, "all");
-    if (!check_reverts(daemon, request, reply)) {
+    if (!check_push_reverts_nothing(daemon, request, reply)) {
         return;
     }
     daemon_reload(daemon,
@@ -116,24 +117,24 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
         daemon_push_begin(daemon);
     }
     add_warnings(daemon, reply);
-    add_outcome(daemon, &outcome, reply);
+    add_reload_outcome(daemon, &outcome, reply);
 }
 
 static void answer_reload_dry(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
-    if (!check_reverts(daemon, request, reply)) {
+    if (!check_push_reverts_nothing(daemon, request, reply)) {
         return;
     }
     daemon_reload_dry(daemon, field_is_true(request, "no_limits"), &outcome);
-    add_outcome(daemon, &outcome, reply);
+    add_reload_outcome(daemon, &outcome, reply);
     add_warnings(daemon, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
 }
 
-static void answer_change(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_change_request(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
     if (daemon_admin_change(daemon, request, reply, &outcome)) {
-        add_outcome(daemon, &outcome, reply);
+        add_reload_outcome(daemon, &outcome, reply);
     }
 }
 
@@ -160,7 +161,7 @@ static void answer_declare_dead(struct daemon *daemon, const json_t *request, js
 /* ---- all commands ---- */
 
 /* The latest log events: {"after": NUMBER}. */
-static void answer_events(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_log_events_query(struct daemon *daemon, const json_t *request, json_t *reply) {
     const int64_t after = field_number(request, "after");
     set_field(reply, "events",
               event_ring_json(daemon->log->events, after > 0 ? (uint64_t)after : 0));
@@ -179,7 +180,7 @@ static void answer_history(struct daemon *daemon, const json_t *request, json_t 
 }
 
 /* Who changed what: {"since": SECONDS, "find": TEXT}, both optional. */
-static void answer_changes(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_audit_log_query(struct daemon *daemon, const json_t *request, json_t *reply) {
     if (json_object_update_new(reply, daemon_audit_query(daemon, field_number(request, "since"),
                                                          field_text(request, "find"))) != 0) {
         admin_refuse(reply, "the changes are not known: out of memory");
@@ -202,15 +203,15 @@ static const struct {
     {"status", answer_status, false},
     {"reload", answer_reload, false},
     {"reload-dry-run", answer_reload_dry, false},
-    {"change", answer_change, false},
+    {"change", answer_change_request, false},
     {"member-dead", answer_declare_dead, false},
     {"nodes", admin_answer_nodes, true},
     {"quotas", admin_answer_quotas, true},
     {"from", admin_answer_from, false},
     {"files", admin_answer_files, false},
-    {"events", answer_events, true},
+    {"events", answer_log_events_query, true},
     {"history", answer_history, true},
-    {"changes", answer_changes, true},
+    {"changes", answer_audit_log_query, true},
     {"sign", answer_attribute_change, true},
     {"restart-needed", answer_restart_needed, true},
 };

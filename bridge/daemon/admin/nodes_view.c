@@ -19,8 +19,8 @@ struct node {
 };
 
 /* counter: NULL: sum of all, without a share. */
-static struct node read_node(const struct daemon *daemon, const struct member_status *status,
-                             const char *counter) {
+static struct node read_node_usage(const struct daemon *daemon, const struct member_status *status,
+                                   const char *counter) {
     struct node node = {.status = status, .usage = status->usage, .said = status->usage_known};
     if (counter != NULL) {
         node.usage = (struct member_usage){.share = -1};
@@ -30,7 +30,7 @@ static struct node read_node(const struct daemon *daemon, const struct member_st
     return node;
 }
 
-static void add_usage(json_t *out, const struct member_usage *usage) {
+static void add_usage_fields(json_t *out, const struct member_usage *usage) {
     set_field(out, "in_use", json_integer(usage->in_use));
     set_field(out, "share", json_integer(usage->share));
     set_field(out, "wants", json_integer(usage->wants));
@@ -51,7 +51,7 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
     set_field(out, "silent_ms",
               json_integer(received ? (json_int_t)(daemon->now - status->protocol.received) : -1));
     set_field(out, "session", json_boolean(status->session));
-    add_usage(out, &node->usage);
+    add_usage_fields(out, &node->usage);
     return out;
 }
 
@@ -72,7 +72,8 @@ add_wait(const struct daemon *daemon, json_t *list, uint64_t until, const char *
                                 json_pack("{s:o, s:I}", "what", text_json(what), "until_ms", at));
 }
 
-static void add_drain_wait(const struct daemon *daemon, const struct node *node, json_t *list) {
+static void add_wait_for_draining_member(const struct daemon *daemon, const struct node *node,
+                                         json_t *list) {
     const struct core_timers *timers = &daemon->timers;
     const uint64_t end = node->usage.drain_end;
     const int above = (int)(node->usage.in_use - node->usage.share);
@@ -89,8 +90,8 @@ static void add_drain_wait(const struct daemon *daemon, const struct node *node,
                                : "should have ended these by now");
 }
 
-static void add_silent_wait(const struct daemon *daemon, const struct member_status *status,
-                            json_t *list) {
+static void add_wait_for_silent_member(const struct daemon *daemon,
+                                       const struct member_status *status, json_t *list) {
     const char *name = status->member->name;
     const uint64_t gone = status->protocol.received + daemon_gone_ms(daemon);
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
@@ -112,7 +113,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
                            json_t *list) {
     const struct member_status *status = node->status;
     if (status_is_silent(status) && !status->witness) {
-        add_silent_wait(daemon, status, list);
+        add_wait_for_silent_member(daemon, status, list);
         return;
     }
     if (!status->session && !status->witness && (node->said || status->member->self)) {
@@ -122,7 +123,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
     }
     /* What has begun of a rate limit cannot be ended. */
     if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
-        add_drain_wait(daemon, node, list);
+        add_wait_for_draining_member(daemon, node, list);
     }
 }
 
@@ -157,7 +158,7 @@ static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wan
 }
 
 /* counter: NULL: the sum of all. */
-static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply) {
+static void list_usage_by_node(struct daemon *daemon, const char *counter, json_t *reply) {
     json_t *nodes = json_array();
     json_t *waits = json_array();
     uint32_t wanting = 0;
@@ -170,7 +171,7 @@ static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply
     }
     status_refresh(daemon);
     status_each_member(&daemon->status, each) {
-        const struct node node = read_node(daemon, each, counter);
+        const struct node node = read_node_usage(daemon, each, counter);
         wanting += node.usage.wants > 0;
         asking += node.usage.wants > node.usage.in_use;
         (void)json_array_append_new(nodes, node_json(daemon, &node));
@@ -187,12 +188,12 @@ static void list_nodes(struct daemon *daemon, const char *counter, json_t *reply
 }
 
 void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply) {
-    list_nodes(daemon, json_string_value(json_object_get(request, "counter")), reply);
+    list_usage_by_node(daemon, json_string_value(json_object_get(request, "counter")), reply);
 }
 
 json_t *daemon_nodes(void *daemon, const char *counter) {
     json_t *reply = json_object();
-    list_nodes(daemon, *counter != '\0' ? counter : NULL, reply);
+    list_usage_by_node(daemon, *counter != '\0' ? counter : NULL, reply);
     return reply;
 }
 
@@ -201,18 +202,18 @@ struct listing {
     size_t left_out;
 };
 
-static void list_counter(const char *name, const struct member_usage *usage, void *arg) {
+static void add_counter_to_listing(const char *name, const struct member_usage *usage, void *arg) {
     struct listing *listing = arg;
     if (json_array_size(listing->list) >= COUNTERS_MAX) {
         listing->left_out++;
         return;
     }
     json_t *item = json_pack("{s:o}", "name", text_json(name));
-    add_usage(item, usage);
+    add_usage_fields(item, usage);
     (void)json_array_append_new(listing->list, item);
 }
 
-static void refuse_node(const struct daemon *daemon, const char *name, json_t *reply) {
+static void refuse_unknown_node(const struct daemon *daemon, const char *name, json_t *reply) {
     char text[1800] = "";
     int length = 0;
     daemon_each_member(daemon, member) {
@@ -232,12 +233,13 @@ void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *rep
         found = name != NULL && strcmp(each->member->name, name) == 0 ? each : found;
     }
     if (found == NULL) {
-        refuse_node(daemon, name != NULL ? name : "(none)", reply);
+        refuse_unknown_node(daemon, name != NULL ? name : "(none)", reply);
         return;
     }
     struct listing listing = {.list = json_array()};
-    const struct node node = read_node(daemon, found, NULL);
-    usage_each_of(daemon->totals, found->member->place, daemon->now, list_counter, &listing);
+    const struct node node = read_node_usage(daemon, found, NULL);
+    usage_each_of(daemon->totals, found->member->place, daemon->now, add_counter_to_listing,
+                  &listing);
     set_field(reply, "node", node_json(daemon, &node));
     set_field(reply, "counters", listing.list);
     set_field(reply, "left_out", json_integer((json_int_t)listing.left_out));

@@ -14,7 +14,7 @@ struct file_stamp {
     uint64_t born_ns; /* inode numbers are reused; 0: the file system does not know it */
 };
 
-static void add_stamp(struct file_stamps *stamps, int directory, const char *name) {
+static void add_file_stamp(struct file_stamps *stamps, int directory, const char *name) {
     struct statx file;
     if (statx(directory, name, 0, STATX_BASIC_STATS | STATX_BTIME, &file) != 0 ||
         !S_ISREG(file.stx_mode)) {
@@ -36,7 +36,7 @@ void file_stamps_read(struct file_stamps *stamps, const char *path) {
     char drop_ins[PATH_MAX];
     stamps->count = 0;
     stamps->known = true;
-    add_stamp(stamps, AT_FDCWD, path);
+    add_file_stamp(stamps, AT_FDCWD, path);
     stamps->known = stamps->known && stamps->count == 1;
     (void)snprintf(drop_ins, sizeof drop_ins, "%s.d", path);
     DIR *directory = opendir(drop_ins);
@@ -44,7 +44,7 @@ void file_stamps_read(struct file_stamps *stamps, const char *path) {
         return;
     }
     for (const struct dirent *entry; (entry = readdir(directory)) != NULL;) {
-        add_stamp(stamps, dirfd(directory), entry->d_name);
+        add_file_stamp(stamps, dirfd(directory), entry->d_name);
     }
     (void)closedir(directory);
 }

@@ -127,7 +127,8 @@ static bool lacks_trailing_limits(const struct conf *now, const struct conf *nex
 }
 
 /* Return the length of the common prefix of two texts. */
-static size_t common_prefix(const struct config_version *last, const struct config_version *file) {
+static size_t common_prefix_length(const struct config_version *last,
+                                   const struct config_version *file) {
     size_t same = 0;
     while (same < file->size && same < last->size && file->text[same] == last->text[same]) {
         same++;
@@ -146,7 +147,7 @@ static bool has_line_end(const struct config_version *file) {
 static bool looks_truncated(const struct daemon *daemon, const struct config_version *last,
                             const struct config_version *file) {
     enum { BLOCK = 4096 };
-    const size_t same = common_prefix(last, file);
+    const size_t same = common_prefix_length(last, file);
     const char *rest = file->text + same;
     const size_t left = file->size - same;
     const size_t mark = strlen(FILES_MARK);
@@ -189,7 +190,7 @@ void daemon_check_not_truncated(struct daemon *daemon, const struct config_versi
             "load it");
     }
     /* In a mere prefix of the former text, a lower limit is a number that has lost digits. */
-    if (errors->count > before && common_prefix(&last, file) < file->size) {
+    if (errors->count > before && common_prefix_length(&last, file) < file->size) {
         config_version_free(&own->partial);
         (void)config_version_copy(&own->partial, file);
         daemon->due.ceiling = true;

@@ -20,8 +20,8 @@ static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t resul
 
 /* Do not confirm a share that could not be set, so that the coordinator keeps counting the old one.
  */
-static void set_share(struct daemon *daemon, uint32_t key, int32_t share, uint64_t grant,
-                      int32_t assumed) {
+static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t share,
+                                   uint64_t grant, int32_t assumed) {
     uint32_t index;
     if (!counter_ids_segment_index(daemon->keys, key, &index)) {
         log_share_failure(daemon, key, 0);
@@ -42,8 +42,8 @@ static void set_share(struct daemon *daemon, uint32_t key, int32_t share, uint64
     core_share_applied(daemon->core, daemon->now, key, grant, in_use);
 }
 
-static void pass_reading(struct daemon *daemon, uint32_t key,
-                         const struct control_counter *counter) {
+static void pass_counter_usage_to_core(struct daemon *daemon, uint32_t key,
+                                       const struct control_counter *counter) {
     core_counter_throttle(daemon->core, daemon->now, key, counter->lowered);
     core_counter_set_priority_demand(daemon->core, key, counter->first);
     core_counter_update(daemon->core, daemon->now, key, counter->in_use, counter->wants);
@@ -57,13 +57,14 @@ bool daemon_read_counter(struct daemon *daemon, uint32_t key) {
         control_counter_read(daemon->control, index, &counter) != SLOTSHARE_OK) {
         return false;
     }
-    pass_reading(daemon, key, &counter);
+    pass_counter_usage_to_core(daemon, key, &counter);
     return true;
 }
 
 /* ---- actions: the log ---- */
 
-static void warn_limit(struct daemon *daemon, uint64_t member, uint32_t key, int32_t limit) {
+static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint32_t key,
+                                   int32_t limit) {
     const char *name = counter_ids_name(daemon->keys, key);
     const struct ruleset rules = control_rules(daemon->control);
     struct ruleset_match match;
@@ -108,7 +109,7 @@ static void log_refused_slot(struct daemon *daemon, const struct control_counter
 
 /* ---- perform actions ---- */
 
-static void perform_action(struct daemon *daemon, const struct core_action *action) {
+static void perform_core_action(struct daemon *daemon, const struct core_action *action) {
     uint32_t index;
     switch (action->type) {
     case CORE_STORE_PERSISTENT:
@@ -121,8 +122,8 @@ static void perform_action(struct daemon *daemon, const struct core_action *acti
         daemon_notes_store(daemon);
         break;
     case CORE_SET_SHARE:
-        set_share(daemon, action->share.key, action->share.share, action->share.grant,
-                  action->share.assumed);
+        write_share_to_segment(daemon, action->share.key, action->share.share, action->share.grant,
+                               action->share.assumed);
         break;
     case CORE_DROP_RECORD:
         if (counter_ids_segment_index(daemon->keys, action->share.key, &index)) {
@@ -166,21 +167,21 @@ static void perform_action(struct daemon *daemon, const struct core_action *acti
         daemon_send(daemon, &(struct wire_message){.kind = WIRE_VOTE, .vote = action->vote});
         break;
     case CORE_WARN_LIMIT:
-        warn_limit(daemon, action->warn.member, action->warn.key, action->warn.limit);
+        warn_of_limit_mismatch(daemon, action->warn.member, action->warn.key, action->warn.limit);
         break;
     }
 }
 
-static void perform_actions(struct daemon *daemon) {
+static void perform_core_actions(struct daemon *daemon) {
     const struct core_action *action;
     while (!daemon->broken && (action = core_next_action(daemon->core)) != NULL) {
-        perform_action(daemon, action);
+        perform_core_action(daemon, action);
     }
 }
 
 /* ---- readings of the segment ---- */
 
-static void log_keys_full(struct daemon *daemon, const char *name) {
+static void log_counter_table_full(struct daemon *daemon, const char *name) {
     daemon->keys_full_at = daemon->now;
     if (log_rate_ok(&daemon->keys_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "counter_not_followed", "counter", name, "reason",
@@ -198,9 +199,9 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
     }
     log_refused_slot(daemon, counter);
     if (counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
-        pass_reading(daemon, key, counter);
+        pass_counter_usage_to_core(daemon, key, counter);
     } else {
-        log_keys_full(daemon, counter->name);
+        log_counter_table_full(daemon, counter->name);
         daemon->scanned = false;
     }
     return 0;
@@ -215,16 +216,16 @@ void daemon_continue_scan(struct daemon *daemon) {
     if (!daemon->due.scanning) {
         core_scan_done(daemon->core, daemon->now, daemon->scanned);
     }
-    perform_actions(daemon);
+    perform_core_actions(daemon);
 }
 
 /* Pass all counters above their reserve to the core. Many rate limits take several turns of the
  * main loop. That is safe, because the core accepts only a scan that no session has overlapped, and
  * without a session no counter rises above its reserve. */
-static void scan_over_reserve(struct daemon *daemon) {
+static void scan_counters_above_reserve(struct daemon *daemon) {
     daemon->due.scan = false;
     core_scan_begin(daemon->core, daemon->now);
-    perform_actions(daemon);
+    perform_core_actions(daemon);
     daemon->scanned = true;
     daemon->scan_next = 0;
     if (daemon->serving) {
@@ -235,9 +236,9 @@ static void scan_over_reserve(struct daemon *daemon) {
 
 void daemon_perform_actions(struct daemon *daemon) {
     log_refusal(daemon);
-    perform_actions(daemon);
+    perform_core_actions(daemon);
     /* Scan once per event. The core requests an incomplete scan again at its own pace. */
     if (daemon->due.scan) {
-        scan_over_reserve(daemon);
+        scan_counters_above_reserve(daemon);
     }
 }

@@ -7,7 +7,7 @@ enum { USAGE_MS = 3000 }; /* after which this node knows what the others have op
 
 /* Does the node have a session with the present coordinator? Otherwise its next shares come with an
  * admission. */
-static bool is_admitted(const struct daemon *daemon) {
+static bool has_session_with_coordinator(const struct daemon *daemon) {
     const struct core_persistent *memory = &daemon->persistent;
     return daemon_in_session(daemon) && memory->session.number != 0 &&
            memcmp(&memory->session.term, &memory->term, sizeof memory->term) == 0;
@@ -29,14 +29,14 @@ static bool knows_all_usage(const struct daemon *daemon) {
     return heard || daemon->now >= daemon->throttles.held_at + drained_ms(daemon);
 }
 
-static void hold_ceiling(struct daemon *daemon, uint32_t index) {
+static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) {
     control_ceiling_hold(daemon->control, index);
     daemon->throttles.held_at = daemon->now;
 }
 
 void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t share) {
-    if (!is_admitted(daemon)) {
-        hold_ceiling(daemon, index);
+    if (!has_session_with_coordinator(daemon)) {
+        cap_counter_at_current_share(daemon, index);
     } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session &&
                knows_all_usage(daemon)) {
         control_ceiling_grant(daemon->control, index, share);
@@ -48,7 +48,7 @@ void daemon_ceilings_before_commit(struct daemon *daemon) {
     for (uint32_t next = 0;
          daemon->serving && control_next_throttle(daemon->control, &next, &found);) {
         if (control_ceiling_is_reset(daemon->control, found.index)) {
-            hold_ceiling(daemon, found.index);
+            cap_counter_at_current_share(daemon, found.index);
         }
     }
 }
@@ -75,7 +75,7 @@ void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *t
     if (state->admitted_at == 0) { /* an earlier bridge may have left ceilings */
         state->admitted_at = state->held_at = daemon->now;
     }
-    if (is_admitted(daemon)) {
+    if (has_session_with_coordinator(daemon)) {
         const uint64_t window = control_ceiling_window_ms(daemon->control, index);
         const bool knows_usage = knows_all_usage(daemon);
         state->admitted_at = daemon->now;
@@ -90,6 +90,6 @@ void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *t
         control_ceiling_reserve(daemon->control, index);
         state->held_at = daemon->now;
     } else {
-        hold_ceiling(daemon, index);
+        cap_counter_at_current_share(daemon, index);
     }
 }

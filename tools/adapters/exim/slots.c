@@ -57,7 +57,7 @@ void refused_hosts_init(void) {
 }
 
 /* Return the first refusal of this host; NULL: none. */
-static const struct refusal *find_host(const char *host) {
+static const struct refusal *find_refused_host(const char *host) {
     const struct refusal *refusal = refusal_next(shared, message, NULL);
     while (refusal != NULL && strcasecmp(refusal->host, host) != 0) {
         refusal = refusal_next(shared, message, refusal);
@@ -82,7 +82,7 @@ const char *awaited_host(void) {
 }
 
 bool host_was_refused(const char *host) {
-    const bool refused = find_host(host) != NULL;
+    const bool refused = find_refused_host(host) != NULL;
     if (refused && skipped[0] == '\0') {
         (void)snprintf(skipped, sizeof skipped, "%s", host);
     }
@@ -110,7 +110,7 @@ const char *refused_hosts_pattern(void) {
     for (const struct refusal *refusal = refusal_next(shared, message, NULL);
          refusal != NULL && length + HOST_MAX + END < sizeof text;
          refusal = refusal_next(shared, message, refusal)) {
-        if (find_host(refusal->host) != refusal) {
+        if (find_refused_host(refusal->host) != refusal) {
             continue; /* refused before */
         }
         length += (size_t)snprintf(text + length, END, "%s", length == 0 ? "^\\*@(?:" : "|");
@@ -189,7 +189,7 @@ void slots_prepare_child(void) {
 }
 
 /* Put a copy of a descriptor into the box. A child has one connection at a time. */
-static void stash_descriptor(int keep) {
+static void stash_descriptor_copy(int keep) {
     char byte = 0;
     if (box_maker != getpid()) {
         (void)fd_passing_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -330,17 +330,18 @@ static bool can_count_at_greeting(const char *ends) {
 }
 
 /* Has this host answered an earlier connection of this delivery? */
-static bool has_greeted(const char *host) {
+static bool host_has_greeted_before(const char *host) {
     return host != NULL && host[0] != '\0' && strcmp(attempt.greeted, host) == 0;
 }
 
 /* Return how long a request for a slot can wait, in ms. why: its limits now */
-static int choose_wait(const struct settings *settings, const struct call *look, bool is_counted) {
+static int choose_wait_time_ms(const struct settings *settings, const struct call *look,
+                               bool is_counted) {
     /* Without a second connection, as after a failure of TLS, the next run would repeat the first.
      */
     enum { AGAIN_MS = 60000 };
     const struct slotshare_explanation *why = &look->why;
-    const bool again = has_greeted(look->connection.host);
+    const bool again = host_has_greeted_before(look->connection.host);
     const int64_t wait_ms = again ? AGAIN_MS : settings->wait_ms - waited_ms;
     const struct slotshare_limit *rate = is_counted ? NULL : find_rate_beyond_timeout(why, wait_ms);
     if (rate != NULL) {
@@ -388,10 +389,11 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
     const uint64_t key = take->rates.key;
     const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted;
     later = later && !is_counted && key != 0 && take->rates.can_wait;
-    call->wait_ms = choose_wait(settings, call, is_counted);
+    call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
     const int64_t began = clock_ms();
     int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
-    if (settings->immediate && call->wait_ms > 0 && !has_greeted(call->connection.host)) {
+    if (settings->immediate && call->wait_ms > 0 &&
+        !host_has_greeted_before(call->connection.host)) {
         /* Without a wait first, because count_acquires() reads the whole table. */
         const int wait_ms = call->wait_ms;
         call->wait_ms = 0;
@@ -443,7 +445,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
         (void)fcntl(slot->held.keep, F_SETFD, 0); /* cannot fail */
     }
-    stash_descriptor(slot->held.keep);
+    stash_descriptor_copy(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
     (void)snprintf(attempt.host, sizeof attempt.host, "%s", host);
     attempt.unused = is_transport_process() ? slot : NULL;
@@ -507,7 +509,7 @@ void slot_report(const struct settings *settings, const struct slotshare_connect
 
 /* The receiver counts a connection until it has closed it, too. Most do so at once. closed: its
  * ends, but Exim may no longer know the remote one */
-static void await_receiver(const struct slot *slot, const char *closed) {
+static void wait_for_receiver_to_close(const struct slot *slot, const char *closed) {
     const struct timespec pause = {.tv_nsec = 2000000};
     const int64_t end = clock_ms() + CLOSE_MS;
     char text[TEXT_BYTES];
@@ -529,7 +531,7 @@ void slots_release_closed(const struct settings *settings,
         struct call call = {.connection = *connection};
         if (closed != NULL && segment_call(settings, &call, call_explain) == SLOTSHARE_OK &&
             has_limit(&call.why)) {
-            await_receiver(slot, closed);
+            wait_for_receiver_to_close(slot, closed);
         }
         release_slot(settings, slot);
         attempt.is_open = false;

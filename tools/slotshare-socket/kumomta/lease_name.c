@@ -41,7 +41,7 @@ const char *kumomta_read_domain(char *text) {
 }
 
 /* KumoMTA names the site of a queue with another protocol after the queue. */
-static bool is_internal(const struct lease_name *name) {
+static bool is_non_smtp_queue(const struct lease_name *name) {
     static const char *const endings[] = {".kumomta.internal", ".tsa.kumomta", ".log_hook"};
     const size_t length = name->site != NULL ? strlen(name->site) : 0;
     for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
@@ -82,7 +82,7 @@ enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
     }
     out->site = value[HOST];
     out->to.domain = value[DOMAIN];
-    if (is_internal(out)) {
+    if (is_non_smtp_queue(out)) {
         return NAME_OWN;
     }
     out->to = (struct slotshare_connection){kumomta_read_source(value[BINDING]),

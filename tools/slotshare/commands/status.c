@@ -36,7 +36,7 @@ enum {
     WATCH_MS = 1000,  /* between two readings of the segment */
 };
 
-static void print_pending(const json_t *status) {
+static void print_uncommitted_config(const json_t *status) {
     const json_t *pending = json_object_get(status, "pending");
     if (pending == NULL) {
         return;
@@ -59,7 +59,7 @@ static void print_certificates(int64_t end) {
 }
 
 /* Print the number of refused connections since the bridge's start. */
-static void print_refused(json_t *refused) {
+static void print_refused_connections(json_t *refused) {
     const char *before = "refused      connections: ";
     const char *end = "";
     const char *why;
@@ -75,7 +75,7 @@ static void print_refused(json_t *refused) {
 }
 
 /* Print that each connection has a slot. Otherwise it is among the trouble. */
-static void print_without_slot(const json_t *status) {
+static void print_bypass_status(const json_t *status) {
     const json_t *found = json_object_get(status, "without_slot");
     if (without_slot_count(found) == 0) {
         printf("without slot none of %" PRId64 " SMTP connections to other hosts",
@@ -88,7 +88,7 @@ static void print_without_slot(const json_t *status) {
     }
 }
 
-static void print_head(const json_t *status) {
+static void print_node_summary(const json_t *status) {
     const json_t *foreign = json_object_get(status, "foreign");
     const char *coordinator = field_text(status, "coordinator");
     const char *adopted = field_text(status, "adopted");
@@ -108,7 +108,7 @@ static void print_head(const json_t *status) {
     } else {
         puts("in force     nothing yet: a new node without a segment");
     }
-    print_pending(status);
+    print_uncommitted_config(status);
     if (foreign != NULL) {
         printf("unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s\n",
                field_number(foreign, "epoch"), SHORT, field_text(foreign, "digest"),
@@ -126,8 +126,8 @@ static void print_head(const json_t *status) {
     printf("session      %s\n",
            field_is_true(status, "session") ? "yes" : "none: this node keeps to its reserve");
     print_certificates(field_number(status, "certificates_end"));
-    print_refused(json_object_get(status, "refused"));
-    print_without_slot(status);
+    print_refused_connections(json_object_get(status, "refused"));
+    print_bypass_status(status);
     quota_print_list(json_object_get(status, "quotas"));
     putchar('\n');
 }
@@ -163,16 +163,17 @@ static void print_member(const json_t *status, const json_t *member,
     printf("%s%s\n", member_role(member), down ? ", down" : "");
 }
 
-static bool is_unnamed(const json_t *found) {
+static bool bypassing_process_is_unknown(const json_t *found) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     return field_number(found, "count") > 0 && field_number(first, "pid") == 0;
 }
 
 /* Look for connections without a slot if the bridge does not do it, or if it may not see whose they
  * are, and this process may. */
-static void find_without_slot(const struct settings *settings, json_t *status) {
+static void find_bypassing_connections(const struct settings *settings, json_t *status) {
     const json_t *known = json_object_get(status, "without_slot");
-    const bool some = is_unnamed(known) || is_unnamed(json_object_get(known, "idle"));
+    const bool some = bypassing_process_is_unknown(known) ||
+                      bypassing_process_is_unknown(json_object_get(known, "idle"));
     if (known != NULL && (!some || geteuid() != 0)) {
         return;
     }
@@ -231,10 +232,10 @@ static void add_overrides(const struct segment_reader *source, struct problem_li
     conf_changes_free(&changes);
 }
 
-static void print_cluster(const json_t *status, const struct problem_list *problems) {
+static void print_member_table(const json_t *status, const struct problem_list *problems) {
     size_t i;
     json_t *member;
-    print_head(status);
+    print_node_summary(status);
     printf("%-20s %-10s %-8s %-8s %-8s %s\n", "MEMBER", "SILENT", "EPOCH", "DIGEST", "PROPOSES",
            "IS");
     json_array_foreach(json_object_get(status, "members"), i, member) {
@@ -255,16 +256,16 @@ static void print_status(const json_t *status, const struct problem_list *proble
     tables_show_problem(stdout, problems);
     if (single) {
         print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
-        print_without_slot(status);
+        print_bypass_status(status);
         quota_print_list(json_object_get(status, "quotas"));
     } else {
-        print_cluster(status, problems);
+        print_member_table(status, problems);
     }
 }
 
 /* snapshot: of the segment; known: false: there is none, or it cannot be read */
-static int show(const struct settings *settings, const struct segment_reader *source,
-                struct snapshot *snapshot, bool known) {
+static int show_status(const struct settings *settings, const struct segment_reader *source,
+                       struct snapshot *snapshot, bool known) {
     const struct ask *ask = &settings->ask;
     const bool single = known && ask->single;
     struct problem_list problems;
@@ -279,7 +280,7 @@ static int show(const struct settings *settings, const struct segment_reader *so
     }
     if (result == EX_OK && known) {
         (void)json_object_set_new(status, "quotas", quota_ask_list(ask));
-        find_without_slot(settings, status);
+        find_bypassing_connections(settings, status);
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
     /* The bridge has updated it for the request. One that has no segment yet says why. */
@@ -330,7 +331,7 @@ static bool read_segment(struct segment_reader *source, struct snapshot *out) {
     return result == SLOTSHARE_OK;
 }
 
-static int run(const struct command *self, int argc, char **argv) {
+static int run_status(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct snapshot snapshot = {0};
     int result = command_parse(self, argc, argv, &settings, NULL);
@@ -341,7 +342,7 @@ static int run(const struct command *self, int argc, char **argv) {
     ask_init(&settings.ask, self);
     struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
     const bool known = read_segment(&source, &snapshot);
-    result = show(&settings, &source, &snapshot, known);
+    result = show_status(&settings, &source, &snapshot, known);
     snapshot_free(&snapshot);
     segment_reader_close(&source);
     return result;
@@ -369,5 +370,5 @@ const struct command command_status = {
              "  64     wrong usage\n"
              "  69     no bridge answers\n"
              "  71     an error of the operating system",
-    .run = run,
+    .run = run_status,
 };

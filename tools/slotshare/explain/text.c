@@ -8,19 +8,19 @@
 
 enum { HOLDERS_SHOWN = 20 };
 
-static void show_count(const char *label, int value) {
+static void print_number_field(const char *label, int value) {
     printf("%-16s %s\n", label, text_limit(value).text);
 }
 
-static void show_text(const char *label, const char *value) {
+static void print_text_field(const char *label, const char *value) {
     print_line(stdout, "%-16s %s", label, value);
 }
 
-static void show_name(const char *label, const char *name) {
-    show_text(label, *name != '\0' ? name : "(not given)");
+static void print_name_field(const char *label, const char *name) {
+    print_text_field(label, *name != '\0' ? name : "(not given)");
 }
 
-static void show_step(const struct slotshare_step *step, bool wins) {
+static void print_scope_step(const struct slotshare_step *step, bool wins) {
     printf("  %-15s ", slotshare_scope_name(step->scope));
     if (!step->applies) {
         puts("needs a name that was not given");
@@ -44,7 +44,7 @@ static bool scope_counts_connection(const struct found *found, enum slotshare_sc
     return false;
 }
 
-static void show_holders(const struct snapshot *snapshot) {
+static void print_slot_holders(const struct snapshot *snapshot) {
     for (size_t i = 0; i < snapshot->slots && i < HOLDERS_SHOWN; i++) {
         const struct slot_row *row = &snapshot->slot[i];
         print_line(stdout, "%-16s %s, process %d, for %s", i == 0 ? "held here by" : "",
@@ -56,7 +56,7 @@ static void show_holders(const struct snapshot *snapshot) {
 }
 
 /* Show the overrides of a limit. While one is not confirmed, the lower limit is in force here. */
-static void show_overrides(const struct found *found, const struct slotshare_limit *limit) {
+static void print_limit_overrides(const struct found *found, const struct slotshare_limit *limit) {
     json_t *list = json_array();
     json_t *changes = json_pack("{s:o}", "overrides", list);
     const json_t *override;
@@ -67,64 +67,64 @@ static void show_overrides(const struct found *found, const struct slotshare_lim
     json_decref(changes);
 }
 
-static void show_limit(const struct found *found, const struct slotshare_limit *limit) {
+static void print_limit_details(const struct found *found, const struct slotshare_limit *limit) {
     const bool clustered = found->why.clustered;
 
-    show_text("counted as", limit->counter);
+    print_text_field("counted as", limit->counter);
     if (limit->section[0] != '\0') {
-        show_text("by", limit->section);
+        print_text_field("by", limit->section);
     } else if (found->file == NULL) {
-        show_text("scope", slotshare_scope_name(limit->scope));
+        print_text_field("scope", slotshare_scope_name(limit->scope));
     }
     if (limit->seconds != 0) {
         printf("%-16s %d in any %u s\n", "limit", limit->limit, limit->seconds);
     } else {
-        show_count("limit", limit->limit);
+        print_number_field("limit", limit->limit);
     }
     if (limit->observed) {
-        show_text("enforced", "no: only observed");
+        print_text_field("enforced", "no: only observed");
     }
     if (found->file != NULL) {
         if (clustered && limit->limit != SLOTSHARE_UNLIMITED) {
-            show_count("opening share", limit->share);
-            show_count("reserve", limit->reserve);
+            print_number_field("opening share", limit->share);
+            print_number_field("reserve", limit->reserve);
         }
         return;
     }
     if (limit->source[0] != '\0') {
-        show_text("set at", limit->source);
+        print_text_field("set at", limit->source);
     }
-    show_overrides(found, limit);
-    show_count("share", limit->share);
+    print_limit_overrides(found, limit);
+    print_number_field("share", limit->share);
     if (clustered) {
-        show_count("reserve", limit->reserve);
+        print_number_field("reserve", limit->reserve);
     }
-    show_count(limit->seconds != 0 ? "begun here" : "in use here", limit->in_use);
+    print_number_field(limit->seconds != 0 ? "begun here" : "in use here", limit->in_use);
     if (clustered) {
-        show_count("in the cluster", limit->cluster_in_use);
+        print_number_field("in the cluster", limit->cluster_in_use);
     }
     const json_t *quota = found_quota(found, limit);
     if (json_array_size(json_object_get(quota, "reasons")) > 0) {
-        show_count("known as sent", (int)field_number(quota, "sent"));
-        show_count("only assumed", (int)field_number(quota, "assumed"));
-        show_count("set aside", (int)field_number(quota, "set_aside"));
+        print_number_field("known as sent", (int)field_number(quota, "sent"));
+        print_number_field("only assumed", (int)field_number(quota, "assumed"));
+        print_number_field("set aside", (int)field_number(quota, "set_aside"));
     }
 }
 
-static void show_use(const struct found *found) {
+static void print_current_usage(const struct found *found) {
     const struct slotshare_explanation *why = &found->why;
     char reason[sizeof why->reason + 64];
 
     if (why->clustered) {
-        show_text("session", why->session ? "valid" : "none: only the reserve may be used");
+        print_text_field("session", why->session ? "valid" : "none: only the reserve may be used");
     }
-    show_text("would be", why->would_admit ? "admitted" : "refused");
+    print_text_field("would be", why->would_admit ? "admitted" : "refused");
     if (why->count > 1) {
-        show_text("decided by", found_decisive(found)->counter);
+        print_text_field("decided by", found_decisive(found)->counter);
     }
     found_reason(found, reason, sizeof reason);
-    show_text("because", reason);
-    show_holders(&found->snapshot);
+    print_text_field("because", reason);
+    print_slot_holders(&found->snapshot);
     if (!tables_show_views(stdout, &found->snapshot, 1U << VIEW_NODES, found->problem)) {
         puts("out of memory for the nodes");
     }
@@ -138,18 +138,18 @@ void explain_show(const struct found *found) {
     free(answer);
     putchar('\n');
     if (found->target.counter[0] == '\0') {
-        show_name("binding", found->connection.binding);
-        show_name("domain", found->connection.domain);
-        show_name("host", found->connection.host);
+        print_name_field("binding", found->connection.binding);
+        print_name_field("domain", found->connection.domain);
+        print_name_field("host", found->connection.host);
         puts("scopes, in order of precedence:");
         for (size_t i = 0; i < SLOTSHARE_STEPS; i++) {
-            show_step(&found->step[i], scope_counts_connection(found, found->step[i].scope));
+            print_scope_step(&found->step[i], scope_counts_connection(found, found->step[i].scope));
         }
     }
     for (uint32_t i = 0; i < why->count; i++) {
-        show_limit(found, &why->counter[i]);
+        print_limit_details(found, &why->counter[i]);
     }
     if (found->file == NULL) {
-        show_use(found);
+        print_current_usage(found);
     }
 }
