@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Change the limits of a segment: publish a configuration, and on a single host override and
- * reload. */
+/*
+ * Publish a new rule set in a segment. On a single host, this file also carries out reloads,
+ * overrides and drains, which in a cluster are the bridge's job. See reload.h.
+ */
 #include "shm/api/reload.h"
 
 #include <errno.h>

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Read counters, set their shares, and visit those that have changed. */
+/*
+ * The bridge's access to single counters: read their usage and demand, write the shares that the
+ * coordinator has granted, and iterate over the counters that need attention, such as those that
+ * have refused a caller.
+ */
 #include "shm/control/sample.h"
 
 #include <string.h>

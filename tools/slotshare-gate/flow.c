@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The table of flows, and what the segment and the kernel say about one. */
+/*
+ * The hash table of flows, which are the SMTP connections that the gate tracks, and the lookups of
+ * a flow's limits in the segment and of its socket in the kernel.
+ */
 #include "tools/slotshare-gate/flow.h"
 
 #include <errno.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* From a SYN to a slot.
+/* Hold the SYN of each new connection until a slot has been acquired for it.
  *
  * The SYN is queued as the last step of postrouting, so it has the address that the receiver sees.
  * Conntrack and the program know the connection by its source before NAT. A rule logs the SYN at

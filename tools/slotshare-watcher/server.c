@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* The socket, its clients, and the end of the watcher.
+/* Accept the connections of Postfix's smtp processes on the watcher's socket, and shut the watcher
+ * down without failing a delivery.
  *
  * A watcher retires when its program, its segment or its Postfix is replaced. It removes its socket
  * and drops the clients that have no connection, so these start the next watcher. It serves the

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Answer the admin commands, listed in `commands`. sync.c makes the changes that some of them
- * request. */
+/*
+ * Dispatch the requests that arrive on the admin socket, by the table `commands`. Requests that
+ * change overrides, drains or members are carried out in overrides/sync.c.
+ */
 #include <stdlib.h>
 #include <string.h>
 

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The replies to the commands "nodes" and "from", and /nodes.json of the status page: what each
- * node has in use, and what the cluster waits for. */
+/*
+ * Answer the admin commands "nodes" and "from", and /nodes.json of the status page. They show how
+ * many slots each node uses, and why slots are not moving, such as a node that is silent or still
+ * draining.
+ */
 #include <stdarg.h>
 #include <string.h>
 

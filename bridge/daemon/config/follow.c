@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Load the file again when it has changed, if it says `follow = yes`. End the warning about a
- * refused file when that is right again. */
+/*
+ * Reload the configuration automatically, if it says `follow = yes`. The file is polled, and loaded
+ * once two polls have found the same text, so that it is not read while it is being written. The
+ * same poll clears the warning about a refused file when the operator has corrected it.
+ */
 #include "bridge/daemon/internal.h"
 
 enum { LOOK_MS = 5000 };

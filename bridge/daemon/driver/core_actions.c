@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Perform the core's actions in the segment and on the network, and pass it readings of the
- * segment. */
+/*
+ * Connect the protocol core, which does no I/O, to the outside. This file performs the actions that
+ * the core returns, such as setting a share in the segment or sending a message, and tells the core
+ * how many slots the workers use and want.
+ */
 #include <string.h>
 
 #include "bridge/daemon/driver/throttle_ceiling.h"
