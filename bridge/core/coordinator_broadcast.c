@@ -157,7 +157,7 @@ static void prepare_counter_lists(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->accounts; i++) {
         if (ask_for_records(core, now, &core->account[i]) || core->allocation.whole) {
             core->offline_held[core->allocation.contended] =
-                notes ? offline_held(core, &core->account[i]) : 0;
+                notes ? offline_held(core, now, &core->account[i]) : 0;
             core->contended_key[core->allocation.contended++] = core->account[i].counter->key;
         }
         check_unconfirmed_grants(core, now, &core->account[i]);

@@ -64,6 +64,9 @@ void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
                                .served = members_that_held_shares(core),
                                .offline_id = core->offline.id,
                                .offline_members = core->offline.members,
+                               .offline_complete = core->offline.complete,
+                               .offline_at_base_share = core->offline.at_base_share,
+                               .offline_age = offline_note_for_heartbeat(core, now).age,
                                .quarantined = core->committed.quarantined};
     quarantine_ages(core, now, out->quarantine_age);
 }
@@ -78,6 +81,21 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
     }
     core->offline = (struct offline){.id = notes->offline_id, .members = notes->offline_members};
     core->notes_dirty = false;
+}
+
+/* Rule 56. */
+void core_offline_restore(struct core *core, uint64_t now, const struct core_notes *notes,
+                          uint32_t count, const uint32_t *key, const uint32_t *bound) {
+    const struct core_offline note = {.at_base_share = notes->offline_at_base_share,
+                                      .age = notes->offline_age};
+    bool good = notes->offline_complete && notes->offline_id != 0;
+
+    for (uint32_t i = 0; good && i < count; i++) {
+        good = local_counter_find(core, key[i]) != NULL;
+    }
+    if (good && notes->offline_id == core->offline.id) {
+        offline_take_bounds(core, now, &note, count, key, bound);
+    }
 }
 
 bool core_lost_state(const struct core *core) {

@@ -13,6 +13,9 @@
  * the listed one, as its coordinator or as its voter. So each member *confirms* a note on its disk,
  * and withdraws the confirmation before it acts on such a message. A coordinator trusts a note only
  * if all members that it does not list still confirm it.
+ *
+ * The listed members get nothing more, so the numbers of a note stay true however old they are.
+ * Members store them, too, and so a note outlasts a restart of all bridges.
  */
 #include "bridge/core/internal.h"
 
@@ -54,6 +57,19 @@ static bool members_are_silent_since(const struct core *core, uint64_t members, 
     return true;
 }
 
+void offline_take_bounds(struct core *core, uint64_t now, const struct core_offline *note,
+                         uint32_t count, const uint32_t *key, const uint32_t *bound) {
+    forget_offline_bounds(core);
+    for (uint32_t i = 0; i < count; i++) {
+        struct counter *counter = &core->counter[key[i]];
+        counter->offline = (int32_t)core_earlier(bound[i], CONF_LIMIT_MAX + 1);
+        local_update_watched(core, now, counter);
+    }
+    core->offline.complete = true;
+    core->offline.at_base_share = note->at_base_share;
+    core->offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+}
+
 /* Rule 56. */
 void offline_on_allocation(struct core *core, uint64_t now,
                            const struct core_allocation *allocation, uint64_t answered) {
@@ -74,15 +90,13 @@ void offline_on_allocation(struct core *core, uint64_t now,
         (allocation->contended != 0 && allocation->offline_held == NULL)) {
         return;
     }
-    forget_offline_bounds(core);
-    for (uint32_t i = 0; i < allocation->contended; i++) {
-        struct counter *counter = &core->counter[allocation->contended_key[i]];
-        counter->offline = (int32_t)core_earlier(allocation->offline_held[i], CONF_LIMIT_MAX + 1);
-        local_update_watched(core, now, counter);
-    }
-    core->offline.complete = true;
-    core->offline.at_base_share = note->at_base_share;
-    core->offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+    core->notes_dirty = core->notes_dirty || !core->offline.complete;
+    offline_take_bounds(core, now, note, allocation->contended, allocation->contended_key,
+                        allocation->offline_held);
+}
+
+uint32_t core_offline_bound(const struct core *core, uint32_t key) {
+    return key < core->keys ? (uint32_t)core->counter[key].offline : 0;
 }
 
 struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t now) {
@@ -126,15 +140,20 @@ bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_hea
 void offline_on_join(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat) {
     const struct core_offline *note = &heartbeat->offline;
 
-    if (note->members == 0 || heartbeat->epoch != core->committed.epoch ||
-        core->inherited.complete || core->inherited.id == note->id) {
+    if (note->members == 0 || heartbeat->epoch != core->committed.epoch) {
         return;
     }
-    core->inherited =
-        (struct offline){.id = note->id,
-                         .members = note->members,
-                         .at_base_share = note->at_base_share,
-                         .since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX)};
+    const int64_t since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+    if (core->inherited.id == note->id && since < core->inherited.since) {
+        core->inherited.since = since; /* an age from a disk lacks the time since it was stored */
+    }
+    if (core->inherited.complete || core->inherited.id == note->id) {
+        return;
+    }
+    core->inherited = (struct offline){.id = note->id,
+                                       .members = note->members,
+                                       .at_base_share = note->at_base_share,
+                                       .since = since};
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct core_record *record = core->account[i].joins;
         core->account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
@@ -204,19 +223,31 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
             (peer->last.leaving || !core_in_contact(core, now, peer)));
 }
 
-/* Rule 56. */
-void offline_publish(struct core *core, uint64_t now) {
-    struct core_offline note = {.id = core->published.id, .age = UINT32_MAX};
-    bool holders = false;
+/* Return the members for the note. One that names a majority would never count, but would replace
+ * the last one. That would happen each time a bridge says that it leaves while a host is off. */
+static uint64_t offline_members(const struct core *core, uint64_t now) {
+    uint64_t members = 0;
+    uint32_t named = 0;
 
     for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
+        if (member_counts_as_offline(core, now, &core->peer[i])) {
+            members |= core->peer[i].bit;
+            named++;
+        }
+    }
+    return 2 * named <= core->committed.members ? members : members & core->published.members;
+}
+
+/* Rule 56. */
+void offline_publish(struct core *core, uint64_t now) {
+    struct core_offline note = {
+        .id = core->published.id, .members = offline_members(core, now), .age = UINT32_MAX};
+    bool holders = false;
+
+    for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         const struct coordinator_view *lead = &peer->lead;
-        if (!member_counts_as_offline(core, now, peer)) {
-            continue;
-        }
-        note.members |= peer->bit;
-        if (peer->holds) {
+        if (peer->holds && is_in_member_set(note.members, peer)) {
             const bool covered = offline_note_covers_member(core, peer);
             const bool base_share =
                 covered ? is_in_member_set(core->inherited.at_base_share, peer)
@@ -242,9 +273,9 @@ void offline_publish(struct core *core, uint64_t now) {
     core->allocation.offline = core->published = note;
 }
 
-uint32_t offline_held(const struct core *core, const struct account *account) {
+uint32_t offline_held(const struct core *core, uint64_t now, const struct account *account) {
     int64_t held = 0;
-    bool unknown = false;
+    bool unknown = false, inherited = true;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
@@ -252,9 +283,15 @@ uint32_t offline_held(const struct core *core, const struct account *account) {
             held += account->entry[i].outstanding;
             unknown =
                 unknown || account->entry[i].peer == NULL || offline_note_covers_member(core, peer);
+            inherited = inherited && offline_note_covers_member(core, peer);
         }
     }
     held += unknown ? account->unaccounted : 0;
+    /* Soon after an election, `unaccounted` also covers members that are not in the note. */
+    if (inherited && core->inherited.id == core->published.id) {
+        const int32_t before = offline_usage_bound(core, now, account);
+        held = held < before ? held : before;
+    }
     return account->counter->usage_stored
                ? (uint32_t)core_earlier((uint64_t)held, CONF_LIMIT_MAX) + 1
                : 0;

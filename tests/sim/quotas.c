@@ -69,6 +69,9 @@ void quotas_store_notes(struct sim *sim, int node) {
 
     if (!n->earlier && !(sim->keeps_notes && n->disk.notes.offline_id != 0)) {
         core_notes(n->core, sim_local(sim, node), &n->disk.notes);
+        for (int key = 0; key < sim->keys; key++) {
+            n->disk.offline[key] = core_offline_bound(n->core, (uint32_t)key);
+        }
     }
 }
 
@@ -104,9 +107,22 @@ static void read_rates(struct sim *sim, int node) {
     core_rates_read(n->core);
 }
 
+static void restore_offline_note(struct sim *sim, int node) {
+    struct sim_node *n = &sim->node[node];
+    uint32_t key[SIM_KEYS], bound[SIM_KEYS], count = 0;
+
+    for (int i = 0; i < sim->keys; i++) {
+        key[count] = (uint32_t)i;
+        bound[count] = n->disk.offline[i];
+        count += bound[count] != 0;
+    }
+    core_offline_restore(n->core, sim_local(sim, node), &n->disk.notes, count, key, bound);
+}
+
 void quotas_start(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
+    restore_offline_note(sim, node);
     for (int i = 0; i < MASK_NODES && n->disk.inherited_in == n->epoch + 1; i++) {
         if ((n->disk.inherited >> i & 1) != 0) {
             core_inherited(n->core, sim->node[i].hash);

@@ -11,7 +11,11 @@
  * This member's confirmation that some members are offline (bridge/core/offline.c) does not,
  * because it must be withdrawn when one of them sends a message. Earlier versions would not do
  * that. So the confirmation has a file of its own, under a name that those versions remove when
- * they start.
+ * they start. That file also has the numbers of the note:
+ *
+ *     MEMBERS                        a mask
+ *     bounds 1 AT_BASE_SHARE AGE     the version of the rest, a mask, and milliseconds
+ *     NUMBER NAME                    for each counter
  */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -20,16 +24,46 @@
 #include "bridge/daemon/internal.h"
 #include "conf/cluster/windows.h"
 
+#define BOUNDS "bounds 1 "
+
 enum { TEXT_MAX = 64 * (CORE_MEMBERS_MAX + 1) };
+
+/* @return false: it was not stored */
+static bool store_with_bounds(struct daemon *daemon, const struct core_notes *notes) {
+    const uint32_t *keys;
+    const uint32_t count = core_watched(daemon->core, &keys);
+    char *text = NULL;
+    size_t size = 0;
+    FILE *out = open_memstream(&text, &size);
+    if (out == NULL) {
+        return false;
+    }
+    (void)fprintf(out, "%" PRIu64 "\n" BOUNDS "%" PRIu64 " %" PRIu64 "\n", notes->offline_members,
+                  notes->offline_at_base_share, notes->offline_age);
+    for (uint32_t i = 0; i < count; i++) {
+        const uint32_t bound = core_offline_bound(daemon->core, keys[i]);
+        if (bound != 0) {
+            (void)fprintf(out, "%u %s\n", bound, counter_ids_name(daemon->keys, keys[i]));
+        }
+    }
+    bool good = ferror(out) == 0;
+    good = fclose(out) == 0 && good && size <= STATE_TEXT_MAX &&
+           state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text, size,
+                       NULL, 0) == 0;
+    free(text);
+    return good;
+}
 
 static void store_offline_note_confirmation(struct daemon *daemon, const struct core_notes *notes) {
     char text[32];
     char error[1024];
     const int size = snprintf(text, sizeof text, "%" PRIu64 "\n", notes->offline_members);
-    if (notes->offline_id == daemon->notes.offline_id) {
+    const bool changed = notes->offline_id != daemon->notes.offline_id;
+    daemon->notes.offline_id = notes->offline_id;
+    if ((notes->offline_id != 0 && notes->offline_complete && store_with_bounds(daemon, notes)) ||
+        !changed) {
         return;
     }
-    daemon->notes.offline_id = notes->offline_id;
     if ((notes->offline_id == 0 ||
          state_store(daemon->state, STATE_OFFLINE, notes->epoch, notes->offline_id, text,
                      (size_t)size, NULL, 0) != 0) &&
@@ -84,5 +118,48 @@ void daemon_notes_load(struct daemon *daemon) {
     } else {
         (void)state_drop(daemon->state, STATE_OFFLINE, NULL, 0);
     }
+    free(saved.whole);
+}
+
+/* Read the lines "NUMBER NAME". @return how many; UINT32_MAX: one of them cannot be used */
+static uint32_t read_bounds(struct daemon *daemon, char *text, uint32_t *key, uint32_t *bound) {
+    uint32_t count = 0;
+    for (char *line = NULL; (line = strsep(&text, "\n")) != NULL;) {
+        char *name = NULL;
+        struct ruleset_match match;
+        const struct ruleset rules = control_rules(daemon->control);
+        if (*line == '\0' || *line == ';') {
+            continue;
+        }
+        const uint64_t number = strtoull(line, &name, 10);
+        if (count == daemon->keys_max || number == 0 || number > UINT32_MAX || *name++ != ' ' ||
+            ruleset_counter(&rules, name, &match) != SLOTSHARE_OK ||
+            !counter_ids_find(daemon->keys, daemon->now, name, -1, &key[count])) {
+            return UINT32_MAX;
+        }
+        bound[count++] = (uint32_t)number;
+    }
+    return count;
+}
+
+void daemon_notes_restore_bounds(struct daemon *daemon) {
+    struct state_saved saved;
+    if (state_load(daemon->state, STATE_OFFLINE, &saved, NULL, 0) != 1) {
+        free(saved.whole);
+        return;
+    }
+    char *at = strchrnul(saved.whole + (saved.text - saved.whole), '\n');
+    uint32_t *key = calloc(2 * (size_t)daemon->keys_max, sizeof *key);
+    if (key != NULL && strncmp(at, "\n" BOUNDS, sizeof BOUNDS) == 0) {
+        struct core_notes notes = {.offline_id = saved.digest, .offline_complete = true};
+        uint32_t *bound = key + daemon->keys_max;
+        notes.offline_at_base_share = strtoull(at + sizeof BOUNDS, &at, 10);
+        notes.offline_age = strtoull(at, &at, 10);
+        const uint32_t count = read_bounds(daemon, at, key, bound);
+        if (count != UINT32_MAX) {
+            core_offline_restore(daemon->core, daemon->now, &notes, count, key, bound);
+        }
+    }
+    free(key);
     free(saved.whole);
 }

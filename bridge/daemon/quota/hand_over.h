@@ -44,7 +44,7 @@ void hand_over_start(struct daemon *daemon);
 /** Do the periodic work of a hand-over: send, forget or report usage. Call it before checking
  * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
-/** The bridge ends: forget the rest of what was handed over. */
+/** The bridge ends: forget the rest of what was handed over, and store the notes. */
 void hand_over_end(struct daemon *daemon);
 void hand_over_receive(struct daemon *daemon, const struct member *from,
                        const struct wire_hand_over *message);

@@ -2,7 +2,7 @@
 /* Short stories of a quota: 30 starts in any 100 seconds, which hosts store. */
 #include "tests/sim/stories/stories.h"
 
-enum { SEND, OFF, ON, REBOOT, RESTART, STOP, REINSTALL, CUT, HEAL, LOAD, COMMITTED, SENT };
+enum { SEND, OFF, ON, REBOOT, RESTART, PAUSE, STOP, REINSTALL, CUT, HEAL, LOAD, COMMITTED, SENT };
 
 /* @param which  a node, and a number above its lowest three bits */
 static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
@@ -20,8 +20,9 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
         sim_at(sim, 0, (struct sim_event){.type = EVENT_HOST_UP, .node = node});
         break;
     case RESTART:
+    case PAUSE:
     case STOP:
-        node_bridge_leave(sim, node, what == STOP ? 1000 : .1);
+        node_bridge_leave(sim, node, what == STOP ? 1000 : what == PAUSE ? 3 : .1);
         break;
     case REINSTALL:
         node_bury(sim, node);
@@ -77,6 +78,27 @@ void offline_loan_begin(struct sim *sim, uint64_t seed) {
     step(sim, 18, OFF, C, 0);
     step(sim, 28, RESTART, A, 0);
     step(sim, 44, SEND, A, 60);
+}
+
+/* C is off, and one of the others says that it leaves, and returns. */
+void offline_leave_begin(struct sim *sim, uint64_t seed) {
+    start_quota(sim, seed, 100);
+    step(sim, 6, SEND, C, 14);
+    step(sim, 18, OFF, C, 0);
+    step(sim, 32, PAUSE, (int)(seed % 2), 0);
+    step(sim, 55, SEND, A, 60);
+    step(sim, 58, SENT, A, 24);
+}
+
+/* C is off, and A and B lose power together. They can still send the rest, but no more. */
+void offline_outage_begin(struct sim *sim, uint64_t seed) {
+    start_quota(sim, seed, 100);
+    step(sim, 6, SEND, C, 14);
+    step(sim, 18, OFF, C, 0);
+    step(sim, 32, REBOOT, A, 0);
+    step(sim, 32, REBOOT, B, 0);
+    step(sim, 55, SEND, A, 60);
+    step(sim, 58, SENT, A, 24);
 }
 
 /* B has a note of C, and is cut off. C returns, sends much, and is off again. A reboots. */

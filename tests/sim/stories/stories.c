@@ -354,6 +354,8 @@ const struct sim_scenario sim_directed[] = {
     {"rate-replace", 90, false, rate_replace_begin},
     {"offline", 72, false, offline_begin},
     {"offline-loan", 50, false, offline_loan_begin},
+    {"offline-leave", 60, false, offline_leave_begin},
+    {"offline-outage", 60, false, offline_outage_begin},
     {"offline-stale", 68, false, offline_stale_begin},
     {"lost-loan", 42, false, lost_loan_begin},
     {"lost-home", 42, false, lost_base_share_begin},
