@@ -34,6 +34,18 @@ class Observe(unittest.TestCase):
     def reach(self, nodes, epoch):
         wait_for(f"epoch {epoch}", lambda: all(n.status()["epoch"] == epoch for n in nodes))
 
+    def test_an_exceeded_limit_is_removed(self):
+        """That is no error of the protocol."""
+        other = '[host "other.example"]\ncluster_max_outbound_connections = 9\n'
+        with Cluster(limit(3, "no") + other) as cluster:
+            workers = [cluster.worker(i) for i in range(3)]
+            cluster.wait_sessions(workers)
+            self.assertEqual([worker.take(4) for worker in workers], [4] * 3)
+            wait_for("an account", lambda: all(counter(node)["contended"] for node in cluster.nodes))
+            self.load(cluster.nodes, other)
+            self.reach(cluster.nodes, 2)
+            self.assertEqual([node.name for node in cluster.nodes if node.status() and node.says("protocol_trouble")], [])
+
     def test_a_trial(self):
         with Cluster(limit(6, "no")) as cluster:
             nodes = cluster.nodes

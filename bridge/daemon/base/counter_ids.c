@@ -17,6 +17,7 @@ struct key {
     uint32_t index; /* in the segment, when bound */
     int32_t limit;  /* as defined in the core */
     uint32_t next;  /* of a free key: the next one, + 1; 0: none */
+    bool observed;  /* as defined in the core */
     bool bound, contended;
     bool removed; /* a commit has removed its limit */
 };
@@ -88,6 +89,8 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
     struct core_limit now = look_up_limit(&rules, name, (struct core_limit){.slots = -1});
     if ((now.slots < 0 || now.slots == CONF_LIMIT_MAX) && said >= 0 && said <= CONF_LIMIT_MAX) {
         now.slots = said;
+        /* A limit that was only observed can be exceeded when it is removed, which is no error. */
+        now.observed = now.observed || keys->entry[key].observed;
     }
     const struct core_limit pending = look_up_limit(&pending_rules, name, now);
     now = now.slots >= 0 ? now : pending;
@@ -95,6 +98,7 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
         return false;
     }
     keys->entry[key].limit = now.slots;
+    keys->entry[key].observed = now.observed;
     return true;
 }
 
