@@ -26,6 +26,7 @@ os.environ.setdefault("SLOTSHARE_BUILD", str(pathlib.Path(__file__).resolve().pa
 from bridges import BRIDGE, BUILD, HOLDER, Cluster, Node, Worker, free_ports, wait_for
 
 HOUR, DAY = 3600, 86400
+SESSION = "6"  # seconds, as by default
 PLANNED, CRASH = 0.97, 0.9
 QUIET_S, STUCK_S = 3, 20  # a sender gives up after so long: when it has reached its target, and when it has not
 
@@ -40,11 +41,12 @@ class Site(Cluster):
     def __init__(self, limits: str, pods: bool, single: bool) -> None:
         self.port = free_ports(1)[0]
         self.pods, self.single = pods, single
+        self.joins = pods
         self.members: list[Node] = []
         self.senders: dict[Node, Worker] = {}
         self.sent = 0
         scheme = "tls+tcp" if pods else "tcp"
-        super().__init__(limits, scheme, session="4", urls=[f"{scheme}://127.0.0.1{i}:{self.port}" for i in range(1, 6)], start=False)
+        super().__init__(limits, scheme, session=SESSION, urls=[f"{scheme}://127.0.0.1{i}:{self.port}" for i in range(1, 6)], start=False)
         self.members = self.nodes[:1 if single else 3]
         self.write_files()
 
@@ -54,7 +56,7 @@ class Site(Cluster):
             text = self.config_of(node, members=self.members)
             if self.single:
                 text = text[:text.index("[cluster]")] + self.limits
-            elif self.pods:
+            elif self.joins:
                 text = text.replace("[cluster]\n", f"[cluster]\nmember mta* = tls+tcp://127.0.0.1*:{self.port}\n")
             node.write_config(text)
 
@@ -135,13 +137,23 @@ class Site(Cluster):
             self.switch_off(node, how, in_order, disk)
             self.start(node)
 
-    def drain(self, nodes: Iterable[Node], reboot: bool = False) -> None:
+    def cut_power(self, nodes: Iterable[Node], how: int = signal.SIGKILL) -> None:
+        """These hosts are off at the same time, and return."""
+        nodes = list(nodes)
+        for node in nodes:
+            self.switch_off(node, how)
+        for node in nodes:
+            node.start(found=False)
+        for node in nodes:
+            self.await_log(node)
+
+    def drain(self, nodes: Iterable[Node], reboot: bool = False, disk: bool = True) -> None:
         for node in nodes:
             self.operate(node, "drain")
             if reboot:
-                self.switch_off(node)
+                self.switch_off(node, disk=disk)
                 self.start(node, "event=coordinator")
-            self.operate(node, "resume")
+            self.operate(next(other for other in self.members if other is not node), "resume", node.name)
 
     def add(self, node: Node) -> None:
         self.members[0].ask("member", "add", node.name, node.url, "--wait", "0")
@@ -183,7 +195,7 @@ Work = Callable[[Site], None]
 
 
 def row(target: float = PLANNED, rate: str = "600/1d", allowed: int = 600, most: float = 1, kind: str = "") -> Callable[[Work], Work]:
-    """Register a row. After its work, the running nodes send all that they can. kind: "pods", "single" or "old"."""
+    """Register a row. After its work, the running nodes send all that they can. kind: "single", or some of "pods" and "old"."""
     def register(work: Work) -> Work:
         ROWS[work.__name__] = Row(work.__doc__ or "", work, target, rate, allowed, most, kind)
         return work
@@ -321,6 +333,30 @@ def scale(site: Site) -> None:
         site.switch_off(node, disk=False)
 
 
+@row(kind="pods")
+def scale_at_once(site: Site) -> None:
+    """the same, but both go at once, and each bridge ends before its mail server"""
+    for node in site.nodes[3:]:
+        site.start(node)
+    site.send_each(50)
+    for node in site.nodes[3:]:
+        node.process.terminate()
+    for node in site.nodes[3:]:
+        site.switch_off(node, in_order=False, disk=False)
+
+
+@row()
+def move_state(site: Site) -> None:
+    """move the state of each host to another directory"""
+    site.send_each(100)
+    for node in site.members:
+        node.kill(signal.SIGTERM)
+        node.state = shutil.move(node.state, node.state + ".moved")
+        site.write_files()
+        site.start(node)
+    site.reboot(site.members)
+
+
 @row()
 def add(site: Site) -> None:
     """add a node, then restart each bridge"""
@@ -352,6 +388,29 @@ def crash_each(site: Site) -> None:
     site.reboot(site.members, signal.SIGKILL)
 
 
+@row(CRASH)
+def crash_all(site: Site) -> None:
+    """all hosts lose power together"""
+    site.send_each(20)
+    site.cut_power(site.members)
+
+
+@row(CRASH)
+def crash_then_drain(site: Site) -> None:
+    """one host crashes, then each is drained and rebooted twice"""
+    crash(site)
+    site.drain(site.members * 2, reboot=True)
+
+
+@row(CRASH)
+def heir_crashes(site: Site) -> None:
+    """a busy node is drained, then the other hosts lose power"""
+    site.send({site.nodes[2]: 400})
+    site.operate(site.nodes[2], "drain")
+    site.cut_power(site.members[:2])
+    site.operate(site.nodes[2], "resume")
+
+
 @row(CRASH, kind="pods")
 def pod_killed(site: Site) -> None:
     """a busy pod is killed"""
@@ -372,7 +431,7 @@ def lose_a_host(site: Site, how: int) -> tuple[Node, Node]:
     leader = wait_for("a coordinator", site.coordinator)
     other, lost = (node for node in site.members if node is not leader)
     site.switch_off(lost, how)
-    time.sleep(12)  # until its session and its drain time have ended
+    time.sleep(14)  # until its session and its drain time have ended
     return leader, other
 
 
@@ -385,7 +444,22 @@ def host_off(site: Site) -> None:
 @row(CRASH)
 def host_off_restart(site: Site) -> None:
     """a host is off, and the other bridges restart"""
-    site.restart(lose_a_host(site, signal.SIGTERM))
+    site.restart(reversed(lose_a_host(site, signal.SIGTERM)))
+
+
+@row(CRASH)
+def host_off_both(site: Site) -> None:
+    """a host is off, and the other hosts reboot together"""
+    site.cut_power(lose_a_host(site, signal.SIGTERM), signal.SIGTERM)
+
+
+@row()
+def host_returns(site: Site) -> None:
+    """a host is off, the other hosts send and reboot together, and it returns"""
+    others = lose_a_host(site, signal.SIGTERM)
+    site.send_each(200)
+    site.cut_power(others, signal.SIGTERM)
+    site.start(next(node for node in site.members if node not in others))
 
 
 @row(CRASH)
@@ -406,7 +480,8 @@ def host_dead_restart(site: Site) -> None:
     site.restart(lose_a_host(site, signal.SIGKILL))
 
 
-SAME_AS = {"host_off_restart": "host_off", "host_off_reboot": "host_off", "host_dead_restart": "host_dead"}
+SAME_AS = {"host_off_restart": "host_off", "host_off_both": "host_off", "host_off_reboot": "host_off",
+           "host_dead_restart": "host_dead"}
 
 
 @row(most=2)
@@ -439,6 +514,37 @@ def upgrade_by_reboot(site: Site) -> None:
     change_version(site, None, reboot_first=True)
 
 
+@row(kind="old pods")
+def upgrade_pods(site: Site) -> None:
+    """upgrade pods whose state is on no volume yet, as upgrading.md says"""
+    site.send_each(100)
+    site.joins = False
+    site.load(site.limits)
+    change_version(site, None)
+    site.drain(site.members, reboot=True, disk=False)
+    site.joins = True
+    site.load(site.limits)
+
+
+@row(0, kind="old pods")
+def upgrade_pods_by_rollout(site: Site) -> None:
+    """the same by a plain rollout"""
+    site.send_each(100)
+    for node in reversed(site.members):
+        site.switch_off(node, disk=False)
+        site.install(node, None)
+        site.start(node)
+
+
+@row(kind="old")
+def downgrade_by_restart(site: Site) -> None:
+    """upgrade with half of the quota used, and go back by restarts"""
+    site.send_each(100)
+    change_version(site, None)
+    site.send_each(20)
+    change_version(site, os.environ["SLOTSHARE_OLD"])
+
+
 @row(0, kind="old")
 def downgrade(site: Site) -> None:
     """upgrade, let a host crash, and go back by reboots"""
@@ -456,9 +562,9 @@ def measure(name: str) -> int:
         jump.write(struct.pack("q", 0))
         jump.flush()
         os.environ.update(TIME_LAPSE=jump.name, LD_PRELOAD=os.path.join(BUILD, "tests", "libtime_lapse.so"))
-        site = Site(relay(one.rate), one.kind == "pods", one.kind == "single")
+        site = Site(relay(one.rate), "pods" in one.kind, one.kind == "single")
         with site:
-            for node in site.members if one.kind == "old" else []:
+            for node in site.members if "old" in one.kind else []:
                 site.install(node, os.environ["SLOTSHARE_OLD"])
             site.begin()
             one.work(site)
@@ -496,7 +602,7 @@ def main() -> int:
         print(measure(options.measure))
         return 0
     os.environ["SLOTSHARE_OLD"] = options.old or ""
-    known = [name for name, one in ROWS.items() if options.old or one.kind != "old"]
+    known = [name for name, one in ROWS.items() if options.old or "old" not in one.kind]
     if unknown := set(options.rows) - set(known):
         parser.error(f"no such row, or it needs --old: {', '.join(unknown)}")
     names = [name for name in known if name in (options.rows or known)]
