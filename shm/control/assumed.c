@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* Usage that a host may have had, but has no record of: after a crash, or after it has lost its
  * state. The names of these counters are unknown, so each quota is raised to the assumed
- * amount whenever the bridge reads it. That is always before workers or other nodes can use it.
+ * amount whenever the bridge reads it. That is before other nodes can use it. Workers wait for
+ * that, except that they count what is assumed for crashes themselves (rate_unlisted_allowance()).
  *
  * In the segment, assumed usage is like any other. The bridge keeps a note of it for monitoring. */
 #include "shm/control/sample.h"
@@ -133,10 +134,82 @@ static void raise_to(struct control *control, uint32_t index, uint32_t least, in
     struct rate_stored rate;
     if (rate_read_stored(segment, index, &rate) && rate.in_use < least &&
         age < conf_rate_ms(rate.seconds)) {
-        const struct rate_age missing = {least - rate.in_use, age};
-        (void)rate_add(segment, control->me, index, missing.count, &missing, 1);
-        assumed_note(control, index, &(struct control_assumption){missing.count, cause, age});
+        const uint32_t added =
+            rate_raise(segment, control->me, index, (struct rate_age){least, age});
+        assumed_note(control, index, &(struct control_assumption){added, cause, age});
     }
+}
+
+void control_assumed_add(struct control_assumed *assumed, struct control_crash crash) {
+    uint32_t at = assumed->crashes;
+    assumed->crashes += assumed->crashes < CONTROL_CRASHES;
+    for (; at > 0 && assumed->crash[at - 1].since < crash.since; at--) {
+        if (at < CONTROL_CRASHES) {
+            assumed->crash[at] = assumed->crash[at - 1];
+        }
+    }
+    if (at < CONTROL_CRASHES) {
+        assumed->crash[at] = crash;
+    }
+}
+
+static void apply_crashes(struct control *control, uint32_t index,
+                          const struct counter_setup *setup) {
+    const struct control_assumed *assumed = &control->assumed;
+    const struct sample *sample = &control->sample[index];
+    const uint32_t each = rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds);
+    struct rate_stored rate;
+    if (assumed->crashes == 0 || !rate_read_stored(&control->handle->segment, index, &rate)) {
+        return;
+    }
+    /* A worker has counted them if it was the first to use the counter. */
+    const bool first_visit = !rate.listed && sample->restored != rate.generation &&
+                             sample->assumed_in != rate.generation;
+    uint32_t least = 0;
+    for (uint32_t i = 0; i < assumed->crashes; i++) {
+        const struct control_crash *crash = &assumed->crash[i];
+        const enum control_cause cause =
+            crash->kind == CONTROL_CRASH_INHERITED ? CONTROL_CAUSE_INHERITED : CONTROL_CAUSE_BOOT;
+        const uint64_t age = (uint64_t)((int64_t)clock_boot() - crash->since);
+        if (crash->kind == (setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER)) {
+            continue;
+        }
+        least += each;
+        if (first_visit && rate.in_use >= least) {
+            assumed_note(control, index, &(struct control_assumption){each, cause, age});
+        }
+        raise_to(control, index, least, crash->since, cause);
+    }
+}
+
+bool control_rate_inherit_crashes(struct control *control, const struct control_rate *rate,
+                                  const struct control_assumed *theirs, uint64_t hand_over) {
+    bool added = false;
+    if (rate->local || rate->limit < 0 ||
+        control->sample[rate->index].inherited == (uint32_t)hand_over) {
+        return false;
+    }
+    const bool pinned = atomic_load_explicit(&control->handle->segment.counters[rate->index].pinned,
+                                             memory_order_relaxed) != 0; /* by this thread */
+    if (!control_pin(control, rate->index, rate->name)) {
+        return false;
+    }
+    for (uint32_t i = 0; i < theirs->crashes; i++) {
+        const struct rate_age part = {
+            rate_unlisted_allowance((uint32_t)rate->limit, rate->stored.seconds),
+            (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
+        if (part.count > 0 && part.ms < conf_rate_ms(rate->stored.seconds)) {
+            added =
+                rate_add(&control->handle->segment, control->me, rate->index, part.count, &part, 1);
+            assumed_note(
+                control, rate->index,
+                &(struct control_assumption){part.count, CONTROL_CAUSE_INHERITED, part.ms});
+        }
+    }
+    if (!pinned) {
+        control_unpin(control, rate->index);
+    }
+    return added;
 }
 
 void control_assume(struct control *control, const struct control_assumed *assumed) {
@@ -153,11 +226,7 @@ void control_apply_assumed(struct control *control, uint32_t index,
         raise_to(control, index, (uint32_t)setup->now.base_share, assumed->base_shares_since,
                  CONTROL_CAUSE_STATE);
     }
-    if (assumed->unlisted) {
-        raise_to(control, index,
-                 rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds),
-                 assumed->unlisted_since, CONTROL_CAUSE_BOOT);
-    }
+    apply_crashes(control, index, setup);
 }
 
 void control_rate_assume(struct control *control, uint32_t index, uint32_t count) {

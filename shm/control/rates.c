@@ -98,10 +98,10 @@ void control_rate_close(struct control *control, struct control_rate *rate, uint
     }
 }
 
-void control_allow_unlisted(struct control *control, uint64_t until, uint32_t seconds) {
+void control_allow_unlisted(struct control *control, struct rate_unlisted terms) {
     /* seq_cst: a worker that has seen the old value has created its counter before, so the next
      * visit finds that counter. */
-    atomic_store_explicit(&control->handle->segment.header->unlisted, until / 1000 << 32 | seconds,
+    atomic_store_explicit(&control->handle->segment.header->unlisted, rate_unlisted_word(terms),
                           memory_order_seq_cst);
     atomic_thread_fence(memory_order_seq_cst);
 }
@@ -154,7 +154,7 @@ bool control_rate_restore(struct control *control, const struct control_usage *u
 }
 
 int control_rate_inherit(struct control *control, const struct control_usage *usage,
-                         uint32_t *index) {
+                         uint64_t hand_over, uint32_t *index) {
     const struct segment *segment = &control->handle->segment;
     const char *name = usage->name;
     struct counter_setup setup;
@@ -178,6 +178,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
             part.cause = CONTROL_CAUSE_INHERITED;
             assumed_note(control, *index, &part);
         }
+        control->sample[*index].inherited = (uint32_t)hand_over;
         if (!pinned) {
             control_unpin(control, *index);
         }

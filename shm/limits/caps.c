@@ -395,6 +395,7 @@ uint64_t caps_preview(const struct segment *segment, const struct counter_setup 
  * in between changes nothing. */
 struct recomputation {
     uint64_t limits_gen, cap, ceiling, span;
+    uint32_t generation; /* of the counter */
 };
 
 /* Return the time of a rate limit. While the next set has another time, the longer one applies. */
@@ -423,6 +424,10 @@ static bool store_cap(const struct segment *segment, uint32_t index,
                           longer_of_rate_windows(setup))) {
         return false;
     }
+    if (counter_is_rate(segment, counter) && setup->now.limit >= 0) {
+        rate_set_unlisted(segment, index, from->generation,
+                          rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds));
+    }
     next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
     if (!atomic_compare_exchange_strong_explicit(&counter->cap, &old_cap, next,
                                                  memory_order_acq_rel, memory_order_relaxed)) {
@@ -442,7 +447,8 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
             .limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_acquire),
             .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
             .ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire),
-            .span = rate_span(segment, index)};
+            .span = rate_span(segment, index),
+            .generation = atomic_load_explicit(&counter->generation, memory_order_acquire)};
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
         if (from.limits_gen == LIMITS_GEN_NONE || cap_is_current(from.cap, from.limits_gen) ||

@@ -67,8 +67,17 @@ class Checkpoint(unittest.TestCase):
             self.assertEqual(send_to(node, 7, 8, 70, PATIENCE), 1)
             self.assertEqual(send_to(node, 5000, 5001, 1000, 0.5), 0)  # it may have got mail just before the crash
             self.assertEqual(send_to(node, 5000, 5001, 980, PATIENCE), 1)
+            self.assertEqual(send_to(node, 6000, 6500, 20), 500)  # still without a wait
+            self.assertEqual(send_to(node, 6000, 6001, 961, 0.5), 0)
+            self.assertEqual(send_to(node, 6000, 6001, 960, PATIENCE), 1)
             node.kill(signal.SIGTERM)
             self.assertTrue(stored(node).startswith("; slotshare state 1"))  # which earlier versions read
+
+    @unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE"), "Python cannot load a sanitized library")
+    def test_a_small_share_needs_no_wait(self):
+        with Cluster(EACH.replace("1000/1d", "10/1d"), session="20") as cluster:
+            names = iter(range(0, 10**6, 50))  # until the members have found each other, new names wait
+            wait_for("50 first messages", lambda: send_to(cluster.nodes[1], first := next(names), first + 50) == 50)
 
     def test_usage_expires_while_the_host_is_off(self):
         """The file is younger than the window, but the mail is older. The line for earlier versions, which has no ages, must

@@ -101,9 +101,9 @@ class PatchDay(unittest.TestCase):
             self.shows(first, r"known to be sent: 10;? set aside: up to \d+, because mta3 has left without handing over .* \(until ")
 
     def test_what_a_crash_costs_is_shown_as_assumed(self):
-        """All members show it, also after a restart of the bridge."""
+        """All members show it, also after a restart of the bridge. A drain moves it, and does not count it twice."""
         with Cluster(QUOTA) as cluster:
-            _, crashed, last = self.started(cluster)
+            first, crashed, last = self.started(cluster)
             self.sends(crashed, 60)
             wait_for("their age is stored", lambda: stored(crashed))
             crashed.kill()
@@ -118,6 +118,25 @@ class PatchDay(unittest.TestCase):
             crashed.kill(signal.SIGTERM)
             crashed.start()
             self.assertEqual(breakdown(crashed)[:2], (60, assumed))
+            self.operate(crashed, "drain")
+            wait_for("the heir", lambda: breakdown(last) in [(60, assumed, 0, [(heir.name, "inherited")]) for heir in (first, last)])
+            self.operate(crashed, "resume")
+            self.sends_the_rest(crashed, 540 - assumed)
+
+    def test_the_heir_assumes_what_a_crash_may_have_lost(self):
+        """The crashed member has no line for these counters, but may have used each just before."""
+        with Cluster(QUOTA + QUOTA.replace(HOST, "new.example"), count=2) as cluster:
+            heir, crashed = cluster.nodes
+            self.sends(heir, 60)
+            wait_for("a checkpoint", lambda: list(pathlib.Path(crashed.state).glob("*.starts")))
+            crashed.kill()
+            crashed.reboot()
+            crashed.start()
+            self.operate(crashed, "drain")
+            self.assertIn(in_use(heir), (72, 73))
+            for recipients, wait, status in (588, PATIENCE, 0), (1, 0.5, FULL):
+                self.assertEqual(heir.ask("run", "--host", "new.example", "--recipients", str(recipients), "--wait", str(wait),
+                                          "true")[0], status)
 
     def test_a_bridge_that_ends_before_its_workers_costs_little(self):
         """So it is in a pod, whose containers all get SIGTERM at once."""

@@ -73,6 +73,18 @@ static int64_t time_before(uint64_t ms) {
     return (int64_t)control_now() - (int64_t)(ms < UINT32_MAX ? ms : UINT32_MAX);
 }
 
+bool checkpoint_read_crash(const char *line, uint64_t ms, struct control_assumed *out) {
+    uint64_t number[2];
+    if (!match_header_line(line, "assume-unlisted", number)) {
+        return false;
+    }
+    const bool known = number[1] <= CONTROL_CRASH_HANDED_OVER;
+    control_assumed_add(out, (struct control_crash){time_before(number[0] + ms),
+                                                    known ? (enum control_crash_kind)number[1]
+                                                          : CONTROL_CRASH_OWN});
+    return true;
+}
+
 /* What the records that were read so far say. They are read from the last to the first. */
 struct reading {
     bool last; /* this is the last record */
@@ -94,7 +106,7 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
             const uint64_t now = reading->same ? control_now() : reading->clock;
             reading->ms = now > number[0] ? now - number[0] : 0;
         }
-    } else if (!reading->last) {
+    } else if (!reading->last || checkpoint_read_crash(line, reading->ms, &checkpoint->assumed)) {
         return;
     } else if (match_header_line(line, "time", number)) {
         /* An earlier bridge of this segment may have aged the usage already. */
@@ -102,9 +114,6 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
             daemon->persistent.generation == 1 && number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
     } else if (match_header_line(line, "unlisted", number)) {
         reading->unlisted = true;
-    } else if (match_header_line(line, "assume-unlisted", number)) {
-        checkpoint->assumed.unlisted = true;
-        checkpoint->assumed.unlisted_since = time_before(number[0] + reading->ms);
     } else if (match_header_line(line, "assume-homes", number)) {
         checkpoint->assumed.base_shares = true;
         checkpoint->assumed.base_shares_since = time_before(number[0] + reading->ms);
@@ -163,14 +172,16 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct reading reading = {.last = true};
     checkpoint->loaded_at = control_now();
+    checkpoint->assumed.crashes = 0; /* a single host that joins a cluster reads the file again */
     for (size_t i = file->count; i-- > 0; reading.last = false) {
         reading.age = age_of(daemon, &file->record[i]);
         reading.ms = reading.age > 1 && reading.age != UINT64_MAX ? 1000 * reading.age : 0;
         read_record(daemon, file->whole + (file->record[i].text - file->whole), &reading);
     }
     if (reading.unlisted && !reading.same) { /* the host has crashed */
-        checkpoint->assumed.unlisted = true;
-        checkpoint->assumed.unlisted_since = (int64_t)control_created(daemon->control);
+        control_assumed_add(
+            &checkpoint->assumed,
+            (struct control_crash){.since = (int64_t)control_created(daemon->control)});
     }
     if (reading.dropped > 0 && !reading.same) {
         note_dropped(daemon);
@@ -230,12 +241,30 @@ static int age_usage(const struct control_rate *rate, void *arg) {
     return 0;
 }
 
+/* Earlier crashes and a lost state have aged, too. The time of a crash that has caused this boot is
+ * unknown. */
+static void age_assumptions(struct daemon *daemon) {
+    struct control_assumed *assumed = &daemon->checkpoint.assumed;
+    const int64_t ms = 1000 * downtime_seconds(daemon);
+    const int64_t booted = (int64_t)control_created(daemon->control);
+    for (uint32_t i = 0; i < assumed->crashes; i++) {
+        assumed->crash[i].since -= assumed->crash[i].since != booted ? ms : 0;
+    }
+    if (assumed->base_shares_since < (int64_t)daemon->checkpoint.loaded_at) {
+        assumed->base_shares_since -= ms;
+    }
+    control_assume(daemon->control, assumed);
+}
+
 void checkpoint_catch_up(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
         return;
     }
     if (downtime_seconds(daemon) > 0) {
+        if (checkpoint->aging == 0) {
+            age_assumptions(daemon);
+        }
         checkpoint->aging = control_some_stored(daemon->control, checkpoint->aging, AGING, false,
                                                 age_usage, daemon);
         if (checkpoint->aging != UINT32_MAX) {

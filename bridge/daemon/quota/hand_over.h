@@ -8,6 +8,8 @@
  * stores it. Only then does the member report that it is ready, so the commit comes after the
  * hand-over. After the commit, it forgets that usage.
  *
+ * What it assumes for every counter, because it has crashed, goes to the heir as well.
+ *
  * Every failure is safe: usage counts twice, or the part stays quarantined for a window.
  */
 #include <stdbool.h>
@@ -27,10 +29,12 @@ struct hand_over {
     struct inheritance {
         uint64_t from, id, offset;
         bool refused;
-    } in[CONF_MEMBERS_MAX]; /**< by member.place */
-    uint64_t read_in;       /**< the epoch under which the quotas are reported */
-    bool incomplete;        /**< that was not possible */
-    bool reads, forgets;    /**< counters are left to report, or to forget: call hand_over_tick() */
+        struct control_assumed crashes; /**< that it assumes for counters without a line */
+        uint32_t raised;                /**< next counter of this node that gets them */
+    } in[CONF_MEMBERS_MAX];             /**< by member.place */
+    uint64_t read_in;                   /**< the epoch under which the quotas are reported */
+    bool incomplete;                    /**< that was not possible */
+    bool reads, forgets; /**< counters are left to report, or to forget: call hand_over_tick() */
     uint32_t read, forgotten; /**< the next ones */
     uint64_t notes_next;
 };

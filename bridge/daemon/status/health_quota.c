@@ -95,8 +95,12 @@ static void add_assumed_usage(struct daemon *daemon, int64_t window, struct prob
     const struct control_assumed *assumed = &daemon->checkpoint.assumed;
     add_cause(daemon, CONTROL_CAUSE_STATE,
               assumed->base_shares ? assumed->base_shares_since + window : 0, out);
-    add_cause(daemon, CONTROL_CAUSE_BOOT, assumed->unlisted ? assumed->unlisted_since + window : 0,
-              out);
+    int64_t crash_end = 0;
+    for (uint32_t i = assumed->crashes; i-- > 0;) {
+        const struct control_crash *crash = &assumed->crash[i];
+        crash_end = crash->kind != CONTROL_CRASH_INHERITED ? crash->since + window : crash_end;
+    }
+    add_cause(daemon, CONTROL_CAUSE_BOOT, crash_end, out);
     add_cause(daemon, CONTROL_CAUSE_INHERITED, 0, out);
 }
 
