@@ -46,7 +46,7 @@ class Measurement:
 
     def write_files(self, limit: int) -> None:
         for node in self.cluster.nodes:
-            text = self.cluster.config_of(node, EACH.format(limit))
+            text = self.cluster.config_of(node, EACH.format(limit)).replace("counters = 1024\n", "")  # the default tables
             node.write_config(text[:text.index("[cluster]")] + EACH.format(limit) if self.single else text)
 
     def cpu(self) -> float:
