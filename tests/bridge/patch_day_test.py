@@ -87,7 +87,8 @@ class PatchDay(unittest.TestCase):
             wait_for("its admission", lambda: in_use(nodes[1]) >= 550)
             self.assertEqual([finish(send(node, 51, 0.5))[0] for node in nodes], [FULL] * 3)
             wait_for("the warning", lambda: "quota-assumed" in problems(nodes[1]))
-            self.shows(nodes[0], r"known to be sent: 0;? only assumed: (5[5-9]\d|600), because mta2 may have sent them before its state was lost")
+            self.shows(nodes[0], r"known to be sent: 0;? only assumed: (5[5-9]\d|600), "
+                                 "because mta2 may have sent them before its state was lost")
 
     def test_a_dead_member_is_set_aside_and_shown(self):
         with Cluster(QUOTA) as cluster:
