@@ -15,7 +15,15 @@
 
 /* An owner writes its claims into its own record first, so that recovery finds them. */
 
-enum { CLAIM_TRIES = 4096 };
+enum { CLAIM_TRIES = 4096, CLAIM_RUN = 8 };
+
+/* Return how far a search moves on after its entry number `tried`. Entries in use form long runs,
+ * such as the whole first half of a table that has just grown. So the search of a table that is too
+ * large to check whole leaps by the golden ratio, which spreads its probes evenly. */
+static uint32_t claim_stride(uint32_t count, uint32_t tried) {
+    const bool leaps = count > CLAIM_TRIES && tried % CLAIM_RUN == CLAIM_RUN - 1;
+    return leaps ? (uint32_t)(count * UINT64_C(0x9e3779b9) >> 32) : 1;
+}
 
 /* Claim a free entry, as number `number` of the caller (0: the counter itself, 1..: parts of its
  * name). Checks a limited number of entries.
@@ -25,9 +33,10 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uin
     uint32_t count = counter_count(segment);
     uint32_t tries = count < CLAIM_TRIES ? count : CLAIM_TRIES;
     for (uint32_t i = 0; i < tries; i++) {
+        const uint32_t stride = claim_stride(count, i);
         /* relaxed: only where to start the search */
         uint32_t index =
-            atomic_fetch_add_explicit(&header->cursor, 1, memory_order_relaxed) % count;
+            atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % count;
         struct counter *counter = &segment->counters[index];
         uint32_t use = atomic_load_explicit(&counter->use, memory_order_relaxed);
         if (use_kind(use) != ENTRY_FREE) {

@@ -183,6 +183,22 @@ PLACE_TEST(a_full_table_waits_for_nobody,
     assert_int_equal(segment_of(handle).counters_used, 65);
 }
 
+/* A table that has just grown has all its counters in one half, and the search can begin there. */
+PLACE_TEST(a_half_full_table_refuses_no_name,
+           "[node]\nname = a\ncounters = 32768\ncounters_max = 32768\nslots = 32768\n"
+           "owners = 4\n") {
+    slotshare *handle = place_open(place);
+    slotshare_slot slot;
+    char name[32];
+    for (int i = 0; i < 24576; i++) { /* all in use, so none can be retired */
+        if (i == 16384) {
+            atomic_store(&handle->segment.header->cursor, 0);
+        }
+        (void)snprintf(name, sizeof name, "n%d.example", i);
+        assert_int_equal(take_domain(handle, name, &slot), SLOTSHARE_OK);
+    }
+}
+
 /* ---- many names in one chain ----------------------------------------------------------------- */
 
 enum { FLOOD = 200, CHAIN_MAX = 12 };
