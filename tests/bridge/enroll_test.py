@@ -132,6 +132,9 @@ class Case(unittest.TestCase):
 
     def refused(self, host, invitation, text, *words, status=1):
         """The join fails, and changes no file of any host."""
+        for one in self.cluster.nodes:
+            if one.service is not None and one.service.poll() is None:
+                one.renew()  # or the service might update ca.pem during the join
         before = [one.files() for one in self.cluster.nodes]
         result = host.join(invitation, *words)
         self.assertEqual(result[0], status, result[1])
