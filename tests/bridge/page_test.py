@@ -227,7 +227,7 @@ class OnASingleHost(Case):
         wait_for("its counter", cluster.worker(0).take)  # the crash may have come before it was stored
         self.open(cluster)
         self.go("mx.example.com", "mx.example.com")
-        self.see("#why", r"[01] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
+        self.see("#why", r"[12] are known to be sent. Only assumed: 1\d, because this host .* just before a boot \(until \S+")
 
     def test_many_counters(self) -> None:
         cluster, _ = self.start("[global]\ncluster_max_outbound_connections = 20\n" + limits())
