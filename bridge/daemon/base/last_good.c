@@ -10,18 +10,33 @@
 
 /* ---- what was loaded ---- */
 
+/* Stamps of a file that was truncated after it was read would hide that. So adopt them only if the
+ * file still has the loaded text afterwards. */
+static void refresh_stamps(struct last_good *own, const char *path) {
+    struct file_stamps stamps = {0};
+    file_stamps_read(&stamps, path);
+    if (config_version_hash_file(path) == own->hash) {
+        free(own->stamps.stamp);
+        own->stamps = stamps;
+    } else {
+        free(stamps.stamp);
+    }
+}
+
 void daemon_last_good_confirm(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
-    file_stamps_read(&own->stamps, daemon->config_path);
+    refresh_stamps(own, daemon->config_path);
     daemon->due.ceiling = daemon->due.ceiling || own->partial.conf != NULL;
     config_version_free(&own->partial);
 }
 
 void daemon_last_good_keep(struct daemon *daemon, char *text) {
     struct last_good *own = &daemon->last_good;
+    const uint64_t hash = text != NULL ? name_hash_text(text) : 0;
     free(own->text);
     own->text = text;
-    own->hash = text != NULL ? name_hash_text(text) : 0;
+    own->stamps.known = own->stamps.known && hash == own->hash;
+    own->hash = hash;
     daemon_last_good_confirm(daemon);
 }
 
