@@ -9,6 +9,8 @@
 #include <stdlib.h>
 #include <sys/stat.h>
 
+#include "conf/base/array.h"
+
 struct file_stamp {
     uint64_t inode, size;
     uint64_t born_ns; /* inode numbers are reused; 0: the file system does not know it */
@@ -20,16 +22,16 @@ static void add_file_stamp(struct file_stamps *stamps, int directory, const char
         !S_ISREG(file.stx_mode)) {
         return;
     }
-    struct file_stamp *grown = reallocarray(stamps->stamp, stamps->count + 1, sizeof *grown);
-    if (grown == NULL) {
+    struct file_stamp *stamp =
+        array_add(&stamps->stamp, &stamps->count, &stamps->room, sizeof *stamp);
+    if (stamp == NULL) {
         stamps->known = false;
         return;
     }
     const uint64_t born = (uint64_t)file.stx_btime.tv_sec * 1000000000 + file.stx_btime.tv_nsec;
-    stamps->stamp = grown;
-    grown[stamps->count++] = (struct file_stamp){.inode = file.stx_ino,
-                                                 .size = file.stx_size,
-                                                 .born_ns = file.stx_mask & STATX_BTIME ? born : 0};
+    *stamp = (struct file_stamp){.inode = file.stx_ino,
+                                 .size = file.stx_size,
+                                 .born_ns = file.stx_mask & STATX_BTIME ? born : 0};
 }
 
 void file_stamps_read(struct file_stamps *stamps, const char *path) {

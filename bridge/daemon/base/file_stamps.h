@@ -9,7 +9,7 @@
 
 struct file_stamps {
     struct file_stamp *stamp;
-    size_t count;
+    size_t count, room;
     bool known; /**< false: never read, or out of memory */
 };
 
