@@ -10,22 +10,24 @@
 
 /* ---- what was loaded ---- */
 
-/* Stamps of a file that was truncated after it was read would hide that. So adopt them only if the
- * file still has the loaded text afterwards. */
-static void refresh_stamps(struct last_good *own, const char *path) {
+/* Stamps of a file that was truncated after it was read would hide that. So take them first, and
+ * adopt them only if the file still has the loaded text afterwards. */
+uint64_t daemon_last_good_poll(struct daemon *daemon) {
+    struct last_good *own = &daemon->last_good;
     struct file_stamps stamps = {0};
-    file_stamps_read(&stamps, path);
-    if (config_version_hash_file(path) == own->hash) {
+    file_stamps_read(&stamps, daemon->config_path);
+    const uint64_t hash = config_version_hash_file(daemon->config_path);
+    if (hash == own->hash) {
         free(own->stamps.stamp);
         own->stamps = stamps;
     } else {
         free(stamps.stamp);
     }
+    return hash;
 }
 
 void daemon_last_good_confirm(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
-    refresh_stamps(own, daemon->config_path);
     daemon->due.ceiling = daemon->due.ceiling || own->partial.conf != NULL;
     config_version_free(&own->partial);
 }
@@ -37,6 +39,7 @@ void daemon_last_good_keep(struct daemon *daemon, char *text) {
     own->text = text;
     own->stamps.known = own->stamps.known && hash == own->hash;
     own->hash = hash;
+    (void)daemon_last_good_poll(daemon);
     daemon_last_good_confirm(daemon);
 }
 

@@ -28,7 +28,7 @@ void daemon_follow_tick(struct daemon *daemon) {
         return;
     }
     follow->next = daemon->now + LOOK_MS;
-    const uint64_t now = config_version_hash_file(daemon->config_path);
+    const uint64_t now = daemon_last_good_poll(daemon);
     const bool settled = now == follow->seen;
     follow->tried = follow->tried && settled;
     follow->seen = now;
