@@ -41,7 +41,9 @@ class PatchDay(unittest.TestCase):
         self.assertEqual(finish(send(node, 1, 0.5))[0], FULL)
 
     def operate(self, node, *command):
-        status, _, errors = node.ask(*command, "--wait", str(int(PATIENCE)))
+        """A bridge refuses changes until it has heard from a coordinator, as after a start or during an election."""
+        status, _, errors = wait_for("a coordinator", lambda: (
+            "there is no coordinator" not in (done := node.ask(*command, "--wait", str(int(PATIENCE))))[2] and done))
         self.assertEqual(status, 0, errors)
 
     def shows(self, node, pattern):
