@@ -83,7 +83,7 @@ class Advice(Case):
         gate = self.host.gate()
         self.begin().close()
         self.assertIn("--except-to", self.appears("gate-untracked")["advice"])
-        self.assertIn(self.address, self.host.log())
+        eventually("the log names the address", lambda: self.address in self.host.log())
         self.host.shell("nft delete table ip raw")
         burst([self.host])
         self.stop(gate)

@@ -14,7 +14,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from case import CLIENT, MX, Case, burst, connect, limit, send
-from internet import HERE, PATIENCE, Host, Network, enter, eventually, replace_file
+from internet import HERE, PATIENCE, Host, Network, enter, eventually, kill_children, replace_file
 
 EACH_HOST = "[global]\ncluster_max_outbound_connections = 1\ncount_per = host\n"
 TCP_TIMESTAMP = 24
@@ -203,9 +203,12 @@ class Ending(Case):
         container = self.host.container()
         self.host.gate()
         self.greeted()
-        with self.begin(network=container):
-            eventually("it has asked again", lambda: re.search("retrans:./([2-9]|1.)", container.shell("ss -Htni")))
+        with self.begin(network=container) as client:
+            def repeats() -> int:
+                return client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)[2]  # tcpi_retransmits
             eventually("it waits", lambda: self.counter()["waiting"])
+            seen = repeats()  # the gate may have read these all at once
+            eventually("it has asked again", lambda: repeats() >= seen + 2)
         began = time.monotonic()
         while self.counter()["waiting"]:
             time.sleep(0.5)
@@ -226,11 +229,14 @@ class Ending(Case):
 
     def test_only_one_idle_connection_ends_for_one_waiter(self) -> None:
         self.host.gate("--idle", "0.1")
-        pooled = [self.open(), self.open()]
-        for client in pooled:
-            self.assertEqual(client.recv(100), GREETING)
-        self.greeted()
-        self.assertEqual((self.receiver.open, self.receiver.most), (2, 2))
+        def spares_one() -> bool:
+            eventually("all slots are free", lambda: self.counter()["in_use"] == 0)
+            with self.open() as one, self.open() as other:
+                self.assertEqual((one.recv(100), other.recv(100)), (GREETING, GREETING))
+                with self.greeted():
+                    return self.receiver.open == 2
+        eventually("only one ends", spares_one)  # if a receiver is slow to close, another connection must go
+        self.assertEqual(self.receiver.most, 2)
 
     def test_a_late_reply_reaches_a_program_whose_connection_was_ended(self) -> None:
         """With pipelining, the receiver has sent last while it still checks a message."""
@@ -337,10 +343,8 @@ class Restart(Case):
         self.assertIn(b"FDSTORE=1", message)
         busy = [self.greeted(), self.greeted()]
         worker = self.compete()
-        children = self.host.shell(f"cat /proc/{gate.pid}/task/{gate.pid}/children").split()
-        gate.send_signal(signal.SIGSTOP)
-        for pid in (*map(int, children), gate.pid):  # as systemd does
-            os.kill(pid, signal.SIGKILL)
+        kill_children(gate)  # as systemd does
+        gate.kill()
         gate.wait()
         self.host.gate(before=("bash", "-c", f'LISTEN_PID=$$ LISTEN_FDS=1 exec "$@" 3<&{stored}', "sh"), pass_fds=[stored])
         self.assertEqual((worker.poll(), self.counter()["in_use"]), (None, 2))

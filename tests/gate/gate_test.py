@@ -324,7 +324,10 @@ class Gate(Case):
             self.greeted()
         self.receiver.greeting = b"421 4.7.0 Too many concurrent SMTP connections from your IP\r\n"
         def is_lowered() -> bool:
-            self.assertEqual(self.open().recv(100), self.receiver.greeting)
+            with self.open() as client:
+                self.assertEqual(client.recv(100), self.receiver.greeting)
+            # The gate reads a copy of the reply, maybe after the program, but before it releases the slot.
+            eventually("its slot is free", lambda: self.counter()["in_use"] == 4)
             return bool(self.counter()["limit"] < 8)
         eventually("the limit is lower", is_lowered)
 
@@ -407,6 +410,7 @@ class Gate(Case):
         self.greeted(26)
         gate = self.host.gate("--ports", "26")
         self.greeted(26).close()  # through the gate
+        eventually("its slot is free", lambda: self.counter()["in_use"] == 0)
         self.assertEqual(count(), 1)
         gate.terminate()
         gate.wait(PATIENCE)

@@ -24,6 +24,7 @@ NAME_SERVER = "198.18.0.53"
 PATIENCE = 120  # seconds until something that must happen counts as never happening
 SKIPPED = 77
 CLONE_NEWNET = 0x40000000
+TCP_CLOSE = 7
 T = TypeVar("T")
 
 
@@ -80,8 +81,12 @@ def name_server(table: dict[str, Any]) -> Iterator[None]:
         yield
 
 
+def is_reset(connection: socket.socket) -> bool:
+    return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_CLOSE
+
+
 class Receiver:
-    """An SMTP server. It counts a connection from accept() until it closes that itself."""
+    """An SMTP server. It counts a connection from accept() until it closes that itself, or its kernel gets a reset."""
 
     def __init__(self, address: str, port: int = 25, tls: ssl.SSLContext | None = None) -> None:
         self.tls, self.port = tls, port
@@ -90,6 +95,7 @@ class Receiver:
         self.latency = 0.0  # seconds before each reply
         self.lock = threading.Lock()
         self.open = self.most = 0
+        self.connections: set[socket.socket] = set()
         self.peers: list[str] = []
         self.mails: list[bytes] = []
         self.verbs: list[bytes] = []
@@ -107,16 +113,20 @@ class Receiver:
                 client, peer = self.server.accept()
                 with self.lock:
                     self.open += 1
-                    self.most = max(self.most, self.open)
+                    # On a busy machine, a thread can notice a reset late.
+                    self.most = max(self.most, self.open - sum(map(is_reset, self.connections)))
                     self.peers.append(peer[0])
                 threading.Thread(target=self.serve, args=(client,), daemon=True).start()
 
     def serve(self, client: socket.socket) -> None:
-        with client.dup():  # TLS closes `client` after an error, but the connection must not end before the count
+        with client.dup() as copy:  # TLS closes `client` after an error, but the connection must not end before the count
+            with self.lock:
+                self.connections.add(copy)
             with contextlib.suppress(OSError):
                 self.converse(client)
             with self.lock:
                 self.open -= 1
+                self.connections.remove(copy)
             client.close()
 
     def converse(self, client: socket.socket) -> None:
@@ -198,6 +208,15 @@ class Network:
 def kill_group(leader: int) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.killpg(leader, signal.SIGKILL)
+
+
+def kill_children(process: "subprocess.Popen[str]") -> None:
+    """Stop a process, so that it cannot react, and kill its children."""
+    process.send_signal(signal.SIGSTOP)
+    os.waitid(os.P_PID, process.pid, os.WSTOPPED)
+    with open(f"/proc/{process.pid}/task/{process.pid}/children", encoding="ascii") as children:
+        for child in children.read().split():
+            os.kill(int(child), signal.SIGKILL)
 
 
 class Host(Network):

@@ -13,7 +13,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from case import MX, Case, burst, connect, limit, send
-from internet import PATIENCE, enter, eventually
+from internet import PATIENCE, enter, eventually, kill_children
 
 
 class Relay(Case):
@@ -164,9 +164,7 @@ class Relay(Case):
         gate = self.relay("--if-ended", "pass")
         client = self.open()
         self.assertEqual(client.recv(100), b"220 receiver\r\n")
-        gate.send_signal(signal.SIGSTOP)
-        for child in self.host.shell(f"cat /proc/{gate.pid}/task/{gate.pid}/children").split():
-            os.kill(int(child), signal.SIGKILL)
+        kill_children(gate)
         eventually("its rules are gone", lambda: self.tables() == ["slotshare_hold"])
         gate.kill()
         gate.wait()
