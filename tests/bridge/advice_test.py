@@ -59,6 +59,11 @@ def appears(node, kind, advice=""):
     return poll(f"the problem {kind}", lambda: problems(node, kind, advice))[0]
 
 
+def stop(node):
+    node.process.send_signal(signal.SIGSTOP)
+    os.waitpid(node.process.pid, os.WUNTRACED)
+
+
 def ends(node, kind):
     poll(f"the end of {kind}", lambda: not problems(node, kind))
 
@@ -97,7 +102,8 @@ class Case(unittest.TestCase):
         self.succeeds(node, f"slotshare run --config {node.config} --host unlimited.example true")
 
     def succeeds(self, node, command, statuses=(0,)):
-        status, out = type_on(node, command)
+        """A busy machine can be without a coordinator for a moment. The message then says to try again."""
+        status, out = poll(command, lambda: "no coordinator with a majority" not in (done := type_on(node, command))[1] and done)
         self.assertIn(status, statuses, out)
         return out
 
@@ -189,8 +195,8 @@ class SingleHost(Case):
         node = self.alone(node_options="follow = yes\n").start()
         node.reload(Path(node.config).read_text() + "[host]\n")
         command = appears(node, "file-refused", "the last good one applies")["command"]
+        stop(node)  # so that only the command can load it
         edit(node, "= 1\n[host]", "= 3")
-        node.process.send_signal(signal.SIGSTOP)  # so that only the command can load it
         self.succeeds(node, command)
         self.assertEqual(node.cluster.worker(0).take(9), 3)
 
@@ -352,7 +358,8 @@ class OneMember(Case):
         self.assertEqual(worker.explain().limit, 12)
         edit(node, "= five", "= 5")
         self.succeeds(node, command, (0, 75))
-        self.assertEqual((worker.explain().limit, problems(node, "file-refused")), (5, []))
+        wait_for("the new limit", lambda: worker.explain().limit == 5)
+        ends(node, "file-refused")
 
     def test_an_override_without_effect(self):
         def limits(names):
@@ -372,12 +379,12 @@ class OneMember(Case):
     def test_a_state_directory_that_was_removed(self):
         for is_restored in (True, False):
             node = self.member()
-            node.process.send_signal(signal.SIGSTOP)  # so that it writes no file meanwhile
-            os.waitpid(node.process.pid, os.WUNTRACED)
+            stop(node)  # so that it writes no file meanwhile
             shutil.copytree(node.state, f"{node.state}.backup")
             shutil.rmtree(node.state)
             node.process.send_signal(signal.SIGCONT)
-            self.assertIn("Restore it and restart the bridge; or end the workers", appears(node, "state")["cost"])
+            poll("the advice", lambda node=node: any(
+                "Restore it and restart the bridge; or end the workers" in entry["cost"] for entry in problems(node, "state")))
             node.kill()
             if is_restored:
                 os.rename(f"{node.state}.backup", node.state)
@@ -412,8 +419,8 @@ class Members(Case):
         workers[0].give_back()
         two.start()
         ends(one, "no-session")
-        command = appears(one, "down", "if its host is off for good")["command"]
-        self.assertEqual(command, "slotshare member remove mta3 --dead")
+        command = "slotshare member remove mta3 --dead"
+        poll("the advice", lambda: [entry["command"] for entry in problems(one, "down", "if its host is off for good")] == [command])
         self.succeeds(one, f"{command} --wait 150")
         cluster.take_until(workers[:2], 12, 12)
         ends(one, "down")
@@ -460,7 +467,7 @@ class Members(Case):
         two.reload(cluster.config_of(two, limit(60)))
         command = appears(one, "files-differ", "correct the file there")["command"]
         why = poll("the reason", lambda: workers[0].take_all() and re.search("no limit can rise while .*: (slotshare .*)", explain(one)))
-        self.assertIn("mta2 has another file", self.succeeds(one, why[1]))
+        poll("the member", lambda: "mta2 has another file" in self.succeeds(one, why[1]))
         two.write_config(cluster.config_of(two))
         self.succeeds(two, command, (0, 75))
         self.succeeds(one, f"slotshare override set 14 --host {HOST} --for 1h --wait 150")
@@ -481,7 +488,8 @@ class Members(Case):
         wrong = f"tcp://127.0.0.1:{free_ports(1)[0]}"
         edit(cluster.nodes[1], three.url, wrong)
         (one, two, _), _ = self.started(cluster)
-        entry = appears(one, "cut-link", "test on mta2")
+        # The links that work are silent, too, until both of their ends have started.
+        entry, = poll("the cut link", lambda: [entry for entry in problems(one, "cut-link", "test on mta2") if "mta3" in entry["text"]])
         *command, host, port = entry["command"].split()
         self.assertEqual(command, ["nc", "-vz"])
         with self.assertRaises(ConnectionRefusedError):

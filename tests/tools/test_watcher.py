@@ -27,8 +27,8 @@ def refusal(service="smtp", domain="a.example", host=MX):
 
 
 class WatcherCase(Case):
-    def begin(self, limits, settings="wait=3000", deferred=(), main_cf=""):
-        """deferred: see list_queue()"""
+    def begin(self, limits, settings="wait=600000", deferred=(), main_cf=""):
+        """No job gives up during a test, unless its settings say so. deferred: see list_queue()"""
         self.make_segment(f"[node]\n{SIZES}{limits}")
         self.server = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(self.server.close)
@@ -287,11 +287,18 @@ class WatcherTest(WatcherCase):
         """Even if a slot is free, because Postfix only clears a destination whose deliveries all fail."""
         self.begin(ONE, main_cf="qmgr_message_active_limit = 8\n", deferred=[
             *((f"active/A{n}", "") for n in range(7)), *((f"D{n}", refusal()) for n in range(100))])
+
+        def verdict(host):
+            with self.job(name="NEW", hosts=f"10:{host}") as client:
+                client.recv(9)
+                answer, _, theirs = self.connect(client, f"10:{host}")
+                if theirs is not None:
+                    theirs.close()
+                return answer[0]
         eventually("retries", self.retried)
-        for name, host, verdict in (("NEW", MX, "d"), ("NEW", "free.example", "y")):
-            client = self.job(name=name, hosts=f"10:{host}")
-            client.recv(9)
-            self.assertEqual(self.connect(client, f"10:{host}")[0][0], verdict)
+        # Retries begin during the listing, but only its end tells how full the queue is.
+        eventually("a deferral", lambda: not (self.counter(COUNTER) or {}).get("in_use") and verdict(MX) == "d")
+        self.assertEqual(verdict("free.example"), "y")
 
     def test_no_slot_is_idle_during_slow_lookups(self):
         self.begin(ONE)
