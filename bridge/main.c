@@ -67,6 +67,8 @@ static const struct command command = {
         "SIGTERM, SIGINT: hand back unused shares and exit.\n"
         "SIGHUP: read FILE and the certificates again, and propose the file to the other members.\n"
         "'slotshare reload' does the same and prints the result.\n"
+        "SIGPWR, before SIGTERM: the host shuts down. The workers of a single host then do not go\n"
+        "on without the bridge, so the stored usage stays valid while the host is off.\n"
         "SIGUSR1, SIGUSR2: ignored.\n"
         "\n"
         "If FILE has errors, a member of a cluster starts with the text that it has loaded last,\n"
@@ -124,7 +126,8 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
 }
 
 static int block_signals(void) {
-    const sigset_t signals = notify_signals(SIGHUP);
+    sigset_t signals = notify_signals(SIGHUP);
+    sigaddset(&signals, SIGPWR); /* checkpoint_end() looks for it */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGUSR1, SIG_IGN); /* scripts that rotate logs send these to daemons */
     (void)signal(SIGUSR2, SIG_IGN);

@@ -70,6 +70,7 @@ class Alone(unittest.TestCase):
         def restart(days, booted, wanted):
             """Start with a new segment, and wait until so many can begin, but no more."""
             self.cluster.workers.pop().close()
+            node.process.send_signal(signal.SIGPWR)
             node.kill(signal.SIGTERM if days % 2 else signal.SIGKILL)
             node.reboot()
             set_day(node, days)

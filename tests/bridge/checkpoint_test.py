@@ -9,7 +9,8 @@ import sys
 import unittest
 
 from bridges import BUILD, PATIENCE, Cluster, wait_for
-from quota_test import finish, in_use, limit, send
+from quota_test import FULL, finish, in_use, limit, send
+from time_lapse import time_lapse
 from warm_up_test import set_day
 
 EACH = '[limit "each"]\ncount_per = domain\ncluster_outbound_throttle_recipients = 1000/1d\n'
@@ -94,14 +95,22 @@ class Checkpoint(unittest.TestCase):
                 node.start(found=False)
                 self.assertEqual(in_use(node), counted)
 
-    def test_a_short_window_goes_on_without_a_stopped_bridge(self):
-        """Without the mark of the boot, workers wait for one window instead of a month."""
-        for rate, waits in ("16/61", False), ("16/1d", True):
-            with Cluster(start=False, count=1) as cluster:
+    @unittest.skipIf(os.environ.get("SLOTSHARE_SANITIZE"), "a sanitizer must be the first preloaded library")
+    def test_mail_goes_on_one_window_after_a_stop_but_not_after_a_shutdown(self):
+        for rate, seconds, shutdown in ("16/900", 900, False), ("16/1h", 3600, False), ("16/1d", 86400, False), ("16/1d", 86400, True):
+            with self.subTest(rate=rate, shutdown=shutdown), time_lapse() as skip, Cluster(start=False, count=1) as cluster:
                 node = single(cluster, limit(rate))
                 self.assertEqual(finish(send(node, 1)), (0, ""))
-                node.kill(signal.SIGTERM)
-                self.assertEqual("\nboot " in stored(node), waits)
+                if shutdown:
+                    node.process.send_signal(signal.SIGPWR)
+                self.assertEqual(node.kill(signal.SIGTERM), 0)
+                self.assertEqual(finish(send(node, 15, 0))[0], FULL)  # a boot would forget them
+                skip(seconds * 1.1)
+                self.assertEqual(finish(send(node, 16, 0))[0], FULL if shutdown else 0)
+                self.assertEqual(finish(send(node, 1, 0))[0], FULL)
+                node.reboot()
+                node.start(found=False)
+                self.assertEqual(finish(send(node, 16 if shutdown else 1, PATIENCE if shutdown else 1))[0], 0 if shutdown else FULL)
 
 
 if __name__ == "__main__":

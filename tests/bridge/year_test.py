@@ -4,18 +4,15 @@
 
 The clocks skip from one week to the next. $WEEKS says how many weeks to run; 52 take about a quarter of an hour.
 """
-import mmap
 import os
 import pathlib
 import signal
-import struct
-import tempfile
 import unittest
-import unittest.mock
 import uuid
 
-from bridges import BUILD, PATIENCE, Cluster, wait_for
+from bridges import PATIENCE, Cluster, wait_for
 from quota_test import FULL, finish, limit, send
+from time_lapse import time_lapse
 from warm_up_test import set_day
 
 WEEKS = int(os.environ.get("WEEKS", "6"))
@@ -27,11 +24,7 @@ SMALL = 20
 
 class Year(unittest.TestCase):
     def setUp(self):
-        file = self.enterContext(tempfile.NamedTemporaryFile())
-        file.truncate(8)
-        self.skipped = self.enterContext(mmap.mmap(file.fileno(), 8))
-        self.enterContext(unittest.mock.patch.dict(
-            os.environ, TIME_LAPSE=file.name, LD_PRELOAD=os.path.join(BUILD, "tests", "libtime_lapse.so")))
+        self.skip = self.enterContext(time_lapse())
         self.cluster = self.enterContext(Cluster(limit(f"{QUOTA}/31d"), start=False))
         for node in self.cluster.nodes:
             set_day(node, 0)
@@ -62,7 +55,7 @@ class Year(unittest.TestCase):
     def test_each_month_uses_nine_tenths(self):
         sent = []
         for week in range(WEEKS):
-            struct.pack_into("q", self.skipped, 0, week * 7 * 86400)
+            self.skip(week * 7 * 86400)
             for node in self.cluster.nodes:
                 self.operate(node, "drain")
                 self.reboot(node, signal.SIGTERM)

@@ -1,0 +1,20 @@
+# SPDX-License-Identifier: MIT
+"""Skip time in the programs that a test starts, through time_lapse.c."""
+import contextlib
+import mmap
+import os
+import struct
+import tempfile
+import unittest.mock
+
+from bridges import BUILD
+
+
+@contextlib.contextmanager
+def time_lapse():
+    """Yield a function that sets by how many seconds the clocks are ahead."""
+    with tempfile.NamedTemporaryFile() as file:
+        file.truncate(8)
+        with mmap.mmap(file.fileno(), 8) as skipped, unittest.mock.patch.dict(
+                os.environ, TIME_LAPSE=file.name, LD_PRELOAD=os.path.join(BUILD, "tests", "libtime_lapse.so")):
+            yield lambda seconds: struct.pack_into("q", skipped, 0, int(seconds))
