@@ -171,6 +171,17 @@ class Life(Case):
         for one in others:
             one.close()
 
+        with self.subTest("the file of the second host lists two members, but nothing warns of that"):
+            draft = Path(cluster.directory, "draft.ini")
+            draft.write_text(Path(second.config).read_text().replace("= 9", "= 2"))
+            for words in ("check", second.config), ("check", draft), ("reload", "--dry-run", draft):
+                done = subprocess.run([SLOTSHARE, *words], capture_output=True, text=True, check=True)
+                self.assertNotIn("two members", done.stderr)
+                self.assertEqual("fewer slots than there are members" in done.stderr, draft in words)
+            second.kill()
+            second.start_bridge()
+            self.assertNotIn("two members", second.log())
+
         with self.subTest("each file lists other members, and still any member can send its own"):
             text = Path(second.config).read_text()
             second.write_config(text + '[host "new.example"]\ncluster_max_outbound_connections = 9\n')

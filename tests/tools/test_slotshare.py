@@ -187,7 +187,7 @@ class Check(Case):
                            '[domain "aol.com"]\ncluster_max_outbound_connections = -1\n')
         status, out, errors = self.call(SLOTSHARE, "check", file)
         self.assertEqual((status, errors), (0, f"warning: {file}:4: with two members, neither has a majority alone: if one "
-                                               "fails, the other has only its reserve. Add a witness on a third host\n"))
+                                               "fails, the other has only its reserve. Add a third member, or a witness\n"))
         self.assertEqual(out, f"{file}: good: 3 limits (2 domain, 1 global), cluster slotshare of "
                               "2 members, this node is b, segment bulk\n")
 

@@ -19,6 +19,7 @@
 #include "shm/system/clock.h"
 #include "tools/lib/safe_call.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/live_members.h"
 
 static bool is_nonempty(const char *name) {
     return name != NULL && *name != '\0';
@@ -95,9 +96,12 @@ static void warn_if_quota_needs_bridge(const struct conf *conf) {
 }
 
 void print_conf_warnings(const struct conf *conf) {
-    for (size_t i = 0; i < conf->warnings.count; i++) {
-        fprintf(stderr, "warning: %s\n", conf->warnings.line[i]);
+    struct conf *live = live_members_load(conf);
+    const struct conf_errors *warnings = live != NULL ? &live->warnings : &conf->warnings;
+    for (size_t i = 0; i < warnings->count; i++) {
+        fprintf(stderr, "warning: %s\n", warnings->line[i]);
     }
+    conf_free(live);
     warn_if_quota_needs_bridge(conf);
 }
 

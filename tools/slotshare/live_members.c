@@ -1,0 +1,98 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/live_members.h"
+
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/slotshare/commands.h"
+
+static const json_t *find_named(const json_t *list, const char *name) {
+    size_t i;
+    const json_t *entry;
+    json_array_foreach(list, i, entry) {
+        if (field_equals(entry, "name", name)) {
+            return entry;
+        }
+    }
+    return NULL;
+}
+
+static bool names_member(const struct conf *conf, const char *name) {
+    for (uint32_t i = 0; i < conf->members; i++) {
+        if (strcmp(conf->member[i].name, name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static void add_change(struct conf_changes *changes, const char *name, enum conf_listed listed,
+                       const char *url) {
+    if (changes->nodes < CONF_MEMBERS_MAX) {
+        struct conf_node *node = &changes->node[changes->nodes++];
+        *node = (struct conf_node){.listed = listed, .last.version = changes->version};
+        (void)snprintf(node->name, sizeof node->name, "%s", name);
+        (void)snprintf(node->last.author, sizeof node->last.author, "%s", name);
+        (void)snprintf(node->url, sizeof node->url, "%s", url);
+    }
+}
+
+/* List how the members in `status` differ from those in the bridge's own file. */
+static void list_changes(const struct ask *ask, const json_t *status, const struct conf *own,
+                         struct conf_changes *out) {
+    json_t *roles = bridge_try(ask->path, json_pack("{s:s}", "command", "nodes"));
+    const json_t *members = json_object_get(status, "members");
+    size_t i;
+    const json_t *member;
+    json_array_foreach(members, i, member) {
+        const char *name = field_text(member, "name");
+        const json_t *node = find_named(json_object_get(roles, "nodes"), name);
+        if (field_is_true(member, "member_now") && !names_member(own, name)) {
+            add_change(out, name,
+                       field_equals(node, "role", "witness") ? CONF_LISTED_WITNESS
+                                                             : CONF_LISTED_MEMBER,
+                       field_text(member, "url"));
+        }
+    }
+    for (uint32_t m = 0; m < own->members; m++) {
+        member = find_named(members, own->member[m].name);
+        if (!field_is_true(member, "member_now") && !field_is_true(member, "member_then")) {
+            add_change(out, own->member[m].name, CONF_LISTED_REMOVED, "");
+        }
+    }
+    json_decref(roles);
+}
+
+static struct conf *load_with(const struct conf *conf, const struct conf_changes *changes) {
+    struct conf *out = NULL;
+    char *file = NULL;
+    char *whole = NULL;
+    size_t size = 0;
+    char *more = conf_changes_text(changes, true);
+    if (more != NULL && conf_read(conf->file, &file, &size, NULL) == 0 &&
+        asprintf(&whole, "%.*s\n%s", (int)size, file, more) >= 0) {
+        (void)conf_load_stored(conf->file, whole, strlen(whole), conf->node, conf->defaults, &out,
+                               NULL);
+        free(whole);
+    }
+    free(file);
+    free(more);
+    return out;
+}
+
+struct conf *live_members_load(const struct conf *conf) {
+    struct ask ask = {.name = conf->segment, .directory = conf->directory};
+    struct conf_changes changes = {.version = 1};
+    bridge_path(ask.path, ask.name, ask.directory);
+    json_t *status = conf->clustered ? ask_status(&ask) : NULL;
+    struct conf *own =
+        field_number(status, "epoch") > 0 && field_equals(status, "cluster", conf->cluster)
+            ? load_file(field_text(status, "file"))
+            : NULL;
+    if (own != NULL) {
+        list_changes(&ask, status, own, &changes);
+    }
+    conf_free(own);
+    json_decref(status);
+    return changes.nodes > 0 ? load_with(conf, &changes) : NULL;
+}
