@@ -178,6 +178,11 @@ class Check(Case):
                       "runs on this host", self.call(SLOTSHARE, "check", file)[2])
         self.assertEqual(self.call(SLOTSHARE, "check", self.config("[node]\nfollow = yes\n" + rate))[2], "")
 
+    def test_status_before_the_first_mail(self):
+        status, _, errors = self.call(SLOTSHARE, "status")
+        self.assertEqual(status, 69)
+        self.assertIn("there is no segment yet", errors)
+
     def test_a_good_file_of_a_cluster(self):
         file = self.config("[node]\nname = b\nsegment = bulk\n"
                            "[cluster]\ntls = off\nreplicate = outbound_domains\n"

@@ -263,6 +263,14 @@ static void print_status(const json_t *status, const struct problem_list *proble
     }
 }
 
+static bool lacks_segment(const struct ask *ask) {
+    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct slotshare_segment_stat stat;
+    const int result = segment_reader_stat(&source, &stat);
+    segment_reader_close(&source);
+    return result == SLOTSHARE_ENOSEGMENT || result == SLOTSHARE_EGONE;
+}
+
 /* snapshot: of the segment; known: false: there is none, or it cannot be read */
 static int show_status(const struct settings *settings, const struct segment_reader *source,
                        struct snapshot *snapshot, bool known) {
@@ -289,6 +297,12 @@ static int show_status(const struct settings *settings, const struct segment_rea
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     if (result != EX_OK) {
         tables_show_problem(settings->check ? stdout : stderr, &problems);
+        if (result == EX_UNAVAILABLE && problems.count == 0 && lacks_segment(ask)) {
+            print_line(stderr,
+                       "%s: there is no segment yet. A single host creates it with its first mail "
+                       "after a boot, and a member when its bridge starts",
+                       ask->program);
+        }
         return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
     }
     if (single && snapshot->status_file == NULL) {
