@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 #include "conf/check/truncation.h"
 
+#include <limits.h>
+#include <stdio.h>
+#include <string.h>
 #include <sys/stat.h>
+#include <unistd.h>
 
 #include "conf/base/parser.h"
 
@@ -31,4 +35,14 @@ bool conf_is_empty(const struct conf *conf, const char *path) {
     struct stat status;
     return conf->limits == 0 && !conf->clustered && stat(path, &status) == 0 &&
            S_ISREG(status.st_mode) && status.st_size == 0;
+}
+
+bool conf_loses_cluster(const struct conf *conf) {
+    char enrollment[PATH_MAX];
+    char committed[2 * PATH_MAX];
+    const char *slash = strrchr(conf->file, '/');
+    (void)snprintf(enrollment, sizeof enrollment, "%.*senrollment",
+                   slash != NULL ? (int)(slash + 1 - conf->file) : 0, conf->file);
+    (void)snprintf(committed, sizeof committed, "%s/%s.committed", conf->state, conf->segment);
+    return !conf->clustered && access(enrollment, F_OK) == 0 && access(committed, F_OK) == 0;
 }

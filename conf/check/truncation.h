@@ -23,3 +23,16 @@ bool conf_loses_limits(const struct conf *now, const struct conf *next);
 /** Return whether the file is empty, which may mean that it is just being saved.
  * @param conf loaded from this file. It can still have limits, from its drop-in directory */
 bool conf_is_empty(const struct conf *conf, const char *path);
+
+/** The error message for a file for which conf_loses_cluster() is true. */
+#define CONF_LOSES_CLUSTER                                                                         \
+    "has no [cluster], but this host is a member, and must not use the whole limits. 'slotshare "  \
+    "init' restores that section. To leave the cluster, use 'slotshare member remove', and then "  \
+    "delete the directory 'enrollment' beside this file"
+
+/**
+ * Return whether the file of a member was overwritten by one without [cluster]. `init` and `join`
+ * add that section, so the operator's own copy lacks it. After a boot, the host would be a single
+ * one. Only root and the bridge can see the state that shows this.
+ */
+bool conf_loses_cluster(const struct conf *conf);

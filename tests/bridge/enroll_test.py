@@ -248,6 +248,25 @@ class Life(Case):
         self.assertEqual(fifth.members(), ["mta2", "mta3", "mta5"])
 
 
+class Overwritten(Case):
+    def test_a_member_without_its_section_does_not_become_a_single_host(self):
+        first = self.host("mta1", Cluster.LIMITS)
+        second = self.host("mta2", Cluster.LIMITS)
+        own = Path(second.config).read_text()
+        self.add(second, self.found(first))
+        second.write_config(own.replace("= 12", "= 8"))
+        self.assertIn("'slotshare init' restores", second.ask("reload")[2])
+        self.assertEqual(subprocess.run([SLOTSHARE, "check", "--bridge", second.config], capture_output=True, check=False).returncode, 1)
+        second.kill()
+        second.reboot()
+        second.run()
+        wait_for("its start", lambda: second.says("event=started"))
+        self.assertEqual(second.members(), ["mta1", "mta2"])
+        self.assertEqual(second.command("init")[0], 0)
+        self.assertEqual(second.ask("reload", "--all", "--wait", "150")[0], 0)
+        self.cluster.take_until([self.cluster.worker(0), self.cluster.worker(1)], 8, most=8)
+
+
 class Refusals(Case):
     def test_nobody_else_gets_in(self):
         first = self.host("mta1", Cluster.LIMITS)

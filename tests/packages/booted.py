@@ -97,6 +97,12 @@ class BootedHost:
         shell(f"ip link delete to{self.number}; ip rule delete iif to{self.number} to 198.19.0.0/16 blackhole")
         self.init = None
 
+    def shut_down(self):
+        os.kill(int(self.init), signal.SIGRTMIN + 4)  # as 'systemctl poweroff', see systemd(1)
+        self.nspawn.wait(PATIENCE)
+        shell(f"ip link delete to{self.number}")
+        self.init = None
+
     def run(self, script, check=True):
         """Run lines of bash as root, and return their output. A file takes that, because a daemon would keep a pipe open."""
         with os.fdopen(os.memfd_create("output"), "w+", errors="replace") as output:

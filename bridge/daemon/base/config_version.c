@@ -6,6 +6,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/check/truncation.h"
+
 void config_error_add(struct conf_errors *errors, const char *path, const char *format, ...) {
     char what[1024];
     va_list args;
@@ -42,7 +44,15 @@ int config_version_read(struct config_version *out, const char *path, struct con
         config_version_free(out);
         return -1;
     }
-    return parse_file(out, path, errors);
+    if (parse_file(out, path, errors) != 0) {
+        return -1;
+    }
+    if (conf_loses_cluster(out->conf)) {
+        config_error_add(errors, path, "%s", CONF_LOSES_CLUSTER);
+        config_version_free(out);
+        return -1;
+    }
+    return 0;
 }
 
 uint64_t config_version_hash_file(const char *path) {

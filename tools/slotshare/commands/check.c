@@ -123,7 +123,9 @@ static int run_check(const struct command *self, int argc, char **argv) {
         return command_usage(self, "name one configuration file");
     }
     int status = 1;
-    if (conf_load(argv[first], &conf, &errors) == 0) {
+    if (conf_load(argv[first], &conf, &errors) == 0 && conf_loses_cluster(conf)) {
+        print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
+    } else if (conf != NULL) {
         print_conf_warnings(conf);
         warn_of_host(conf);
         if (!settings.bridge) { /* the bridge reports these itself */

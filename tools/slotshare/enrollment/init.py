@@ -19,7 +19,7 @@ This creates a certificate authority (CA), adds [cluster] to the configuration, 
 services slotshare-bridge and slotshare-enroll. If the host limits mail already, its limits,
 slots and quotas go on. Each printed command works once, so run 'slotshare init' again for the
 next host: it then only prints another one. Members must reach each other on TCP port 7946,
-and this host on port 7947.
+and this host on port 7947. On a member whose file has lost [cluster], this only restores it.
 
 Options:
   -c, --config FILE       the configuration (default: /etc/slotshare/slotshare.ini)
@@ -96,6 +96,18 @@ def replace_authority(host: Host, record: Message, enroll_port: int, days: int) 
     create_authority(host, record["name"], address, enroll_port, days, is_new=False)
 
 
+def restore_section(host: Host, name: str) -> None:
+    """Give a member's file back the [cluster] that an edit has removed."""
+    if not host.status():
+        raise Failure(UNAVAILABLE, f"{host.path} has no [cluster]. Start slotshare-bridge, which still has it, and try again")
+    section = config.section_text(Authority(host).configuration({})["files"], "cluster").strip("\n")
+    files = host.files()
+    files = host.as_member({**files, "": f"{files[''].rstrip()}\n\n{section}\n"}, name)
+    host.check(files)
+    host.save(files)
+    print(f"{host.path} has its [cluster] again. To load the file:\n    sudo slotshare reload")
+
+
 def main(words: list[str]) -> int:
     options, operands = parse(words, ["config", "node", "address", "port", "enroll-port", "days", "valid"], ["new-ca", "json"])
     if operands:
@@ -106,6 +118,9 @@ def main(words: list[str]) -> int:
     host.lock()
     record = host.record()
     is_first = not config.section_text(host.files(), "cluster")
+    if is_first and record is not None and host.committed_path().exists():
+        restore_section(host, record["name"])
+        return 0
     if is_first:
         found(host, port, enroll_port, days)
     elif record is None:
