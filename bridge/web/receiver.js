@@ -23,10 +23,10 @@ function targetOf(limit, aboveSection) {
   return {options: [...names, ...rate], isPart, wide: own.length > 0 && String(names) !== String(own)};
 }
 
-function commandOf(segment, words, options) {
+function commandOf(segment, words, options = []) {
   const folder = segment.path.replace(/\/[^/]*$/, "");
   const place = [segment.name !== "slotshare" && ["name", segment.name], folder !== "/run/slotshare" && ["directory", folder]];
-  return ["slotshare override", ...words,
+  return [...words,
     ...[...options, ...place].filter(option => option?.[1]).map(([name, value]) => `--${name} ${quoted(value)}`)].join(" ");
 }
 
@@ -79,7 +79,7 @@ function showForm(facts) {
   byId("choices").hidden = !targetOf(limit, false);
   show("subject", nameOf(limit.counter).title, `, now ${limit.limit < 0 ? "unlimited" : number(limit.limit) + windowText(limit.seconds)}`);
   show("happens", problem || [make("b", {}, "What happens: "), effectOf(facts, target, to, field.hours.value)]);
-  show("command", !problem && [copyable(commandOf(segment, clears ? ["clear"] : ["set", to],
+  show("command", !problem && [copyable(commandOf(segment, ["slotshare override", ...clears ? ["clear"] : ["set", to]],
     [...target.options, !clears && ["for", `${field.hours.value}h`], ["reason", reason]]), "Copy the command"),
   note(`Run it on ${segment.clustered && isShared(limit) ? "any node" : "this host"}.`)]);
 }
@@ -178,7 +178,8 @@ function showReceiver(facts, asked) {
   show("needs", table("What a connection needs", ["a slot of", "#in use", "set at"], status.needs.map(need => [need.counter,
     [counterLink(need.counter), entryOf(need) && line("critical", "mail waits for it")], usage(figuresOf(need, facts)),
     [need.section, line("quiet", sourceOf(need))]])),
-  limit.names.domain && note("For the limits of its MX hosts: ", copyable(`slotshare explain ${quoted(limit.names.domain)}`)));
+  limit.names.domain && note("For the limits of its MX hosts: ",
+    copyable(commandOf(status.segment, [`slotshare explain ${quoted(limit.names.domain)}`]))));
   showPast(facts, limit);
   showHolders(status, holders.get(limit.counter));
   showForm(facts);

@@ -1,15 +1,36 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/monitor/paste.h"
 
+#include <stdlib.h>
+#include <string.h>
+
 #include "shm/util/text.h"
 
+void paste_write_option(FILE *out, const char *option, const char *value) {
+    if (value != NULL && *value != '\0') {
+        fprintf(out, " --%s ", option);
+        text_quote(out, value);
+    }
+}
+
 void paste_write_segment(FILE *out, const char *name, const char *directory) {
-    if (name != NULL) {
-        fputs(" --name ", out);
-        text_quote(out, name);
+    if (name != NULL && strcmp(name, "slotshare") != 0) {
+        paste_write_option(out, "name", name);
     }
-    if (directory != NULL) {
-        fputs(" --directory ", out);
-        text_quote(out, directory);
+    if (directory != NULL &&
+        (strcmp(directory, "/run/slotshare") != 0 || getenv("SLOTSHARE_DIR") != NULL)) {
+        paste_write_option(out, "directory", directory);
     }
+}
+
+static bool begins_with_words(const char *command, const char *words) {
+    const size_t length = strlen(words);
+    return strncmp(command, words, length) == 0 &&
+           (command[length] == '\0' || command[length] == ' ');
+}
+
+bool paste_command_uses_segment(const char *command) {
+    return begins_with_words(command, "shmstat") ||
+           (begins_with_words(command, "slotshare") &&
+            !begins_with_words(command, "slotshare enroll"));
 }

@@ -412,6 +412,8 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     struct slotshare_segment_stat stat;
     int result = segment_reader_stat(source, &stat);
 
+    out->name = source->name;
+    out->directory = source->directory;
     if (result == SLOTSHARE_OK) {
         result = make_room(source, stat.counters_max);
     }

@@ -49,8 +49,9 @@ def shmstat(node: Node, *words: str) -> subprocess.CompletedProcess[str]:
 
 
 def facts(entries: list[Entry]) -> list[Entry]:
-    """Leave out what changes from one moment to the next."""
-    return [{key: value for key, value in entry.items() if key not in ("text", "wait_ms", "since")} for entry in entries]
+    """Leave out what changes from one moment to the next, and the options that name the node's segment."""
+    return [{**{key: value for key, value in entry.items() if key not in ("text", "wait_ms", "since")},
+             "command": entry["command"].partition(" --name ")[0]} for entry in entries]
 
 
 class Night(unittest.TestCase):
@@ -120,7 +121,7 @@ class Night(unittest.TestCase):
 
         # Which node is down, and what does it cost?
         down = self.everywhere("down", rf"^mta5 is down since \S+ ?\S* \(.*kept for it, such as 1 of 6 of host:{FULL}.*--dead")
-        self.assertEqual(down["command"], "slotshare member remove mta5 --dead")
+        self.assertRegex(down["command"], r"^slotshare member remove mta5 --dead --name mta\d --directory \S+$")
         cut = self.everywhere("cut-link", "^mta3 and mta4 do not hear each other since ")
         self.assertEqual(cut["command"], "nc -vz " + self.nowhere.removeprefix("tcp://").replace(":", " "))
 
@@ -128,7 +129,7 @@ class Night(unittest.TestCase):
         waits = self.everywhere("mail-waits", rf"^host:{FULL}: .*; 5 of 6 in use; 1 is kept for mta5, which is down; ")
         for node in (mta2, mta3):
             self.answers(node, r"^\S+: .*mail (WAITS|waits since).*1 is kept for mta5, which is down",
-                         *shlex.split(waits["command"])[1:])
+                         *shlex.split(waits["command"])[1:3])
         self.answers(mta3, "mta4 runs, but this node does not hear it", "explain", "--host", FULL)
         self.answers(mta2, rf"^webmail: mail WAITS for another limit.*: slotshare explain host:{FULL} --name mta2 ", "explain", "webmail")
         self.answers(mta2, rf"^{FULL}: mail WAITS", "explain", FULL, "--server", self.nowhere.removeprefix("tcp://"))

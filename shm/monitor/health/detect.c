@@ -113,7 +113,7 @@ static void add_limit(const struct snapshot *snapshot, const struct counter_row 
                       int64_t wait_ms, struct problem_list *out) {
     const char *name = row->stat.name;
     char cost[PROBLEM_PART_MAX] = "";
-    char command[PROBLEM_PART_MAX] = "";
+    char command[2 * PROBLEM_PART_MAX] = ""; /* so that problem_add() sees if it is too long */
     struct problem_facts facts = {.node = "", .about = name, .cost = cost, .command = command};
     FILE *text = fmemopen(cost, sizeof cost - 1, "w");
     if (text != NULL) {
@@ -381,6 +381,8 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
                                               .command = "systemctl start slotshare-bridge"};
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
     problem_list_init(out, stat->clustered ? stat->node : "");
+    out->name = snapshot->name;
+    out->directory = snapshot->directory;
     /* This is first, because a display of root knows more about programs than the bridge. */
     add_without_slot(snapshot->without_slot, out);
     add_idle(snapshot->without_slot, out);

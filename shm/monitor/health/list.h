@@ -54,6 +54,7 @@ struct problem_facts {
 
 struct problem_list {
     char node[SLOTSHARE_BINDING_MAX + 1]; /**< this one; "": a single host */
+    const char *name, *directory; /**< of the segment, for the commands (paste.h); can be NULL */
     size_t count;
     struct problem {
         enum problem_level level;
@@ -68,7 +69,7 @@ struct problem_list {
 /** Make the list empty. node: as in struct problem_list */
 void problem_list_init(struct problem_list *out, const char *node);
 
-/** Replace the entries of a list by those of another one. Its node stays. */
+/** Replace the entries of a list by those of another one. Its node and segment stay. */
 void problem_copy(struct problem_list *out, const struct problem_list *from);
 
 /**
@@ -109,7 +110,8 @@ static inline json_t *problems_json(const struct problem_list *problems) {
 
 /* ---- detect.c ---- */
 
-/** Get the list of problems from the bridge's status file, or else derive it from the snapshot.
+/** Get the list of problems from the bridge's status file, or else derive it from the snapshot. Its
+ * commands name the segment as its reader has, also those of entries that are added later.
  * @param wait_ms warn if a process waits for longer, for example PROBLEM_WAIT_MS */
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out);
 
