@@ -79,3 +79,9 @@ bool name_is_shared_counter(const char *name);
 /** Return whether a segment or cluster can have this name: 1 to SLOTSHARE_NAME_MAX letters, digits,
  * '.', '_', '-'. */
 bool name_is_valid_segment(const char *name);
+
+enum { NAME_RECEIVER_SIZE = 96 };
+/** Write the name under which slotshare_stat_blocked() lists a receiver: its host, or else its
+ * domain. Large receivers have a host for each customer, so a long name becomes a pattern for all
+ * names of its parent domain. Either name can be NULL. */
+void name_of_receiver(const char *host, const char *domain, char out[NAME_RECEIVER_SIZE]);

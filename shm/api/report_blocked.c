@@ -11,37 +11,16 @@
 #include "shm/api/handle.h"
 #include "shm/segment/atomic_copy.h"
 
-enum { FORGET_MS = 24 * 60 * 60 * 1000, FAMILY_DOTS = 3 };
-
-/* Write the name of a receiver. Large ones have a host for each customer, so a long name stands for
- * all names of its parent domain. */
-static void format_receiver_name(const struct slotshare_connection *connection, char *out,
-                                 size_t size) {
-    char usual[SLOTSHARE_DOMAIN_MAX + 1] = "";
-    if (name_normalize_domain(connection->host, usual, SLOTSHARE_DOMAIN_MAX) <= 0) {
-        (void)name_normalize_domain(connection->domain, usual, SLOTSHARE_DOMAIN_MAX);
-    }
-    const char *name = usual;
-    int dots = 0;
-    for (const char *at = name; *at != '\0'; at++) {
-        dots += *at == '.' ? 1 : 0;
-    }
-    const bool family = dots >= FAMILY_DOTS && strspn(name, "0123456789.") != strlen(name);
-    name = family ? strchr(name, '.') : name;
-    const size_t length = strlen(name);
-    const size_t room = size - 2;
-    /* the end of a name says most */
-    (void)snprintf(out, size, "%s%s", family ? "*" : "",
-                   name + (length > room ? length - room : 0));
-}
+enum { FORGET_MS = 24 * 60 * 60 * 1000 };
 
 void blocked_add(const struct segment *segment, const struct slotshare_connection *connection,
                  const char *reply) {
     struct blocked_words *rows = segment_blocked(segment);
     struct blocked_words *place = NULL;
     struct blocked row = {0};
-    char name[sizeof row.name] = "";
-    format_receiver_name(connection, name, sizeof name);
+    _Static_assert(sizeof row.name == NAME_RECEIVER_SIZE, "a row has the whole name");
+    char name[NAME_RECEIVER_SIZE] = "";
+    name_of_receiver(connection->host, connection->domain, name);
     const uint64_t key = hash_name(name, strlen(name)) | 1;
     const uint64_t now = clock_boot();
     for (int i = 0; i < BLOCKED && row.key != key; i++) {

@@ -3,6 +3,7 @@
 # Labels: unsanitized
 """Receivers choose their names and replies. Whatever they are, mail goes, displays stay apart, and printed commands work."""
 import contextlib
+import json
 import os
 import re
 import subprocess
@@ -23,12 +24,12 @@ NAMES = ("mx=1.test", "mx\u00a0.test", "a\uff0cb.test", "a\uff02b.test", "\uff0a
 
 
 class OddNames(unittest.TestCase):
-    def open(self, text):
+    def open(self, text, name=None):
         self.directory = self.enterContext(tempfile.TemporaryDirectory())
         config = os.path.join(self.directory, "test.ini")
         with open(config, "w", encoding="ascii") as file:
             file.write(text)
-        return self.enterContext(slotshare.Segment(directory=self.directory, config=config))
+        return self.enterContext(slotshare.Segment(name, self.directory, config=config))
 
     def run_program(self, *words):
         environment = {**os.environ, "SLOTSHARE_DIR": self.directory, "PATH": f"{BUILD}/bin:{os.environ['PATH']}"}
@@ -71,6 +72,22 @@ class OddNames(unittest.TestCase):
         self.assertEqual(self.run_program("bash", "-c", re.search("slotshare override clear.*", said)[0]), (0, "in force\n"))
         self.assertEqual(self.limit(segment, "mx.a.test"), 8)
 
+    def test_the_commands_of_all_displays_name_the_segment(self):
+        segment = self.open(FILES[0], "second")
+        self.lower(segment, "mx.a.test")
+        self.enterContext(segment.acquire(host="mx.a.test"))
+        where = ("--name", "second", "--directory", self.directory)
+        self.directory = os.path.join(self.directory, "elsewhere")
+        self.assertEqual(self.run_program("slotshare", "drain", *where)[0], 0)
+        shown = [[entry["command"] for entry in json.loads(self.run_program(*display, "--json", *where)[1])["trouble"]]
+                 for display in (["slotshare", "status"], ["shmstat"])]
+        commands = [f"slotshare {words} {' '.join(where)}" for words in ("override list", "resume")]
+        self.assertEqual([[command for command in commands if command in each] for each in shown], [commands, commands])
+        for display in (["slotshare", "status"], ["shmstat", "--once"], ["shmstat", "--prometheus"]):
+            self.assertIn(commands[1], self.run_program(*display, *where)[1])
+        self.assertIn("mx.a.test", self.run_program("bash", "-c", commands[0])[1])
+        self.assertEqual(self.run_program("bash", "-c", commands[1])[0], 0)
+
     def test_a_receiver_that_blocks_is_no_pattern(self):
         segment = self.open(FILES[0])
         names = ("*.a.test", "mx[12].b.test", "mx?.c.test", "one.mail.d.test")
@@ -80,6 +97,13 @@ class OddNames(unittest.TestCase):
         self.assertEqual([name for name in (*names, "mx.a.test", "mx1.b.test", "mx1.c.test", "two.mail.d.test")
                           if "REFUSED" in self.run_program("slotshare", "explain", f"--host={name}")[1]],
                          [*names, "two.mail.d.test"])
+
+    def test_explain_finds_a_receiver_that_blocks_by_any_name(self):
+        segment = self.open(FILES[0])
+        for part, name in (("host", "m\u00fcller.test"), ("host", f"{'a' * 63}.{'b' * 63}.test"), ("domain", "a.b.c.test")):
+            with self.subTest(name=name), segment.acquire(**{part: name}) as slot:
+                slot.report("554 5.7.1 Client host [192.0.2.7] blocked using zen.spamhaus.org")
+                self.assertIn("REFUSED", self.run_program("slotshare", "explain", f"--{part}={name}")[1])
 
     def test_names_that_are_not_utf8_are_different_series(self):
         segment = self.open(FILES[0])
