@@ -155,6 +155,22 @@ class Override(Case):
         self.assertIn("no such rate", errors)
         self.assertEqual(self.override("set", *NAMES, "--rate", "x", "7", "--for", "1h")[0], USAGE)
 
+    def test_clear_names_the_overrides_that_it_leaves(self):
+        self.make_segment('[limit "l"]\nbindings = a b\ncount_per = binding\ncluster_max_outbound_connections = 9\n'
+                          f'cluster_outbound_throttle_messages = 100/60\n[host "{HOST}"]\n'
+                          'cluster_max_outbound_connections = 9\ncluster_outbound_throttle_messages = 100/60\n')
+        for names in (("--limit", "l"), ("--limit", "l", "--binding", "a"), NAMES):
+            with self.subTest(names=names):
+                advice = f"end that: slotshare override clear {' '.join(names)}"
+                self.done("set", *names, "--rate", "messages", "7", "--for", "1h")
+                self.assertNotIn("end that", self.override("clear", "--limit", "l", "--binding", "b")[2])
+                status, _, errors = self.override("clear", *names)
+                self.assertEqual(status, BAD_CONFIG)
+                self.assertIn(f"{advice} --rate messages\n", errors)
+                self.done("set", *names, "3", "--for", "1h")
+                self.assertIn(f"{advice}\n", self.done("clear", *names, "--rate", "messages"))
+                self.assertEqual((self.done("clear", *names), self.done("list")), ("in force\n", "none\n"))
+
     def test_scopes(self):
         """Every scope; one that the file does not have; the names of the limits' own rules."""
         self.make_segment()
