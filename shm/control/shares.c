@@ -17,6 +17,7 @@
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/table/slot.h"
+#include "shm/table/throttle.h"
 #include "shm/wait/fairness.h"
 #include "shm/wait/wait.h"
 
@@ -292,6 +293,16 @@ int control_counter_read(struct control *control, uint32_t index, struct control
     return SLOTSHARE_OK;
 }
 
+int32_t control_counter_throttle(const struct control *control, uint32_t index) {
+    const struct segment *segment = &control->handle->segment;
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    struct counter_setup setup;
+    return throttle_exists(segment, index) && counter_name(segment, index, name) > 0 &&
+                   caps_setup_by_name(segment, name, &setup)
+               ? (int32_t)setup.lowered - 1
+               : -1;
+}
+
 int32_t control_share_set(struct control *control, uint32_t index, int32_t share, uint64_t grant) {
     const struct segment *segment = &control->handle->segment;
     struct counter *counter = counter_at(segment, index);
@@ -552,7 +563,6 @@ static void list_busy_counters(struct control *control) {
  * begins at twice the usage, so that the sums of the cluster are there for the quotas that are
  * nearly full. Throttled ones are always listed, because the members divide a throttle by usage. */
 static void list_busy_rates(struct control *control) {
-    enum { MOST = 20000 };
     const struct segment *segment = &control->handle->segment;
     struct busy_rates *rates = &control->busy_rates;
     uint32_t left = CONTROL_SLICE;
@@ -560,20 +570,26 @@ static void list_busy_rates(struct control *control) {
     for (; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX && left-- > 0; i++) {
         const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[i]);
         rates->half += 2 * in_use >> rates->shift > 0;
+        rates->used += in_use > 0 && !READ(segment->counters[i].contended);
         const bool throttled = in_use > 0 && READ(segment->counters[i].throttle) != 0;
         if (!READ(segment->counters[i].contended) && control->busy_count < segment->counter_max &&
-            (throttled || (in_use >> rates->shift > 0 && rates->above++ < MOST))) {
+            (throttled || (in_use >> rates->shift > 0 && rates->above++ < CONTROL_BUSY_RATES))) {
             control->sample[i].oldest = 0;
             control->busy[control->busy_count++] = i;
         }
     }
     rates->next = i;
     rates->listing = i != UINT32_MAX;
-    if (!rates->listing && rates->above > MOST) {
+    control->rates_used = rates->listing ? control->rates_used : rates->used;
+    if (!rates->listing && rates->above > CONTROL_BUSY_RATES) {
         rates->shift++;
-    } else if (!rates->listing && rates->half <= MOST && rates->shift > 0) {
+    } else if (!rates->listing && rates->half <= CONTROL_BUSY_RATES && rates->shift > 0) {
         rates->shift--;
     }
+}
+
+uint32_t control_count_busy_rates(const struct control *control) {
+    return control->rates_used;
 }
 
 bool control_each_busy(struct control *control, control_visitor visit, void *arg) {

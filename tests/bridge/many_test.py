@@ -128,6 +128,15 @@ class Many(unittest.TestCase):
             finally:
                 listener.close()
 
+    def test_too_many_rates_to_report(self):
+        with Cluster(start=False, count=1) as cluster:
+            worker, = sized(cluster, "[global]\ncount_per = domain\ncluster_outbound_throttle_connections = 1000/3600\n",
+                              "counters = 1024\ncounters_max = 65536")
+            node = worker.node
+            wait_for("the log", lambda: node.says('event=table_full table="reported rates"')
+                     or (worker.ask("names 21000") and time.sleep(1)))
+            self.assertIn(("record-full", "reported rates"), [(entry["kind"], entry["about"]) for entry in node.status()["trouble"]])
+
     def knows(self, node, of):
         """Return how many counters the node knows from the other one."""
         answer = ask(node, {"command": "from", "node": of.name})

@@ -173,12 +173,13 @@ class Judge:
         while not condition():
             if time.monotonic() > end:
                 raise FindingError(verdict, text() if callable(text) else text)
-            time.sleep(0.05)
+            time.sleep(0.01)
 
     def check_explanation(self, mail):
         here = [a for a in self.open if a.mail.node == mail.node]
-        true = sorted((c.most, c.seconds, 0 if c.seconds else self.used(c, here)) for c in self.world.counters(mail))
+        true = sorted((c.most, c.seconds, 0 if c.seconds else self.used(c, here), c.enforced) for c in self.world.counters(mail))
 
         def said():
-            return sorted((limit.limit, limit.seconds, 0 if limit.seconds else limit.in_use) for limit in self.shown(mail))
-        self.eventually("LIE", lambda: f"(limit, window, in use) of {mail} are {true}, not {said()}", lambda: said() == true)
+            return sorted((limit.limit, limit.seconds, 0 if limit.seconds else limit.in_use, not limit.observed)
+                          for limit in self.shown(mail))
+        self.eventually("LIE", lambda: f"(limit, window, in use, enforced) of {mail} are {true}, not {said()}", lambda: said() == true)

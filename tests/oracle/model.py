@@ -98,7 +98,9 @@ class World:
         for section in self.sections:
             for option in section.limits if section.applies(mail) else ():
                 lowers = option == OPEN and section.names and self.overrides.get(section, math.inf) <= section.limits[OPEN][0]
-                if section.name or option not in scoped or lowers:
+                if lowers and not section.name and section.count_per and found and found[0].section.names == {"host": [mail.host]}:
+                    found[0] = found[0]._replace(most=min(found[0].most, self.overrides[section]))  # both count this host alone
+                elif section.name or option not in scoped or lowers:
                     found.append(self.counter(section, option, mail))
                 if not section.name:
                     scoped.add(option)

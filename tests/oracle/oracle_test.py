@@ -20,6 +20,27 @@ class Oracle(unittest.TestCase):
         for seed in (1, 2):
             self.assertEqual(drive.run_seed(seed, steps=3), "", f"seed {seed}")
 
+    def test_an_override_of_an_observed_counter(self):
+        """Shares move just after the override. A node that loses its share must report its open connection."""
+        observed = model.World([model.Section("each", {}, {model.OPEN: (2, 0)}, count_per=("binding",), enforce=False)])
+        mails = [TX._replace(node=node) for node in range(drive.NODES)]
+        names = ("--limit", "each", "--binding", "tx")
+        with drive.Run(0, observed) as run:
+            for _ in range(20):
+                run.judge.burst(mails * 2)
+                run.judge.release(run.judge.open)
+                observed.throttles[observed.counters(TX)[0].key] = 2
+                run.command("override", "set", "2", *names, "--for", "1d")
+                for mail in mails:
+                    run.judge.check_explanation(mail)
+                for mail in sorted(mails, key=lambda mail: -run.judge.shown(mail)[0].share):
+                    run.judge.probe(mail)
+                run.judge.release(run.judge.open)
+                observed.throttles.clear()
+                run.command("override", "clear", *names)
+                for mail in mails:
+                    run.judge.check_explanation(mail)
+
     def test_over_and_lie(self):
         with drive.Run(0, world(1), world(6).text(), glance=180) as run:
             run.judge.probe(TX)

@@ -42,6 +42,9 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
     log_event(daemon->log, LOG_LEVEL_DEBUG, "share_set", "counter",
               counter_ids_name(daemon->keys, key), "share", log_int(share).text, "in_use",
               log_int(in_use).text, "grant", log_uint(grant).text, NULL);
+    /* Without the throttle, the core would hide what an observed counter has above its share. */
+    core_counter_throttle(daemon->core, daemon->now, key,
+                          control_counter_throttle(daemon->control, index));
     core_share_applied(daemon->core, daemon->now, key, grant, in_use);
 }
 

@@ -13,6 +13,10 @@ static const struct problem_table usage = {
     .name = "usage",
     .when_full = "status and back_off see only this node's use of further counters",
     .is_record = true};
+static const struct problem_table rates = {
+    .name = "reported rates",
+    .when_full = "the other members do not see this node's use of the least used rate limits",
+    .is_record = true};
 static const struct problem_table history = {
     .name = "history", .when_full = "it keeps only the busiest limits", .is_record = true};
 static const struct problem_table changes = {
@@ -21,6 +25,11 @@ static const struct problem_table changes = {
 static void add_tables(const struct daemon *daemon, struct problem_list *out) {
     if (daemon->conf->clustered) {
         problem_add_table(out, &usage, usage_table_rows(daemon->totals), USAGE_COUNTERS_MAX);
+    }
+    if (daemon->conf->clustered && daemon->control != NULL) {
+        const uint32_t used = control_count_busy_rates(daemon->control);
+        problem_add_table(out, &rates, used < CONTROL_BUSY_RATES ? used : CONTROL_BUSY_RATES,
+                          CONTROL_BUSY_RATES);
     }
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
         problem_add_table(out, &contended, daemon->keys_max, daemon->keys_max);
