@@ -54,6 +54,7 @@ void notes_commit(struct core *core) {
 
 void notes_new_epoch(struct core *core) {
     offline_forget(core);
+    core->unheard = 0;
     core->inherited = (struct offline){.id = 0};
     core->published = (struct core_offline){.id = 0};
     core->notes_dirty = true;

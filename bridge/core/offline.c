@@ -16,6 +16,10 @@
  *
  * The listed members get nothing more, so the numbers of a note stay true however old they are.
  * Members store them, too, and so a note outlasts a restart of all bridges.
+ *
+ * A cluster that is new, or was off for a window, has no coordinator to publish a note. There each
+ * member begins with a *silence note*, of all members that it has not heard from. Its number
+ * follows from those members, so the members that run come to confirm the same note.
  */
 #include "bridge/core/internal.h"
 
@@ -38,10 +42,41 @@ void offline_forget(struct core *core) {
     core->offline = (struct offline){.id = 0};
 }
 
-/* Rule 56. */
+static uint64_t silence_note_id(uint64_t members) {
+    return ~members;
+}
+
+/* The note has no numbers, so its members count with their reserves. */
+static void confirm_silence(struct core *core) {
+    if (core->unheard != 0) {
+        core->offline = (struct offline){.id = silence_note_id(core->unheard),
+                                         .members = core->unheard,
+                                         .since = (int64_t)core->created,
+                                         .complete = true};
+        core->notes_dirty = true;
+    }
+}
+
+/* Rule 58. */
+void core_was_silent(struct core *core) {
+    for (int i = 0; i < core->peers; i++) {
+        const struct peer *peer = &core->peer[i];
+        core->unheard |= peer->hash != core->self && peer->received == 0 ? peer->bit : 0;
+    }
+    if (core->offline.id == 0) { /* the others may confirm that note, but not this one */
+        confirm_silence(core);
+    }
+}
+
+/* Rules 56, 58. */
 void offline_on_message_from(struct core *core, const struct peer *peer) {
+    if (core->offline.id == silence_note_id(core->offline.members)) { /* also from the disk */
+        core->unheard |= core->offline.members;
+    }
+    core->unheard &= ~peer->bit;
     if (is_in_member_set(core->offline.members, peer)) {
         offline_forget(core);
+        confirm_silence(core);
     }
 }
 

@@ -50,6 +50,18 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
     return same;
 }
 
+bool share_holders_keep_base_shares(const struct share_holders *before,
+                                    const struct share_holders *now) {
+    bool keep = true;
+    for (uint32_t i = 0; keep && i < before->count; i++) {
+        keep = !before->quarantined[i];
+    }
+    for (uint32_t i = 0; keep && i < now->count; i++) {
+        keep = find_member(before, now->hash[i]) < before->count;
+    }
+    return keep;
+}
+
 /* Return the number of members before this one in the order for this counter. */
 static uint32_t rendezvous_rank(const struct share_holders *members, uint64_t member,
                                 uint64_t counter) {

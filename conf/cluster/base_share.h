@@ -60,6 +60,12 @@ void share_holders_remove(struct share_holders *members, uint64_t member);
  * members. */
 bool share_holders_equal(const struct share_holders *one, const struct share_holders *other);
 
+/** Return true if no member's base share of any limit is lower under `now` than it was under
+ * `before`, or under the holders that preceded `before`. That is so if no part was quarantined
+ * then, and no part has been added since. */
+bool share_holders_keep_base_shares(const struct share_holders *before,
+                                    const struct share_holders *now);
+
 /**
  * Return true if members keep their shares when their limit changes from `from` to `to`. They do if
  * it rises, unless the reserves of all members but one grow by more than the limit.

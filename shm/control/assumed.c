@@ -157,9 +157,10 @@ static void apply_crashes(struct control *control, uint32_t index,
                           const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
     const struct sample *sample = &control->sample[index];
-    const uint32_t each = rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds);
+    const uint32_t each = rate_unlisted_allowance((uint32_t)setup->unraised, setup->now.seconds);
     struct rate_stored rate;
-    if (assumed->crashes == 0 || !rate_read_stored(&control->handle->segment, index, &rate)) {
+    if (assumed->crashes == 0 || setup->unraised < 0 ||
+        !rate_read_stored(&control->handle->segment, index, &rate)) {
         return;
     }
     /* A worker has counted them if it was the first to use the counter. */
@@ -185,7 +186,7 @@ static void apply_crashes(struct control *control, uint32_t index,
 bool control_rate_inherit_crashes(struct control *control, const struct control_rate *rate,
                                   const struct control_assumed *theirs, uint64_t hand_over) {
     bool added = false;
-    if (rate->local || rate->limit < 0 ||
+    if (rate->local || rate->unraised < 0 ||
         control->sample[rate->index].inherited == (uint32_t)hand_over) {
         return false;
     }
@@ -196,7 +197,7 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
     }
     for (uint32_t i = 0; i < theirs->crashes; i++) {
         const struct rate_age part = {
-            rate_unlisted_allowance((uint32_t)rate->limit, rate->stored.seconds),
+            rate_unlisted_allowance((uint32_t)rate->unraised, rate->stored.seconds),
             (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
         if (part.count > 0 && part.ms < conf_rate_ms(rate->stored.seconds)) {
             added =
@@ -216,6 +217,17 @@ void control_assume(struct control *control, const struct control_assumed *assum
     control->assumed = *assumed;
 }
 
+/* Return the base share that this host can have had when it lost its state. It grows with the
+ * limit of the file, which may have been that high before. But it does not grow because a member is
+ * drained, or because an operator raises the limit to make up for the loss. */
+static uint32_t base_share_at_loss(const struct control_assumed *assumed,
+                                   const struct counter_setup *setup) {
+    const uint32_t parts = assumed->holders.count;
+    const uint32_t limit = (uint32_t)(assumed->no_overrides ? setup->unraised : setup->now.limit);
+    const uint32_t most = parts > 0 ? limit / parts + (limit % parts != 0) : UINT32_MAX;
+    return cap_lower((uint32_t)setup->now.base_share, most);
+}
+
 void control_apply_assumed(struct control *control, uint32_t index,
                            const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
@@ -223,7 +235,7 @@ void control_apply_assumed(struct control *control, uint32_t index,
         return;
     }
     if (assumed->base_shares && !setup->node) {
-        raise_to(control, index, (uint32_t)setup->now.base_share, assumed->base_shares_since,
+        raise_to(control, index, base_share_at_loss(assumed, setup), assumed->base_shares_since,
                  CONTROL_CAUSE_STATE);
     }
     apply_crashes(control, index, setup);

@@ -26,6 +26,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     }
     rate.limit = setup.now.limit;
     rate.base_share = setup.now.base_share;
+    rate.unraised = setup.unraised;
     rate.local = setup.node;
     control->sample[index].visited = (uint64_t)rate.stored.generation << 32 | rate.stored.next;
     return visit(&rate, arg);

@@ -107,18 +107,18 @@ struct computed {
     bool shared; /* by the nodes of a cluster */
 };
 
+/* Return the limit of the file if an override raises it, and otherwise the limit in force. */
+static int32_t unraised_limit(const struct ruleset_match *match) {
+    const bool raised =
+        match->overridden && match->base >= 0 && (match->limit < 0 || match->limit > match->base);
+    return raised ? match->base : match->limit;
+}
+
 /* Return the reserve of a limit that is not shared. An override that raises a limit is a loan, and
  * ends with the session of that host (reload.h). So the reserve is the limit in the file. It is 0
  * if the file does not have this section, because connections count elsewhere then. */
 static int32_t reserve_of_local_limit(const struct ruleset_match *match) {
-    if (!match->overridden) {
-        return match->limit;
-    }
-    if (match->line == 0) {
-        return 0;
-    }
-    bool raised = match->base >= 0 && (match->limit < 0 || match->limit > match->base);
-    return raised ? match->base : match->limit;
+    return match->overridden && match->line == 0 ? 0 : unraised_limit(match);
 }
 
 /* Set the base share and the reserve of this node. */
@@ -250,7 +250,8 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
     struct computed now;
     struct computed next;
     struct ruleset_match later;
-    *setup = (struct counter_setup){.line = match->line,
+    *setup = (struct counter_setup){.unraised = unraised_limit(match),
+                                    .line = match->line,
                                     .until = match->overridden ? match->until : 0,
                                     .opens_at = match->opens_at,
                                     .utc_offset_min = match->utc_offset_min,
@@ -324,6 +325,7 @@ bool caps_setup_and_match(const struct segment *segment, const char *name,
                           struct ruleset_match *match, struct counter_setup *setup) {
     uint64_t rules;
     *setup = (struct counter_setup){.now = {.limit = -1, .base_share = -1, .reserve = -1},
+                                    .unraised = -1,
                                     .scope = SLOTSHARE_SCOPE_NONE};
     if (caps_resolve_counter(segment, name, match, &rules) != SLOTSHARE_OK) {
         *match =
@@ -424,9 +426,9 @@ static bool store_cap(const struct segment *segment, uint32_t index,
                           longer_of_rate_windows(setup))) {
         return false;
     }
-    if (counter_is_rate(segment, counter) && setup->now.limit >= 0) {
+    if (counter_is_rate(segment, counter) && setup->unraised >= 0) {
         rate_set_unlisted(segment, index, from->generation,
-                          rate_unlisted_allowance((uint32_t)setup->now.limit, setup->now.seconds));
+                          rate_unlisted_allowance((uint32_t)setup->unraised, setup->now.seconds));
     }
     next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
     if (!atomic_compare_exchange_strong_explicit(&counter->cap, &old_cap, next,

@@ -47,6 +47,7 @@ struct node_limit {
 /** The limits of a counter according to all rule sets and its throttle: the inputs of its cap. */
 struct counter_setup {
     struct node_limit now;
+    int32_t unraised;       /* the committed limit, but that of the file if an override raises it */
     bool node;              /* a limit of this node alone */
     uint32_t line;          /* of the limit in the config file */
     uint64_t until;         /* end of the override that sets the limit (UTC, s); 0: no override */

@@ -46,6 +46,11 @@ class PatchDay(unittest.TestCase):
             "there is no coordinator" not in (done := node.ask(*command, "--wait", str(int(PATIENCE))))[2] and done))
         self.assertEqual(status, 0, errors)
 
+    def override(self, node, count):
+        """None clears it."""
+        words = ["clear"] if count is None else ["set", str(count), "--for", "1h"]
+        self.operate(node, "override", *words, "--host", HOST, "--rate", "recipients")
+
     def shows(self, node, pattern):
         """Both `explain` and `status` say this."""
         for command in ("explain", "--host", HOST), ("status",):
@@ -91,6 +96,72 @@ class PatchDay(unittest.TestCase):
             wait_for("the warning", lambda: "quota-assumed" in problems(nodes[1]))
             self.shows(nodes[0], r"known to be sent: 0;? only assumed: (5[5-9]\d|600), "
                                  "because mta2 may have sent them before its state was lost")
+
+    def test_a_lost_state_costs_its_part_only_once(self):
+        """Neither an override nor the drain of another member makes it more."""
+        with Cluster(QUOTA, session="20") as cluster:
+            first, lost, last = self.started(cluster)
+            lost.kill()
+            reinstall(lost)
+            self.sends(lost, 10)
+            self.override(first, 3000)
+            self.sends(lost, 10)
+            self.override(first, None)
+            lost.kill(signal.SIGTERM)
+            lost.start()
+            self.operate(last, "drain")
+            self.sends(first, 300)
+            self.operate(last, "resume")
+            self.sends_the_rest(last, 80)
+
+    def test_a_crash_costs_little_of_a_higher_limit(self):
+        """It costs 2% of the limit in the file, whatever the limit was before, or is afterwards."""
+        with Cluster(limit("30000/1d"), count=1) as cluster:
+            node = cluster.nodes[0]
+            self.sends(node, 10)
+            node.write_config(cluster.config_of(node, QUOTA))
+            self.operate(node, "reload")
+            self.override(node, 30000)
+            self.sends(node, 10)
+            node.kill()
+            node.reboot()
+            node.start()
+            self.sends(node, 10)
+            self.override(node, None)
+            self.sends(node, 557)
+
+    def test_a_cluster_is_founded_with_a_member_missing(self):
+        """Only its reserve is kept, also after the founder's restart that the manual asks for."""
+        with Cluster(QUOTA, start=False) as cluster:
+            founder, second, _ = cluster.nodes
+            founder.start().kill(signal.SIGTERM)
+            founder.start()
+            second.start(found=False)
+            self.sends_the_rest(second, 550)
+
+    def test_a_member_is_missing_after_a_weekend(self):
+        """After a shorter time, nobody knows what it has sent."""
+        with Cluster(QUOTA, start=False) as cluster:
+            for node in cluster.nodes:
+                set_day(node, 0)
+                node.start()
+            first, second, missing = self.started(cluster)
+            self.sends(missing, 550)
+            wait_for("gossip, which has the time", lambda: breakdown(first) == breakdown(second) == (550, 0, 0, []))
+            for day, count in (0, 0), (3, 550):
+                for node in first, second:
+                    node.kill(signal.SIGTERM)
+                    node.reboot()
+                    set_day(node, day)
+                if not missing.ended():
+                    missing.kill()
+                for node in first, second:
+                    node.start()
+                for node in first, second:
+                    wait_for("a session", lambda node=node: node.status()["session"])
+                if count > 0:
+                    self.sends(first, count)
+                self.assertEqual(finish(send(first, 1, 2))[0], FULL)
 
     def test_a_dead_member_is_set_aside_and_shown(self):
         with Cluster(QUOTA) as cluster:

@@ -425,6 +425,29 @@ def state_lost(site: Site) -> None:
     site.reboot(site.members[1:2], signal.SIGKILL, disk=False)
 
 
+@row(0.64)
+def state_lost_then_work(site: Site) -> None:
+    """an idle host loses its state; then an override to 3000 comes and goes, and the others are drained twice"""
+    site.reboot(site.members[1:2], signal.SIGKILL, disk=False)
+    for change in ("set", "3000", "--for", "1h"), ("clear",):
+        site.send_each(10)
+        site.operate(site.nodes[0], "override", *change, "--limit", "relay", "--rate", "connections")
+    site.drain(site.members[::2] * 2)
+
+
+@row(CRASH)
+def weekend_without_one(site: Site) -> None:
+    """all hosts are off for a weekend, and one does not return"""
+    site.send({site.nodes[2]: 550})
+    for node in site.members:
+        site.switch_off(node)
+    site.let_pass(2 * DAY)
+    site.sent = 0
+    for node in site.members[:2]:
+        node.start()
+    site.await_log(site.members[0])
+
+
 def lose_a_host(site: Site, how: int) -> tuple[Node, Node]:
     """Return the coordinator, and the other member that still runs."""
     site.send_each(20)

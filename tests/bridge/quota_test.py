@@ -79,6 +79,18 @@ class Quota(unittest.TestCase):
             self.assertEqual(finish(send(cluster.nodes[1], 3000 - in_use(node) + 1, 0.5))[0], FULL)
             self.assertEqual(finish(send(cluster.nodes[1], 2400)), (0, ""))
 
+    def test_the_first_quota_of_a_single_host_opens_at_once(self) -> None:
+        with Cluster(start=False, count=1) as cluster:
+            node = cluster.nodes[0]
+            head = f"[node]\nsegment = {node.segment}\ndirectory = {node.directory}\nstate = {node.state}\n"
+            node.write_config(head + Cluster.LIMITS)
+            set_day(node, 3)  # so the file is older than this boot
+            node.start(found=False)
+            node.write_config(head + limit("600/1d"))
+            self.assertEqual(node.ask("reload", "--config", node.config)[0], 0)
+            self.assertEqual(finish(send(node, 600)), (0, ""))
+            self.assertEqual(finish(send(node, 1, 0.5))[0], FULL)
+
     def test_a_month_ends_on_a_host_that_boots_often(self) -> None:
         with Cluster(start=False, count=1) as cluster:
             node = cluster.nodes[0]

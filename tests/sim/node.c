@@ -53,6 +53,7 @@ static void start_bridge(struct sim *sim, int node) {
 static void stop_bridge(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
+    n->ran_until = n->bridge ? sim->now + 1 : n->ran_until;
     n->bridge = false;
     n->generation++;
     if (n->core == NULL) {

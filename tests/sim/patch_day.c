@@ -226,6 +226,27 @@ static void plan_fault(struct sim *sim, double at, int node) {
     step->in = !step->out || sim_draw(random, 5) != 0;
 }
 
+/* Some nodes start late, and some are new. Later, most hosts lose power at about the same time, and
+ * return one by one. */
+static void plan_outages(struct sim *sim, uint64_t random) {
+    const double at = sim_draw_uniform(&random, 5, 10), off = SIM_PICK(&random, 1, 12, 13, 14, 14);
+
+    for (int node = 1; node < sim->nodes; node++) {
+        if (sim_draw(&random, 4) == 0) {
+            node_host_crash(sim, node, SIM_PICK(&random, 2, 6, 14, 30));
+        } else if (sim_draw(&random, 2) == 0) {
+            node_bury(sim, node);
+            node_return(sim, node, 0);
+        }
+    }
+    for (int node = 0; node < sim->nodes && sim->window_s < off + 2; node++) {
+        struct sim_step *step =
+            plan_step(sim, at + sim_draw_uniform(&random, 0, 1), STEP_HOST_CRASH);
+        step->node = node;
+        step->s = SIM_PICK(&random, off, off, off, off + 1, off + 1, .5, 30);
+    }
+}
+
 static void plan_weather(struct sim *sim, double seconds) {
     uint64_t *random = &sim->planner;
 
@@ -284,6 +305,9 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
     for (double at = 5 + sim_draw_uniform(&steps, 0, 15); seed % 7 < 3 && at < busy;
          at += sim_draw_exponential(&steps, 6) + .2) {
         plan(sim, at, WARM_UP, (int)SIM_PICK(&steps, 0, 6, 7, 9, 9, 12, 12));
+    }
+    if (!day->calm && seed % 11 < 4) {
+        plan_outages(sim, seed);
     }
     if (day->calm) {
         plan(sim, sim->seconds - .1, JUDGE, 0);

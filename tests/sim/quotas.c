@@ -18,6 +18,14 @@ static bool assumes(const struct sim *sim, const struct sim_node *n) {
     return sim->now < n->disk.assumes_until;
 }
 
+/* Return whether a host that has lost its state can report all quotas above its base shares, as
+ * checkpoint_lists_all_excess() does. */
+static bool lists_all_excess(const struct sim *sim, const struct sim_node *n) {
+    return !assumes(sim, n) || sim->always_reports ||
+           share_holders_keep_base_shares(&sim->config[n->disk.lost_under].rates,
+                                          &sim->config[n->config].rates);
+}
+
 /* ---- the disk ---- */
 
 /* Count starts that this host has not made. They count for a whole window from now. */
@@ -66,8 +74,11 @@ void quotas_assume(struct sim *sim, int node, int key, int32_t count) {
 
 void quotas_store_notes(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
+    const struct core_notes *stored = &n->disk.notes;
+    const bool published =
+        stored->offline_id != 0 && stored->offline_id != ~stored->offline_members;
 
-    if (!n->earlier && !(sim->keeps_notes && n->disk.notes.offline_id != 0)) {
+    if (!n->earlier && !(sim->keeps_notes && published)) {
         core_notes(n->core, sim_local(sim, node), &n->disk.notes);
         for (int key = 0; key < sim->keys; key++) {
             n->disk.offline[key] = core_offline_bound(n->core, (uint32_t)key);
@@ -96,7 +107,7 @@ static void read_rates(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
     if (!sim->hands_over || n->earlier || n->config < 0 || n->rates_read == n->epoch ||
-        assumes(sim, n)) {
+        !lists_all_excess(sim, n)) {
         return;
     }
     n->rates_read = n->epoch;
@@ -119,10 +130,39 @@ static void restore_offline_note(struct sim *sim, int node) {
     core_offline_restore(n->core, sim_local(sim, node), &n->disk.notes, count, key, bound);
 }
 
+static bool was_off_for_a_window(const struct sim *sim, const struct sim_node *n) {
+    uint32_t longest = 0;
+
+    for (int key = 0; key < sim->keys; key++) {
+        longest = sim_lingers(sim, key) > longest ? sim_lingers(sim, key) : longest;
+    }
+    longest += sim->timers.session + sim->timers.drain + sim->timers.grace;
+    return sim->always_silent || sim->now > n->ran_until + longest * SIM_MS;
+}
+
+static void report_silence(struct sim *sim, int node) {
+    struct sim_node *n = &sim->node[node];
+
+    n->silence_due = CORE_NEVER;
+    if (sim->stores && !n->earlier) {
+        core_was_silent(n->core);
+    }
+}
+
 void quotas_start(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
     restore_offline_note(sim, node);
+    n->silence_due = CORE_NEVER;
+    const bool booted = sim->stores && n->config >= 0 && n->persistent.generation == 1;
+    if (booted && n->ran_until == 0) { /* it founds the cluster */
+        report_silence(sim, node);
+    } else if (booted && was_off_for_a_window(sim, n)) {
+        /* It learns how long it was off when the members have compared their clocks. */
+        const double seconds =
+            sim->clocks_s > 0 ? sim->clocks_s : SIM_PICK(&n->random, .5, 1, 1, 2, 2, 6);
+        n->silence_due = n->created + (uint64_t)(seconds * 1000);
+    }
     for (int i = 0; i < MASK_NODES && n->disk.inherited_in == n->epoch + 1; i++) {
         if ((n->disk.inherited >> i & 1) != 0) {
             core_inherited(n->core, sim->node[i].hash);
@@ -210,6 +250,9 @@ bool quotas_tick(struct sim *sim, int node) {
     if (n->disk.lost_state && !core_lost_state(n->core) && sim_draw(&n->random, 2) == 0) {
         n->disk.lost_state = false;
     }
+    if (sim_local(sim, node) >= n->silence_due) {
+        report_silence(sim, node);
+    }
     read_rates(sim, node);
     driver_perform_all(sim, node);
     return n->busy || (!n->fits_told && hand_over(sim, node));
@@ -222,15 +265,22 @@ void quotas_commit(struct sim *sim, int node, bool first) {
         sim_log(sim, "node %d: has lost its state", node);
         sim->count[COUNT_LOST_STATES]++;
         n->disk.lost_state = true;
+        n->disk.lost_under = n->config;
         for (int key = 0; key < sim->keys; key++) {
             const sim_time until = sim->now + (sim_time)(sim->window[key] * 1e6);
             n->disk.assumes_until = until > n->disk.assumes_until ? until : n->disk.assumes_until;
         }
     }
+    if (first && n->epoch == 1 && !core_lost_state(n->core)) {
+        report_silence(sim, node);
+    }
     if (n->handed_in == n->epoch && !holds(sim, n, n->config)) {
         forget_starts(sim, node);
     }
     for (int key = 0; key < sim->keys && assumes(sim, n) && !sim->assumes_no_base_share; key++) {
-        quotas_assume(sim, node, key, n->base_share[n->config + 1][key]);
+        const int32_t parts = (int32_t)sim->config[n->disk.lost_under].rates.count;
+        const int32_t most = (sim->config[n->config].limit[key] + parts - 1) / parts;
+        const int32_t base_share = n->base_share[n->config + 1][key];
+        quotas_assume(sim, node, key, base_share < most ? base_share : most);
     }
 }

@@ -422,7 +422,8 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
     if (shared && conf_longest_window(conf) > CONF_SECONDS_STORED &&
         (member == NULL || !member->witness)) {
         print_line(stdout,
-                   "cost: none if all members run, with version 0.3.0 or later; otherwise the "
+                   "cost: none if all members run, with version 0.3.0 or later, and none has lost "
+                   "its state lately; otherwise the "
                    "cluster cannot use %s's part of each rate limit for up to %s, "
                    "because mail that was sent with it may still count",
                    node, text_span(conf_longest_window(conf)).text);

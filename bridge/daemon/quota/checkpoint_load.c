@@ -10,6 +10,7 @@
 
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/quota/usage_line.h"
+#include "conf/cluster/windows.h"
 
 enum {
     CLOCK_S = 3600, /* a clock can be wrong by less than this */
@@ -55,6 +56,15 @@ static void note_usage_known(struct daemon *daemon, uint64_t known) {
     control_rates_stored(daemon->control, control_now() + UINT64_C(1000) * GONE_S, known);
 }
 
+/* A quota that is added to a file without any counts from then on, as a renamed one does. Workers
+ * need no bridge until it is there. */
+static void note_no_quotas(struct daemon *daemon) {
+    const struct ruleset rules = control_rules(daemon->control);
+    if (ruleset_stored_window(&rules) == 0) {
+        control_rates_stored(daemon->control, 0, 1);
+    }
+}
+
 /* ---- lines ---- */
 
 /* Return whether a line begins with this word, and read the up to two numbers after it. */
@@ -98,6 +108,7 @@ struct reading {
 
 static void read_header_line(struct daemon *daemon, const char *line, struct reading *reading) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
+    struct share_holders *holders = &checkpoint->assumed.holders;
     uint64_t number[2];
     if (match_header_line(line, "clock", number)) {
         reading->clock = reading->last ? number[0] : reading->clock;
@@ -117,6 +128,11 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
     } else if (match_header_line(line, "assume-homes", number)) {
         checkpoint->assumed.base_shares = true;
         checkpoint->assumed.base_shares_since = time_before(number[0] + reading->ms);
+        checkpoint->assumed.no_overrides = number[1] == 1;
+        holders->count = 0;
+    } else if (match_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
+        holders->hash[holders->count] = number[0];
+        holders->quarantined[holders->count++] = number[1] != 0;
     } else if (match_header_line(line, "unadmitted", number)) {
         checkpoint->unadmitted = daemon->conf->clustered;
     } else if (match_header_line(line, "inherited", number) &&
@@ -161,6 +177,8 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
 static void note_dropped(struct daemon *daemon) {
     daemon->checkpoint.assumed.base_shares = true;
     daemon->checkpoint.assumed.base_shares_since = (int64_t)control_now();
+    daemon->checkpoint.assumed.holders.count = 0;
+    daemon->checkpoint.assumed.no_overrides = false;
     log_event(daemon->log, LOG_LEVEL_ERROR, "state_lost", "state", daemon->conf->state, "note",
               "the segment has no room for all stored counters. For one window, all that this "
               "host could have sent counts as sent. Raise counters_max in [node], or make room in "
@@ -178,6 +196,10 @@ static void read_records(struct daemon *daemon, const struct state_records *file
         reading.ms = reading.age > 1 && reading.age != UINT64_MAX ? 1000 * reading.age : 0;
         read_record(daemon, file->whole + (file->record[i].text - file->whole), &reading);
     }
+    if (checkpoint->unadmitted && reading.clock == 0) { /* the first commit has written this file */
+        checkpoint_note_return(daemon);
+    }
+    checkpoint->loaded_final = !reading.unlisted;
     if (reading.unlisted && !reading.same) { /* the host has crashed */
         control_assumed_add(
             &checkpoint->assumed,
@@ -197,6 +219,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
         char id[CONTROL_BOOT_ID];
         control_boot_id(id);
         (void)snprintf(checkpoint->boot, sizeof checkpoint->boot, "boot %s ", id);
+        note_no_quotas(daemon);
     }
     const int result = state_load_records(daemon->state, STATE_CHECKPOINT, &file, error, size);
     const struct state_record *last = result > 0 ? &file.record[file.count - 1] : NULL;
@@ -256,6 +279,15 @@ static void age_assumptions(struct daemon *daemon) {
     control_assume(daemon->control, assumed);
 }
 
+/* Rule 58. After a crash, the bridge may have run for long after its last checkpoint. */
+static void report_silence(struct daemon *daemon) {
+    const uint64_t window = conf_rate_ms(conf_windows(daemon->configs.committed.conf).longest);
+    if (daemon->checkpoint.loaded_final &&
+        1000 * (uint64_t)downtime_seconds(daemon) > window + daemon_gone_ms(daemon)) {
+        core_was_silent(daemon->core);
+    }
+}
+
 void checkpoint_catch_up(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
@@ -264,6 +296,7 @@ void checkpoint_catch_up(struct daemon *daemon) {
     if (downtime_seconds(daemon) > 0) {
         if (checkpoint->aging == 0) {
             age_assumptions(daemon);
+            report_silence(daemon);
         }
         checkpoint->aging = control_some_stored(daemon->control, checkpoint->aging, AGING, false,
                                                 age_usage, daemon);

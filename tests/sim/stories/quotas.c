@@ -115,6 +115,50 @@ void offline_stale_begin(struct sim *sim, uint64_t seed) {
     step(sim, 62, SEND, B, 60);
 }
 
+/* A founds the cluster, B is new, and C never starts. A can send all but C's reserve. */
+void silent_founder_begin(struct sim *sim, uint64_t seed) {
+    start_quota(sim, seed, 100);
+    node_host_crash(sim, C, 1000);
+    node_bury(sim, B);
+    node_return(sim, B, 0);
+    step(sim, 22, SEND, A, 60);
+    step(sim, 26, SENT, A, 25);
+}
+
+/* C sends much, and all hosts are off. A and B return after `off` seconds. */
+static void lose_power(struct sim *sim, uint64_t seed, int off) {
+    start_quota(sim, seed, 40);
+    step(sim, 6, SEND, C, 22);
+    step(sim, 9, SEND, C, 0);
+    for (int node = A; node <= C; node++) {
+        step(sim, 10, OFF, node, 0);
+    }
+    step(sim, 10 + off, ON, A, 0);
+    step(sim, 10 + off, ON, B, 0);
+    step(sim, 30 + off, SEND, A, 60);
+}
+
+/* After a window, C's mail does not count any more. */
+void silent_weekend_begin(struct sim *sim, uint64_t seed) {
+    lose_power(sim, seed, 54);
+    step(sim, 88, SENT, A, 25);
+}
+
+/* C returns, too, sends much, and is off again before the others learn how long they were off. */
+void silent_late_begin(struct sim *sim, uint64_t seed) {
+    lose_power(sim, seed, 54);
+    sim->clocks_s = 18;
+    step(sim, 64, ON, C, 0);
+    step(sim, 76, SEND, C, 22);
+    step(sim, 80, OFF, C, 0);
+    step(sim, 82, RESTART, (int)(seed % 2), 0);
+}
+
+/* Within a window, nobody knows how much it was. */
+void silent_outage_begin(struct sim *sim, uint64_t seed) {
+    lose_power(sim, seed, 2);
+}
+
 /* C sends `sent`, and is set up again without its disk. It does not get that a second time. */
 static void lose_state(struct sim *sim, uint64_t seed, int sent) {
     start_quota(sim, seed, 100);
@@ -133,6 +177,37 @@ void lost_loan_begin(struct sim *sim, uint64_t seed) {
 
 void lost_base_share_begin(struct sim *sim, uint64_t seed) {
     lose_state(sim, seed, 10);
+}
+
+/* B has sent its base share of 15, and loses its state. Its first commit resumes C, so it assumes
+ * only 10. */
+void lost_resumed_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 100);
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 8, SEND, B, 15);
+    step(sim, 10, SEND, B, 0);
+    step(sim, 20, REINSTALL, B, 1);
+    step(sim, 20, LOAD, A, 1);
+    step(sim, 34, SEND, A, 60);
+}
+
+/* B has lost its state, which costs its part. Draining C costs nothing more. */
+void lost_drained_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim->witnesses = 1 << C;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 20, REINSTALL, B, 0);
+    step(sim, 36, LOAD, A, 1);
+    step(sim, 42, SEND, A, 60);
+    step(sim, 46, SENT, A, 20);
 }
 
 /* C is removed without a hand-over. A and B reboot in turn. A window after the removal they can
