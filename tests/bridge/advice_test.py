@@ -4,8 +4,10 @@
 """Cause a problem, do what `status` or `explain` advises, and see the effect that it promises.
 
 tests/docs/advice.tsv names the test of each piece of advice. With --long, the slow tests run, too."""
+import contextlib
 import json
 import os
+import pty
 import re
 import shlex
 import shutil
@@ -46,6 +48,18 @@ def type_on(node, command):
     done = subprocess.run(shlex.split(command), env=environment(node), stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
                           stderr=subprocess.STDOUT, text=True, timeout=PATIENCE, check=False)
     return done.returncode, done.stdout
+
+
+def on_terminal(node, command):
+    """Return the lines that a command shows on a terminal of 80 columns."""
+    ours, theirs = pty.openpty()
+    out = b""
+    with subprocess.Popen(shlex.split(command), env=environment(node), stdout=theirs), open(ours, "rb", buffering=0) as terminal:
+        os.close(theirs)
+        with contextlib.suppress(OSError):  # the command has ended
+            while more := terminal.read(4096):
+                out += more
+    return out.decode().splitlines()
 
 
 def problems(node, kind, advice=""):
@@ -236,6 +250,17 @@ class SingleHost(Case):
         self.assertIn("start slotshare-bridge if it has ended", explain(node))
         node.start()
         node.cluster.take_until([worker], 50, 50)
+
+    def test_the_history_says_what_it_counts(self):
+        node = self.alone(QUOTA).start()
+        worker = node.cluster.worker(0)
+        wait_for("the first", worker.take)
+        poll("its history, by the name of the host", lambda: type_on(node, f"slotshare history {HOST}")[0] == 0 or worker.take() < 0)
+        for command in ("slotshare history", f"slotshare history {HOST}"):
+            lines = on_terminal(node, command)
+            self.assertRegex("\n".join(lines), r"(?s)ADMITTED +HELD .*\nADMITTED: connections")
+            self.assertLessEqual(max(map(len, lines)), 80)
+            self.assertRegex(self.succeeds(node, command), "SENT +REFUSED ")
 
     def test_state_in_memory(self):
         """After the move, a boot loses nothing of the quota, and assumes nothing."""
@@ -481,6 +506,16 @@ class Members(Case):
         two.write_config(cluster.config_of(two, limit(12) + limit(3, "other.example")))
         self.assertNotIn("outdated", self.succeeds(two, "slotshare status"))
         self.succeeds(two, "slotshare reload --all --wait 150")
+
+    def test_a_reload_on_one_member(self):
+        cluster = self.cluster(2)
+        (one, two), workers = self.started(cluster)
+        edit(one, "= 12", "= 14")
+        poll("the advice", lambda: any("add --all" in line for line in on_terminal(one, "slotshare reload --wait 0")))
+        self.succeeds(one, "slotshare reload --all --wait 150")
+        cluster.take_until(workers, 14, 14)
+        lines = re.search(r"(?ms)^file.*outdated.*^in force", "\n".join(on_terminal(two, "slotshare status")))[0].splitlines()
+        self.assertEqual([line for line in lines if len(line) > 80 and " " in line.strip()], [])
 
     def test_a_cut_link(self):
         cluster = self.cluster(3)

@@ -45,6 +45,16 @@ void print_line(FILE *out, const char *format, ...) {
     fprintf(out, "%s\n", text_make_printable(text));
 }
 
+void print_wrapped(int indent, const char *format, ...) {
+    char text[4096];
+    va_list values;
+    va_start(values, format);
+    (void)vsnprintf(text, sizeof text, format, values);
+    va_end(values);
+    const int columns = text_columns(stdout);
+    text_wrap(stdout, text_make_printable(text), columns > 0 ? columns : INT_MAX, 0, indent);
+}
+
 const char *user_name(void) {
     static char number[24];
     const char *name = getlogin(); /* whatever su and sudo have changed since */
@@ -288,6 +298,7 @@ json_t *ask_status(const struct ask *ask) {
 struct edition {
     const char *digest;
     int64_t version; /* version of the overrides and drains; 0: the change is a file */
+    bool pushed;     /* the file was sent to all members */
 };
 
 /* @return true: the bridge loads the file later, because another one is promised. */
@@ -301,7 +312,7 @@ void print_waits(const json_t *pending) {
     const char *waits = field_text(pending, "waits_for");
     size_t i;
     json_t *item;
-    print_line(stdout, "  waits for  %s", *waits != '\0' ? waits : "the coordinator");
+    print_wrapped(LABEL_WIDTH, "  waits for  %s", *waits != '\0' ? waits : "the coordinator");
     if (field_is_true(pending, "raised")) {
         puts("  raised     the other members use the higher limits already");
     }
@@ -309,6 +320,18 @@ void print_waits(const json_t *pending) {
         print_line(stdout, "  drains     %s, %" PRId64 " in use here", field_text(item, "counter"),
                    field_number(item, "in_use"));
     }
+}
+
+/* Return whether a member that is in contact has not loaded this configuration. */
+static bool a_member_lacks(const json_t *status, const char *digest) {
+    size_t i;
+    json_t *member;
+    json_array_foreach(json_object_get(status, "members"), i, member) {
+        if (field_is_true(member, "connected") && !field_equals(member, "proposed", digest)) {
+            return true;
+        }
+    }
+    return false;
 }
 
 static int print_uncommitted_change(const json_t *status, const struct edition *edition) {
@@ -319,6 +342,10 @@ static int print_uncommitted_change(const json_t *status, const struct edition *
     }
     puts(field_number(pending, "promised") != 0 ? "promised" : "proposed");
     print_waits(pending);
+    if (edition->version == 0 && !edition->pushed && text_columns(stdout) > 0 &&
+        field_number(pending, "promised") == 0 && a_member_lacks(status, edition->digest)) {
+        puts("Load the same limits on the other members, or add --all to send them this file.");
+    }
     return EX_TEMPFAIL;
 }
 
@@ -531,8 +558,8 @@ int ask_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bo
                    field_number(answer, "epoch"));
     } else {
         print_proposed_config(answer);
-        status =
-            wait_until_committed(ask, &(struct edition){.digest = field_text(answer, "digest")});
+        status = wait_until_committed(
+            ask, &(struct edition){.digest = field_text(answer, "digest"), .pushed = all});
     }
     if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");

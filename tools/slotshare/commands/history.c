@@ -5,6 +5,7 @@
 #include <sysexits.h>
 #include <time.h>
 
+#include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
 
 enum { HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34 };
@@ -22,6 +23,23 @@ static const struct option_row option_rows[] = {
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0, "print one JSON object"},
     OPTION_ROW_HELP,
 };
+
+/* Scripts keep the first headings, which people misread as messages and as a receiver's refusals.
+ */
+static void print_figure_headings(void) {
+    const bool terminal = text_columns(stdout) > 0;
+    printf("%8s  %8s  %7s  %7s\n", terminal ? "ADMITTED" : "SENT", terminal ? "HELD" : "REFUSED",
+           "LONGEST", "FULL");
+}
+
+static void print_legend(void) {
+    if (text_columns(stdout) > 0) {
+        print_wrapped(0, "ADMITTED: connections of this host, or the messages or recipients that a "
+                         "counter is named for. "
+                         "HELD: attempts that slotshare held back here. LONGEST: the wait of a "
+                         "process; mail can wait longer in the queue.");
+    }
+}
 
 /* Print the numbers of a counter, or of one of its hours. */
 static void print_history_figures(const json_t *item) {
@@ -45,10 +63,12 @@ static void print_summary(const json_t *answer) {
         never += full == 0 && field_number(item, "refused") == 0;
         mostly += 2 * full > seconds;
     }
-    printf("since %s; limits in use: %zu, full for more than half of the time: %zu, never reached: "
-           "%zu\n",
-           text_local(field_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
-           json_array_size(counters), mostly, never);
+    print_wrapped(
+        0,
+        "since %s; limits in use: %zu, full for more than half of the time: %zu, never reached: "
+        "%zu",
+        text_local(field_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
+        json_array_size(counters), mostly, never);
 }
 
 static void print_counters(const json_t *answer) {
@@ -56,34 +76,39 @@ static void print_counters(const json_t *answer) {
     size_t i;
     json_t *item;
     print_summary(answer);
-    printf("%-*s  %6s  %8s  %8s  %7s  %7s\n", NAME_WIDTH, "COUNTER", "LIMIT", "SENT", "REFUSED",
-           "LONGEST", "FULL");
+    printf("%-*s  %6s  ", NAME_WIDTH, "COUNTER", "LIMIT");
+    print_figure_headings();
     json_array_foreach(json_object_get(answer, "counters"), i, item) {
         const int width = text_fit(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
         printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", field_number(item, "limit"));
         print_history_figures(item);
     }
+    print_legend();
 }
 
 static void print_hourly_history(const json_t *counter) {
     size_t i;
     json_t *item;
-    printf("%-16s  %8s  %8s  %7s  %7s\n", "HOUR FROM", "SENT", "REFUSED", "LONGEST", "FULL");
+    printf("%-16s  ", "HOUR FROM");
+    print_figure_headings();
     json_array_foreach(json_object_get(counter, "hours"), i, item) {
         printf("%s  ", text_local(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
         print_history_figures(item);
     }
+    print_legend();
 }
 
-/* Ask for a counter by its name. If there is none, take the name for a host, a domain or a [limit].
- */
+/* Ask for a counter by its name. If there is none, take the name for a host, a domain or a [limit],
+ * first for its connections, and then for its rates. */
 static int ask_bridge_for_history(const struct command *self, const struct ask *ask, int64_t hours,
                                   const char *counter, json_t **answer) {
     static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
+    enum { SCOPES = sizeof scopes / sizeof scopes[0] };
     int status = EX_OK;
-    for (size_t i = 0; status == EX_OK && i < sizeof scopes / sizeof scopes[0]; i++) {
-        json_t *question = json_pack("{s:s, s:I, s:s+}", "command", "history", "hours",
-                                     (json_int_t)hours, "counter", scopes[i], counter);
+    for (size_t i = 0; status == EX_OK && i < (size_t)SCOPES * CONF_OPTIONS; i++) {
+        json_t *question =
+            json_pack("{s:s, s:I, s:s++}", "command", "history", "hours", (json_int_t)hours,
+                      "counter", scopes[i % SCOPES], counter, name_option[i / SCOPES].suffix);
         if (question == NULL) {
             return command_usage(self, "COUNTER is not plain text (UTF-8)");
         }

@@ -265,7 +265,8 @@ static int change_members(const struct command *self, const struct settings *set
     } else if (status == EX_OK) {
         status = change_cluster_membership(settings, operand, adding);
         if (!edits) {
-            printf("%s: has %s member\n", edit.path, adding ? "this" : "no such");
+            printf("%s: has %s member, so the file needs no change\n", edit.path,
+                   adding ? "this" : "no such");
         } else if (status == EX_OK || status == EX_TEMPFAIL) {
             save_if_possible(&edit, self->program);
         }

@@ -47,7 +47,7 @@ static void print_uncommitted_config(const json_t *status) {
     } else {
         puts("proposed");
     }
-    print_line(stdout, "  changes    %s", field_text(pending, "changes"));
+    print_wrapped(LABEL_WIDTH, "  changes    %s", field_text(pending, "changes"));
     print_waits(pending);
 }
 
@@ -94,13 +94,14 @@ static void print_node_summary(const json_t *status) {
     const char *adopted = field_text(status, "adopted");
     print_line(stdout, "node         %s of cluster %s", field_text(status, "node"),
                field_text(status, "cluster"));
-    print_line(stdout, "file         %s%s%s", field_text(status, "file"),
-               *adopted != '\0' ? ", replaced by what another member has sent: " : "", adopted);
+    print_wrapped(LABEL_WIDTH, "file         %s%s%s", field_text(status, "file"),
+                  *adopted != '\0' ? ", replaced by what another member has sent: " : "", adopted);
     if (json_object_get(status, "reverts") != NULL) {
-        print_line(stdout,
-                   "  outdated   it would undo: %s; copy the file of the member that has sent it, "
-                   "except [node]",
-                   field_text(status, "reverts"));
+        print_wrapped(
+            LABEL_WIDTH,
+            "  outdated   it would undo: %s; copy the file of the member that has sent it, "
+            "except [node]",
+            field_text(status, "reverts"));
     }
     if (field_number(status, "epoch") != 0) {
         printf("in force     epoch %" PRId64 ", digest %.*s\n", field_number(status, "epoch"),
@@ -110,12 +111,13 @@ static void print_node_summary(const json_t *status) {
     }
     print_uncommitted_config(status);
     if (foreign != NULL) {
-        printf("unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s\n",
-               field_number(foreign, "epoch"), SHORT, field_text(foreign, "digest"),
-               field_is_true(foreign, "same_file")
-                   ? "this node was removed meanwhile. End its workers and bridge, remove the "
-                     "segment and its files in state, and start the bridge"
-                   : "copy their file, except [node], and reload");
+        print_wrapped(
+            LABEL_WIDTH, "unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s",
+            field_number(foreign, "epoch"), SHORT, field_text(foreign, "digest"),
+            field_is_true(foreign, "same_file")
+                ? "this node was removed meanwhile. End its workers and bridge, remove the "
+                  "segment and its files in state, and start the bridge"
+                : "copy their file, except [node], and reload");
     }
     if (field_is_true(status, "file_later")) {
         puts("later        the file has changed since, and is loaded after the commit");
