@@ -62,6 +62,13 @@ def on_terminal(node, command):
     return out.decode().splitlines()
 
 
+def ask_bridge(node, **request):
+    with socket.socket(socket.AF_UNIX) as bridge, bridge.makefile("rw") as lines:
+        bridge.connect(f"{node.directory}/slotshare.admin")
+        print(json.dumps({"slotshare": 1, **request}), file=lines, flush=True)
+        return json.loads(lines.readline())
+
+
 def problems(node, kind, advice=""):
     """Return the entries of this kind. shmstat has them also while no bridge answers."""
     status, out = type_on(node, "slotshare status --json")
@@ -362,17 +369,38 @@ class OneMember(Case):
         node.cluster.take_until([node.cluster.worker(0)], 12, 12)
 
     def test_too_many_overrides(self):
-        """It takes thousands of commits to cause the warning, so this follows its advice with a few overrides."""
         node = self.member()
         wait_for("a session", lambda: node.status()["session"])
-        hosts = [f"mx{number}.example" for number in range(3)]
-        for host in hosts:
-            self.succeeds(node, f"slotshare override set 2 --host {host} --for 1h --wait 0", (0, 75))
+        hosts = [f"mx{number}.example" for number in range(3700)]
+        until = int(time.time()) + 3600
+        for first in range(0, len(hosts), 100):  # a command for each would take minutes
+            text = "[changes]\nversion = 1\n" + "".join(
+                f'[override host "{host}"]\nlimit = 2\nuntil = {until}\nms = 3600000\nchanged = 1 slotshare\n'
+                for host in sorted(hosts[first:first + 100]))
+            wait_for("a batch", lambda text=text: "digest" in ask_bridge(node, command="change", changes=text))
+        appears(node, "table-full", "put them into the file, and clear them")
         edit(node, Cluster.LIMITS, Cluster.LIMITS + "".join(limit(2, host) for host in hosts))
         self.succeeds(node, "slotshare reload --wait 150")
         self.succeeds(node, "slotshare override clear --all --wait 150")
-        self.assertEqual(node.status()["changes"]["overrides"], [])
+        ends(node, "table-full")
         node.cluster.take_until([node.cluster.worker(0, hosts[-1])], 2, 2)
+        self.succeeds(node, "slotshare override set 1 --host further.example --for 1h --wait 150")
+
+    def test_a_certificate_that_expires(self):
+        """The running bridge loads the new one by itself."""
+        cluster = self.enterContext(Cluster(scheme="tls+tcp", count=1, start=False))
+        node = cluster.nodes[0]
+        node.segment = "slotshare"
+        node.write_config(cluster.config_of(node))
+
+        def renew(options):
+            for ending in (".key", ".pem"):
+                Path(cluster.directory, node.name + ending).unlink()
+            self.succeeds(node, f"slotshare pki --directory {cluster.directory} {options} member {node.name}")
+        renew("--days 5")
+        appears(node.start(), "certificate", "make a new one, with slotshare pki")
+        renew("")
+        ends(node, "certificate")
 
     def test_a_file_with_errors(self):
         node = self.member()
@@ -394,7 +422,7 @@ class OneMember(Case):
         self.succeeds(node, "slotshare override set 5 --limit a --for 1h --wait 150")
         edit(node, limits("f"), limits("fg"))
         self.succeeds(node, "slotshare reload --wait 150")
-        appears(node, "override-without-effect", "put the limit into the file")
+        appears(node, "override-without-effect", "put the limit into the file, and clear the override")
         edit(node, limits("a"), limits("a").replace("9", "5"))
         self.succeeds(node, "slotshare reload --wait 150")
         node.cluster.take_until([node.cluster.worker(0)], 5, 5)

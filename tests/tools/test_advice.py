@@ -89,12 +89,17 @@ class Advice(Case):
 
     def test_damage(self):
         self.make_segment()
-        self.hold()
+        holder = self.hold()
         subprocess.run([os.path.join(BUILD, "tests", "miscount"), self.folder], check=True)
         (entry,) = [entry for entry in self.problems("segment") if entry["about"] == "damaged"]
         status, out, errors = self.type(entry["command"])
         self.assertNotEqual(status, 0)
         self.assertIn("damaged", out + errors)
+        self.let_go(holder)  # the runbook goes on: create the segment again
+        os.unlink(self.path("slotshare.seg"))
+        self.make_segment()
+        self.hold()
+        self.assertEqual((self.problems("segment"), self.type(entry["command"])[0]), ([], 0))
 
     def test_too_many_throttles(self):
         segment = self.open(EACH_HOST)

@@ -94,12 +94,13 @@ static void add_overrides(const struct status *status, struct problem_list *out)
     for (size_t i = 0; i < status->overrides; i++) {
         const char *problem = status->override[i].without_effect;
         json_t *named = problem != NULL ? override_json(status->override[i].override) : NULL;
-        const struct problem_facts facts = {.kind = "override-without-effect",
-                                            .level = PROBLEM_WARNING,
-                                            .node = "",
-                                            .about = field_text(named, "of"),
-                                            .cost = problem,
-                                            .advice = "put the limit into the file"};
+        const struct problem_facts facts = {
+            .kind = "override-without-effect",
+            .level = PROBLEM_WARNING,
+            .node = "",
+            .about = field_text(named, "of"),
+            .cost = problem,
+            .advice = "put the limit into the file, and clear the override"};
         if (named != NULL) {
             problem_add(out, &facts, "the override of %s has no effect", facts.about);
         }
