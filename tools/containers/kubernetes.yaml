@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-# Three mail servers under common limits. README.md creates the certificates.
+# Three mail servers under common limits. docs/containers.md creates the certificates.
 apiVersion: v1
 kind: ConfigMap
 metadata: {name: slotshare}
