@@ -545,6 +545,16 @@ class Members(Case):
         lines = re.search(r"(?ms)^file.*outdated.*^in force", "\n".join(on_terminal(two, "slotshare status")))[0].splitlines()
         self.assertEqual([line for line in lines if len(line) > 80 and " " in line.strip()], [])
 
+    def test_a_removed_member(self):
+        cluster = self.cluster(3)
+        (one, _, three), workers = self.started(cluster)
+        self.succeeds(one, "slotshare member remove mta3 --wait 150")
+        appears(three, "no-session", "slotshare member add")
+        self.assertEqual((len(problems(three, "no-session")), workers[2].take()), (1, 0))
+        self.succeeds(one, f"slotshare member add mta3 {three.url} --wait 150")
+        cluster.take_until(workers[2:], 12, 12)
+        ends(three, "no-session")
+
     def test_a_cut_link(self):
         cluster = self.cluster(3)
         three = cluster.nodes[2]

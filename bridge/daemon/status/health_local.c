@@ -143,11 +143,25 @@ static void add_duplicate_member(struct daemon *daemon, struct problem_list *out
     }
 }
 
+/* Add this before the general problem of its kind, whose advice would not help. */
+static void add_if_removed(const struct daemon *daemon, struct problem_list *out) {
+    const struct conf *committed = daemon->configs.committed.conf;
+    const struct problem_facts facts = {.kind = "no-session",
+                                        .level = PROBLEM_WARNING,
+                                        .cost = "its mail under the cluster's limits waits",
+                                        .advice = "to send that mail, run 'slotshare member add' "
+                                                  "for it on a member; otherwise stop its bridge"};
+    if (committed != NULL && committed->self == CONF_SELF_NONE) {
+        problem_add(out, &facts, "it was removed from the cluster");
+    }
+}
+
 static void add_member(struct daemon *daemon, struct problem_list *out) {
     char error[1024];
     const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
     const bool none = daemon->serving && !daemon_in_session(daemon) &&
                       !conf_is_drained(&daemon->changes.now, daemon->conf->node);
+    add_if_removed(daemon, out);
     if (daemon_true_for(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
         problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
     }

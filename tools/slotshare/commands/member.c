@@ -183,7 +183,9 @@ static void print_next_steps(const struct settings *settings, char **operand, bo
                "limits: slotshare postfix on.\n",
                operand[1], settings->witness ? "witness" : "member", operand[1], operand[2]);
     } else if (!settings->dead) {
-        printf("%s holds no slots once this is committed; stop its bridge then.\n", operand[1]);
+        printf("%s holds no slots once this is committed; stop its bridge then.\n"
+               "Mail under a limit that is still in its queue cannot leave it.\n",
+               operand[1]);
     }
 }
 
