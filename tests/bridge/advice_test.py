@@ -545,6 +545,20 @@ class Members(Case):
         lines = re.search(r"(?ms)^file.*outdated.*^in force", "\n".join(on_terminal(two, "slotshare status")))[0].splitlines()
         self.assertEqual([line for line in lines if len(line) > 80 and " " in line.strip()], [])
 
+    def test_a_command_waits_as_long_as_it_was_told(self):
+        """A slow disk can stall the bridge during a commit for longer than one request waits."""
+        cluster = self.cluster(2)
+        (one, two), _ = self.started(cluster)
+        edit(one, "= 12", "= 14")
+        with ThreadPoolExecutor() as pool:
+            reloading = pool.submit(self.succeeds, one, "slotshare reload --wait 170")
+            poll("the proposal", lambda: "pending" in one.status())
+            one.process.send_signal(signal.SIGSTOP)
+            time.sleep(6)
+            one.process.send_signal(signal.SIGCONT)
+            two.reload(cluster.config_of(two, limit(14)))
+            reloading.result()
+
     def test_a_removed_member(self):
         cluster = self.cluster(3)
         (one, _, three), workers = self.started(cluster)

@@ -262,11 +262,11 @@ bool bridge_has_run(const struct ask *ask) {
     return !ask->single && access(ask->path, F_OK) == 0;
 }
 
-int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
+static int ask_bridge_within(const struct ask *ask, int ms, json_t *question, json_t **answer) {
     char error[1024] = "";
     size_t i;
     json_t *line;
-    switch (bridge_ask(ask->path, question, BRIDGE_ANSWER_MS, answer, error, sizeof error)) {
+    switch (bridge_ask(ask->path, question, ms, answer, error, sizeof error)) {
     case BRIDGE_ANSWERED:
         return EX_OK;
     case BRIDGE_REFUSED:
@@ -283,6 +283,18 @@ int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
         fprintf(stderr, "%s: %s\n", ask->program, error);
         return EX_UNAVAILABLE;
     }
+}
+
+int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
+    return ask_bridge_within(ask, BRIDGE_ANSWER_MS, question, answer);
+}
+
+/* Return how long to wait for an answer, of a command that has so much time left. A change makes
+ * the bridge write to its disk, which can stall it. */
+static int answer_timeout(int64_t left_ms) {
+    return left_ms < BRIDGE_ANSWER_MS ? BRIDGE_ANSWER_MS
+           : left_ms < INT_MAX        ? (int)left_ms
+                                      : INT_MAX;
 }
 
 int ask_bridge_status(const struct ask *ask, json_t **answer) {
@@ -398,7 +410,8 @@ static int wait_until_committed(const struct ask *ask, const struct edition *edi
     const int64_t end = clock_ms() + ask->wait_ms;
     for (;;) {
         json_t *status = NULL;
-        int result = ask_bridge_status(ask, &status);
+        int result = ask_bridge_within(ask, answer_timeout(end - clock_ms()),
+                                       json_pack("{s:s}", "command", "status"), &status);
         if (result != EX_OK) {
             return result;
         }
@@ -472,7 +485,7 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
         fprintf(stderr, "%s: a name or the reason is not plain text (UTF-8)\n", ask->program);
         return EX_USAGE;
     }
-    int status = ask_bridge(ask, question, &answer);
+    int status = ask_bridge_within(ask, answer_timeout(ask->wait_ms), question, &answer);
     if (status != EX_OK) {
         return status;
     }
@@ -526,12 +539,13 @@ static void print_proposed_config(const json_t *answer) {
 int ask_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bool force) {
     json_t *answer = NULL;
     /* A command of its own, because an earlier bridge would ignore a new argument, and reload. */
-    int status = ask_bridge(ask,
-                            json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command",
-                                      dry_run ? "reload-dry-run" : "reload", "no_limits", no_limits,
-                                      "all", all, "force", force, "user", text_json(user_name()),
-                                      "reason", text_json(ask->reason != NULL ? ask->reason : "")),
-                            &answer);
+    int status =
+        ask_bridge_within(ask, answer_timeout(ask->wait_ms),
+                          json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command",
+                                    dry_run ? "reload-dry-run" : "reload", "no_limits", no_limits,
+                                    "all", all, "force", force, "user", text_json(user_name()),
+                                    "reason", text_json(ask->reason != NULL ? ask->reason : "")),
+                          &answer);
     if (status != EX_OK) {
         return status;
     }
