@@ -11,8 +11,12 @@ import shutil
 import signal
 import socket
 import subprocess
+import sys
 import tempfile
 import time
+
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+from polling import poll  # noqa: E402, found there
 
 BUILD = os.environ["SLOTSHARE_BUILD"]
 BRIDGE = os.path.join(BUILD, "bin", "slotshare-bridge")
@@ -24,12 +28,8 @@ BAD_CONFIG = 78  # exit status
 
 def wait_for(what, condition):
     """Poll until condition() is true, and return its value."""
-    end = time.monotonic() + PATIENCE
-    while time.monotonic() < end:
-        result = condition()
-        if result:
-            return result
-        time.sleep(0.02)
+    if result := poll(condition, PATIENCE, 0.02):
+        return result
     raise AssertionError(f"did not come about: {what}")
 
 

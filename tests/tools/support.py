@@ -8,11 +8,11 @@ import signal
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 
 MTA = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mta")
-sys.path.append(MTA)
+sys.path += [MTA, os.path.join(MTA, "..", "lib")]
+from polling import poll  # noqa: E402, found there
 from world import gone  # noqa: E402, F401, found there; for the tests
 
 BUILD = os.environ["SLOTSHARE_BUILD"]
@@ -60,14 +60,9 @@ def own_network():
 
 def eventually(what, condition):
     """Wait until condition() is true and return what it gave."""
-    end = time.monotonic() + PATIENCE
-    while True:
-        result = condition()
-        if result:
-            return result
-        if time.monotonic() > end:
-            raise AssertionError("never happened: " + what)
-        time.sleep(0.01)
+    if result := poll(condition, PATIENCE, 0.01):
+        return result
+    raise AssertionError("never happened: " + what)
 
 
 def remove_folder(folder: str) -> None:
