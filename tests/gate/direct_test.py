@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
 """The gate leaves a program's connection alone: its path, its timers, its end, and over restarts of the gate."""
+import contextlib
 import os
 import re
 import signal
@@ -26,6 +27,10 @@ def finish(client: socket.socket) -> bytes:
     with client:
         client.sendall(b"\r\n.\r\n")
         return client.recv(100)[:3]  # with unread data, close() would reset the connection
+
+
+def count_timeouts(client: socket.socket) -> int:
+    return client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)[2]  # tcpi_retransmits
 
 
 class Path(Case):
@@ -123,6 +128,40 @@ class Path(Case):
             return bool(self.counter()["takes"] == before + 1)
         self.assertTrue(takes_one_slot())
 
+    def test_a_stalled_gate_keeps_a_first_syn(self) -> None:
+        """TCP has backed off meanwhile, so the next SYN could come much later than the slot. Here it never does."""
+        self.host.configure(limit(1))
+        gate = self.host.gate()
+        busy = self.greeted()
+        gate.send_signal(signal.SIGSTOP)
+        client = self.begin()
+        eventually("it has backed off", lambda: count_timeouts(client) >= 2)
+        self.host.shell("nft 'table ip lost { chain c { type filter hook output priority -300; tcp flags syn drop; }; }'")
+        gate.send_signal(signal.SIGCONT)
+        eventually("it waits", lambda: self.counter()["waiting"])
+        seen = count_timeouts(client)
+        eventually("its timer has run out again", lambda: count_timeouts(client) >= seen + 2)
+        finish(busy)
+        self.assertEqual(client.recv(100), GREETING)
+
+    def test_mail_flows_while_the_gate_waits_for_facts_about_the_host(self) -> None:
+        """The user database hangs, as LDAP can. It stands for the kernel's lock of the interfaces, too."""
+        self.host.gate()
+        burst([self.host], self.address)
+        fifo = os.path.join(self.host.folder, "fifo")
+        os.mkfifo(fifo)
+        subprocess.run(["mount", "--bind", fifo, "/etc/passwd"], check=True)
+        self.stack.callback(subprocess.run, ["umount", "--lazy", "/etc/passwd"], check=True)
+        def sends_meanwhile() -> bool:
+            time.sleep(2.5)  # the gate reads the users every 2 s
+            burst([self.host] * 4, self.address)
+            with contextlib.suppress(OSError):
+                os.close(os.open(fifo, os.O_WRONLY | os.O_NONBLOCK))  # this fails unless a reader waits
+                return True
+            return False
+        eventually("mail was sent while the gate waited", sends_meanwhile)
+        self.assertLessEqual(self.receiver.most, 2)
+
     def test_it_needs_the_right_to_send_packets(self) -> None:
         status, out = self.host.call("setpriv", "--bounding-set", "-net_raw", "slotshare-gate", "--config", self.host.config)
         self.assertEqual((status, "CAP_NET_RAW" in out, self.tables()), (71, True, []), out)
@@ -204,11 +243,9 @@ class Ending(Case):
         self.host.gate()
         self.greeted()
         with self.begin(network=container) as client:
-            def repeats() -> int:
-                return client.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 3)[2]  # tcpi_retransmits
             eventually("it waits", lambda: self.counter()["waiting"])
-            seen = repeats()  # the gate may have read these all at once
-            eventually("it has asked again", lambda: repeats() >= seen + 2)
+            seen = count_timeouts(client)  # the gate may have read these all at once
+            eventually("it has asked again", lambda: count_timeouts(client) >= seen + 2)
         began = time.monotonic()
         while self.counter()["waiting"]:
             time.sleep(0.5)

@@ -3,8 +3,8 @@
 /**
  * slotshare-gate: each outgoing SMTP connection of this host needs a slot. In the direct mode
  * (flow.h), the gate holds the program's SYN until it has one. As a relay (relay.c), it accepts the
- * connection and opens its own. It is one event loop, and one gate per process. Only
- * reverse_names.c has a further thread.
+ * connection and opens its own. It is one event loop, and one gate per process. What can block
+ * runs in threads: see reverse_names.c and firewall_upkeep.c.
  */
 #include <limits.h>
 #include <netinet/in.h>
@@ -126,24 +126,16 @@ struct devices {
     size_t count, room;
 };
 
-struct host_network {
-    uint32_t device;
-    int family;
-    uint8_t address[sizeof(struct in6_addr)];
-    unsigned bits;
-};
-
 struct host_networks {
     struct devices uplinks; /**< with a default route: what arrives there is from other hosts */
     struct devices bridges;
-    struct host_network *inner; /**< on-link networks of other `bridge` and `veth` interfaces */
-    size_t inner_count, inner_room;
 };
 extern struct host_networks host_networks;
 
 void host_networks_read(void);
 
-/** Is this address in an inner network, on this interface? */
+/** Is this address on the link of this interface, and is that a `bridge` or `veth` and no uplink?
+ * Any thread may ask. */
 bool host_network_has(uint32_t device, const union address *address);
 
 /* ---- the firewall (nftables.c) ---- */
@@ -173,6 +165,16 @@ void firewall_leave(void);
 
 /** Remove all rules, also those of an earlier gate. @return false, after a message */
 bool firewall_remove(void);
+
+/* ---- keeping the rules current (firewall_upkeep.c) ---- */
+
+/** Start the thread. Until it is stopped, only it may call the functions of nftables.c,
+ * host_networks_read() and netlink_dump(). @return false, after a message */
+bool firewall_upkeep_start(void);
+
+/** Has it ended, after a message, because it cannot load the rules? */
+bool firewall_upkeep_has_failed(void);
+void firewall_upkeep_stop(void);
 
 /* ---- limits ---- */
 

@@ -6,6 +6,7 @@
 #include <linux/ethtool.h>
 #include <linux/sockios.h>
 #include <net/if.h>
+#include <pthread.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -15,7 +16,23 @@
 #include "conf/base/array.h"
 #include "tools/slotshare-gate/gate.h"
 
+struct host_network {
+    uint32_t device;
+    int family;
+    uint8_t address[sizeof(struct in6_addr)];
+    unsigned bits;
+};
+
+struct network_list {
+    struct host_network *network;
+    size_t count, room;
+};
+
 struct host_networks host_networks;
+
+/* On-link networks of `bridge` and `veth` interfaces that are no uplinks. */
+static struct network_list inner;
+static pthread_mutex_t inner_lock = PTHREAD_MUTEX_INITIALIZER;
 
 static bool interface_has_driver(int fd, const char *name, const char *driver) {
     struct ethtool_drvinfo info = {.cmd = ETHTOOL_GDRVINFO};
@@ -72,7 +89,7 @@ static bool read_route(const char *row, char name[IFNAMSIZ], struct host_network
     return true;
 }
 
-static void read_routes(int fd, int family, const char *path) {
+static void read_routes(int fd, int family, const char *path, struct network_list *found) {
     enum { LINK_LOCAL_OR_MULTICAST = 0xfe };
     FILE *routes = fopen(path, "re");
     char row[256];
@@ -91,8 +108,8 @@ static void read_routes(int fd, int family, const char *path) {
         } else if (!has_gateway && network.address[0] < LINK_LOCAL_OR_MULTICAST &&
                    (interface_has_driver(fd, name, "bridge") ||
                     interface_has_driver(fd, name, "veth"))) {
-            struct host_network *new = array_add(&host_networks.inner, &host_networks.inner_count,
-                                                 &host_networks.inner_room, sizeof *new);
+            struct host_network *new =
+                array_add(&found->network, &found->count, &found->room, sizeof *new);
             network.device = if_nametoindex(name);
             if (new != NULL) {
                 *new = network;
@@ -107,22 +124,27 @@ static void read_routes(int fd, int family, const char *path) {
 void host_networks_read(void) {
     const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC, 0);
     struct if_nameindex *all = if_nameindex();
+    struct network_list found = {0};
     size_t kept = 0;
-    host_networks.uplinks.count = host_networks.bridges.count = host_networks.inner_count = 0;
+    host_networks.uplinks.count = host_networks.bridges.count = 0;
     for (const struct if_nameindex *at = all; at != NULL && at->if_index != 0; at++) {
         if (interface_has_driver(fd, at->if_name, "bridge")) {
             add_device(&host_networks.bridges, at->if_index);
         }
     }
-    read_routes(fd, AF_INET, "/proc/net/route");
-    read_routes(fd, AF_INET6, "/proc/net/ipv6_route");
-    for (size_t i = 0; i < host_networks.inner_count; i++) {
-        const struct host_network *network = &host_networks.inner[i];
+    read_routes(fd, AF_INET, "/proc/net/route", &found);
+    read_routes(fd, AF_INET6, "/proc/net/ipv6_route", &found);
+    for (size_t i = 0; i < found.count; i++) {
+        const struct host_network *network = &found.network[i];
         if (network->device != 0 && !has_device(&host_networks.uplinks, network->device)) {
-            host_networks.inner[kept++] = *network;
+            found.network[kept++] = *network;
         }
     }
-    host_networks.inner_count = kept;
+    found.count = kept;
+    (void)pthread_mutex_lock(&inner_lock);
+    free(inner.network);
+    inner = found;
+    (void)pthread_mutex_unlock(&inner_lock);
     if (all != NULL) {
         if_freenameindex(all);
     }
@@ -131,14 +153,15 @@ void host_networks_read(void) {
 
 bool host_network_has(uint32_t device, const union address *address) {
     const uint8_t *bytes = ip_bytes(&address->any);
-    for (size_t i = 0; i < host_networks.inner_count; i++) {
-        const struct host_network *network = &host_networks.inner[i];
+    bool found = false;
+    (void)pthread_mutex_lock(&inner_lock);
+    for (size_t i = 0; i < inner.count && !found; i++) {
+        const struct host_network *network = &inner.network[i];
         const unsigned whole = network->bits / 8, rest = network->bits % 8;
-        if (network->device == device && network->family == address->any.sa_family &&
-            memcmp(bytes, network->address, whole) == 0 &&
-            (rest == 0 || (bytes[whole] ^ network->address[whole]) >> (8 - rest) == 0)) {
-            return true;
-        }
+        found = network->device == device && network->family == address->any.sa_family &&
+                memcmp(bytes, network->address, whole) == 0 &&
+                (rest == 0 || (bytes[whole] ^ network->address[whole]) >> (8 - rest) == 0);
     }
-    return false;
+    (void)pthread_mutex_unlock(&inner_lock);
+    return found;
 }

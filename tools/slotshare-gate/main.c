@@ -30,7 +30,6 @@
 
 const char service_program[] = "slotshare-gate";
 enum {
-    RULES_MS = 2000,
     HOUR_MS = 3600000,
     SYN_WAIT_MAX_MS = 120000 /* Linux gives up connect() after 127 s */
 };
@@ -201,24 +200,16 @@ void gate_handle_events(int64_t for_ms) {
 
 /* @return the exit status, unless the gate is switched off */
 static int run_event_loop(void) {
-    for (int64_t rules_at = clock_ms() + RULES_MS; !stopped && !restarts;) {
+    if (!firewall_upkeep_start()) {
+        return EX_OSERR;
+    }
+    do {
         gate_handle_events(SWEEP_MS);
         mode->sweep();
         status_expire();
-        if (!firewall_restore()) {
-            return EX_OSERR;
-        }
-        if (!gate_segment_maintain(mode)) {
-            return EX_TEMPFAIL;
-        }
-        if (clock_ms() >= rules_at) {
-            rules_at = clock_ms() + RULES_MS;
-            if (!firewall_update()) {
-                return EX_OSERR;
-            }
-        }
-    }
-    return EX_TEMPFAIL;
+    } while (gate_segment_maintain(mode) && !restarts && !firewall_upkeep_has_failed());
+    firewall_upkeep_stop();
+    return firewall_upkeep_has_failed() ? EX_OSERR : EX_TEMPFAIL;
 }
 
 /* ---- on and off ---- */
