@@ -30,7 +30,7 @@ static void answer(const struct packet *packet) {
     const struct tcp_fields fields = {FLAG_ACK, packet->ack, packet->seq, "421\r\n"};
     uint8_t bytes[PACKET_BUILT_MAX];
     struct packet built;
-    must(packet_parse(bytes, packet_build(bytes, &reply, &fields), &built) && built.is_forged &&
+    must(packet_parse(bytes, packet_build(bytes, &reply, 0, &fields), &built) && built.is_forged &&
              built.data_size == strlen(fields.text) && built.ack == packet->seq &&
              memcmp(&built.tuple.to.any, &packet->tuple.from.any, address_size(&reply.to)) == 0,
          "an answer does not fit its packet");

@@ -5,6 +5,7 @@ import contextlib
 import os
 import re
 import signal
+import smtplib
 import socket
 import struct
 import subprocess
@@ -312,6 +313,40 @@ class Ending(Case):
             self.greeted(network=hosts[1])
         self.assertIn("the slot of this connection has ended", self.host.log())
         self.assertLessEqual(self.receiver.most, 4)
+
+
+class Zones(Case):
+    """The host's rules put connections into conntrack zones other than the default one."""
+
+    def is_limited(self, network: Network, rules: str) -> None:
+        self.host.shell(f"nft 'table inet raw {{ {rules} }}'")
+        self.host.configure(limit(0) + limit(1, 'host "198.18.8.1"') + "cluster_outbound_throttle_recipients = 2/1\n")
+        receiver = self.listen("198.18.8.1")
+        gate = self.host.gate("--idle", "0.1")
+        self.assertIn(b"421 4.3.2", self.open(25, self.address, network).recv(100))
+        idle = self.open(25, "198.18.8.1", network)
+        self.assertEqual(idle.recv(100), GREETING)
+        busy = self.greeted(25, "198.18.8.1", network)
+        self.assertEqual(idle.recv(100), b"")
+        gate.send_signal(signal.SIGHUP)
+        eventually("it is on again", lambda: self.host.log().count(": on;") == 2)
+        self.assertEqual((self.counter("host:198.18.8.1")["in_use"], finish(busy)), (1, b"250"))
+        with connect(network, "198.18.8.1") as client, self.assertRaisesRegex(smtplib.SMTPDataError, "421.*3 recipients"):
+            client.sendmail("a@b", ["c@d", "e@f", "g@h"], "Hello")
+        eventually("the receiver has got the reset", lambda: receiver.open == 0)
+        self.expect(1, 1, receiver)
+
+    def test_of_an_interface(self) -> None:
+        self.is_limited(self.host, "chain o { type filter hook output priority raw; oif eth0 ct zone set 32773; }; "
+                                   "chain p { type filter hook prerouting priority raw; iif eth0 ct zone set 32773; };")
+
+    def test_of_a_container(self) -> None:
+        self.is_limited(self.host.container(),
+                        "chain p { type filter hook prerouting priority raw; iif { docker0, eth0 } ct zone set 258; };")
+
+    def test_of_one_direction(self) -> None:
+        self.is_limited(self.host.container(),
+                        "chain p { type filter hook prerouting priority raw; iif docker0 ct original zone set 7; };")
 
 
 class Restart(Case):

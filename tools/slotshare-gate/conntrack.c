@@ -62,11 +62,14 @@ static void put_established_state(struct nlmsghdr *request, struct nf_ct_tcp_fla
 }
 
 static struct nlmsghdr *begin_request(union netlink_request *room, int type, int flags,
-                                      const struct tuple *tuple) {
+                                      const struct tuple *tuple, uint16_t zone) {
     memset(room, 0, sizeof *room);
     struct nlmsghdr *request =
         netlink_begin(room, NFNL_SUBSYS_CTNETLINK, type, flags, tuple->to.any.sa_family, 0);
     put_tuple(request, CTA_TUPLE_ORIG, tuple);
+    if (zone != 0) {
+        mnl_attr_put_u16(request, CTA_ZONE, htons(zone));
+    }
     return request;
 }
 
@@ -76,28 +79,36 @@ static int send_request(const struct nlmsghdr *request, const struct nlmsghdr **
     return netlink_ask(line, request, request->nlmsg_len, answer);
 }
 
-void conntrack_label(const struct tuple *tuple, unsigned labels) {
+bool conntrack_has_zones(void) {
+    const union address nobody = {.v4.sin_family = AF_INET};
     union netlink_request room;
-    struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
+    return send_request(
+               begin_request(&room, IPCTNL_MSG_CT_GET, 0, &(struct tuple){nobody, nobody}, 1),
+               NULL) == ENOENT;
+}
+
+void conntrack_label(const struct tuple *tuple, uint16_t zone, unsigned labels) {
+    union netlink_request room;
+    struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple, zone);
     put_labels(request, labels);
     (void)send_request(request, NULL);
 }
 
-void conntrack_reopen(const struct tuple *tuple) {
+void conntrack_reopen(const struct tuple *tuple, uint16_t zone) {
     enum { UNTIL_NEXT_PACKET_S = 86400 };
     union netlink_request room;
-    struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple);
+    struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple, zone);
     netlink_put32(request, CTA_TIMEOUT, UNTIL_NEXT_PACKET_S);
     put_established_state(request, (struct nf_ct_tcp_flags){0, IP_CT_TCP_FLAG_CLOSE_INIT});
     (void)send_request(request, NULL);
 }
 
-static int create_refused_flow_entry(const struct tuple *tuple, uint32_t status) {
+static int create_refused_flow_entry(const struct tuple *tuple, uint16_t zone, uint32_t status) {
     enum { LIFE_S = 10, LIBERAL = IP_CT_TCP_FLAG_BE_LIBERAL };
     const struct tuple reply = tuple_reverse(tuple);
     union netlink_request room;
     struct nlmsghdr *request =
-        begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, tuple);
+        begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK | NLM_F_CREATE | NLM_F_EXCL, tuple, zone);
     put_tuple(request, CTA_TUPLE_REPLY, &reply);
     netlink_put32(request, CTA_TIMEOUT, LIFE_S);
     netlink_put32(request, CTA_STATUS, status | IPS_SEEN_REPLY | IPS_FIXED_TIMEOUT);
@@ -106,13 +117,13 @@ static int create_refused_flow_entry(const struct tuple *tuple, uint32_t status)
     return send_request(request, NULL);
 }
 
-bool conntrack_create_refused(const struct tuple *tuple) {
+bool conntrack_create_refused(const struct tuple *tuple, uint16_t zone) {
     union netlink_request room;
-    (void)send_request(begin_request(&room, IPCTNL_MSG_CT_DELETE, NLM_F_ACK, tuple),
+    (void)send_request(begin_request(&room, IPCTNL_MSG_CT_DELETE, NLM_F_ACK, tuple, zone),
                        NULL); /* of an earlier SYN */
     /* Kernels differ in whether a new entry already counts as confirmed. */
-    int why = create_refused_flow_entry(tuple, IPS_CONFIRMED);
-    why = why == EBUSY ? create_refused_flow_entry(tuple, 0) : why;
+    int why = create_refused_flow_entry(tuple, zone, IPS_CONFIRMED);
+    why = why == EBUSY ? create_refused_flow_entry(tuple, zone, 0) : why;
     errno = why;
     return why == 0;
 }
@@ -139,13 +150,25 @@ static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
     return true;
 }
 
+/* direction: CTA_TUPLE_ORIG or CTA_TUPLE_REPLY */
+static uint16_t read_zone(const struct nlmsghdr *answer, uint16_t direction) {
+    uint16_t zone = 0;
+    (void)netlink_copy(&zone, netlink_find(answer, CTA_ZONE), sizeof zone);
+    (void)netlink_copy(&zone, netlink_nested(netlink_find(answer, direction), CTA_TUPLE_ZONE),
+                       sizeof zone);
+    return ntohs(zone);
+}
+
 static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked *out) {
     const struct nlattr *tcp =
         netlink_nested(netlink_find(answer, CTA_PROTOINFO), CTA_PROTOINFO_TCP);
     struct label_bits bits = {{0}};
     struct tuple reply;
-    uint8_t state, flags = 0;
-    if (!netlink_copy(&state, netlink_nested(tcp, CTA_PROTOINFO_TCP_STATE), sizeof state) ||
+    const uint32_t status = netlink_get32(netlink_find(answer, CTA_STATUS));
+    /* The kernel omits the state of an entry in a flowtable, which it leaves at its first FIN. */
+    uint8_t state = TCP_CONNTRACK_ESTABLISHED, flags = 0;
+    if ((!netlink_copy(&state, netlink_nested(tcp, CTA_PROTOINFO_TCP_STATE), sizeof state) &&
+         (status & IPS_OFFLOAD) == 0) ||
         !read_tuple(netlink_find(answer, CTA_TUPLE_ORIG), &out->tuple) ||
         !read_tuple(netlink_find(answer, CTA_TUPLE_REPLY), &reply)) {
         return false;
@@ -153,17 +176,19 @@ static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked 
     (void)netlink_copy(&flags, netlink_nested(tcp, CTA_PROTOINFO_TCP_FLAGS_REPLY), sizeof flags);
     (void)netlink_copy(&bits, netlink_find(answer, CTA_LABELS), sizeof bits);
     out->outer = reply.to;
+    out->zone = read_zone(answer, CTA_TUPLE_ORIG);
+    out->reply_zone = read_zone(answer, CTA_TUPLE_REPLY);
     out->state = (enum tcp_conntrack)state;
     out->labels = bits.word[LABEL_CHOSEN / WORD_BITS] >> LABEL_CHOSEN % WORD_BITS & ALL_LABELS;
     out->server_closed_first = (flags & IP_CT_TCP_FLAG_CLOSE_INIT) != 0;
-    out->is_assured = (netlink_get32(netlink_find(answer, CTA_STATUS)) & IPS_ASSURED) != 0;
+    out->is_assured = (status & IPS_ASSURED) != 0;
     return true;
 }
 
-bool conntrack_find(const struct tuple *tuple, struct tracked *out) {
+bool conntrack_find(const struct tuple *tuple, uint16_t zone, struct tracked *out) {
     union netlink_request room;
     const struct nlmsghdr *answer = NULL;
-    return send_request(begin_request(&room, IPCTNL_MSG_CT_GET, 0, tuple), &answer) == 0 &&
+    return send_request(begin_request(&room, IPCTNL_MSG_CT_GET, 0, tuple, zone), &answer) == 0 &&
            answer != NULL && parse_conntrack_entry(answer, out);
 }
 

@@ -27,6 +27,7 @@ struct tracked {
     union address outer; /**< its source after NAT */
     enum tcp_conntrack state;
     unsigned labels;
+    uint16_t zone, reply_zone; /**< of each direction */
     bool server_closed_first;
     bool is_assured; /**< the client has completed the handshake */
 };
@@ -36,18 +37,23 @@ static inline bool conntrack_is_open(const struct tracked *entry) {
     return entry->state >= TCP_CONNTRACK_SYN_RECV && entry->state <= TCP_CONNTRACK_CLOSE_WAIT;
 }
 
+/** Does the kernel have conntrack zones? */
+bool conntrack_has_zones(void);
+
+/* A tuple names an entry only together with the zone of its direction. The default zone is 0. */
+
 /** @return false: there is no such entry */
-bool conntrack_find(const struct tuple *tuple, struct tracked *out);
+bool conntrack_find(const struct tuple *tuple, uint16_t zone, struct tracked *out);
 
 /** Replace the gate's labels of an entry, and keep those of others. */
-void conntrack_label(const struct tuple *tuple, unsigned labels);
+void conntrack_label(const struct tuple *tuple, uint16_t zone, unsigned labels);
 
 /** Set an entry back to ESTABLISHED, after a FIN that was not the client's own. */
-void conntrack_reopen(const struct tuple *tuple);
+void conntrack_reopen(const struct tuple *tuple, uint16_t zone);
 
 /** Create a short-lived entry with LABEL_REFUSED, so that the host's firewall takes the gate's
  * answers for those of the server. @return false, and errno */
-bool conntrack_create_refused(const struct tuple *tuple);
+bool conntrack_create_refused(const struct tuple *tuple, uint16_t zone);
 
 /** Call take() for each TCP entry with LABEL_CHOSEN. @return false, and errno */
 bool conntrack_list(void (*take)(const struct tracked *entry));

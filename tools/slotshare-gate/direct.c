@@ -70,6 +70,8 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     }
     if (strcmp(prefix, LOG_UNTRACKED) == 0) {
         warn_of_untracked(&packet);
+    } else if (strncmp(prefix, LOG_ZONE, strlen(LOG_ZONE)) == 0) {
+        admission_note_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
         probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
         admission_note_syn(&packet);
@@ -163,8 +165,9 @@ static void restore_flow(const struct flow_state *state, uint32_t row) {
     struct tracked entry;
     /* The last reply of a leaving flow needs the gate, also if the receiver has closed meanwhile.
      */
-    const bool is_needed = flow_is_alive(state) || state->owes_message ||
-                           (state->stage == FLOW_LEAVING && conntrack_find(&state->tuple, &entry));
+    const bool is_needed =
+        flow_is_alive(state) || state->owes_message ||
+        (state->stage == FLOW_LEAVING && conntrack_find(&state->tuple, state->zone, &entry));
     struct flow *flow = is_needed && flow_find(&state->tuple) == NULL ? flow_add(state) : NULL;
     if (flow == NULL) {
         flow_store_erase(row);
@@ -217,6 +220,7 @@ static void adopt_unknown_connection(const struct tracked *entry) {
     }
     struct flow_state state = flow_initial_state(&entry->tuple, &entry->outer);
     state.stage = FLOW_OPEN;
+    state.zone = entry->zone;
     state.is_local = true;
     state.is_local = flow_socket(&state, &socket) && socket.state != 0;
     if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
@@ -248,6 +252,7 @@ static bool start_direct_mode(void) {
                     (int)settings.listen - 1, (int)settings.listen, strerror(errno));
         return false;
     }
+    settings.has_zones = conntrack_has_zones();
     flows_start();
     return flow_store_open(restore_flow);
 }

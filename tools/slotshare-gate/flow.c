@@ -131,7 +131,7 @@ unsigned flow_labels(const struct flow *flow) {
 }
 
 void flow_label(const struct flow *flow) {
-    conntrack_label(&flow->state.tuple, flow_labels(flow));
+    conntrack_label(&flow->state.tuple, flow->state.zone, flow_labels(flow));
 }
 
 /* ---- limits ---- */
@@ -212,6 +212,6 @@ bool flow_is_alive(const struct flow_state *state) {
         return socket.state == TCP_SYN_SENT || socket.state == TCP_ESTABLISHED ||
                socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
     }
-    return conntrack_find(&state->tuple, &entry) &&
+    return conntrack_find(&state->tuple, state->zone, &entry) &&
            (entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_is_open(&entry));
 }

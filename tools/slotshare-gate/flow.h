@@ -50,6 +50,7 @@ struct flow_state {
     struct tuple tuple;  /**< as the program sees it */
     union address outer; /**< its source as the receiver sees it */
     struct route route;
+    uint16_t zone;     /**< of conntrack, for the program's packets */
     uint32_t isn;      /**< the program's first sequence number */
     uint32_t sent;     /**< its next one */
     uint32_t acked;    /**< its next one, as far as the receiver has confirmed */
@@ -296,6 +297,9 @@ void fallback_refuse(struct flow *flow, const char *reason);
 
 /** Remember the source of a SYN before NAT. */
 void admission_note_syn(const struct packet *packet);
+
+/** Remember that the conntrack zone of that SYN has these bits. */
+void admission_note_zone(const struct packet *packet, uint16_t bits);
 
 /** Give the verdict for a SYN, or hold it. */
 void admission_take_syn(struct queued *queued);

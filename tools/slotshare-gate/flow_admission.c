@@ -367,29 +367,39 @@ void admission_fetch(void) {
 enum { NOTES = 8192 };
 static struct note {
     uint32_t seq;
+    uint16_t zone;
     struct tuple tuple;
 } notes[NOTES]; /* a ring */
 static size_t note_count;
 
 void admission_note_syn(const struct packet *packet) {
-    notes[note_count++ % NOTES] = (struct note){packet->seq, packet->tuple};
+    notes[note_count++ % NOTES] = (struct note){.seq = packet->seq, .tuple = packet->tuple};
 }
 
-static const struct tuple *find_logged_syn(const struct packet *syn) {
+static struct note *find_logged_syn(const struct packet *syn) {
     for (size_t age = 1; age <= NOTES && age <= note_count; age++) {
-        const struct note *note = &notes[(note_count - age) % NOTES];
+        struct note *note = &notes[(note_count - age) % NOTES];
         if (note->seq == syn->seq &&
             memcmp(&note->tuple.to.any, &syn->tuple.to.any, address_size(&syn->tuple.to)) == 0) {
-            return &note->tuple;
+            return note;
         }
     }
     return NULL;
 }
 
-static void begin_flow(const struct tuple *tuple, struct queued *queued) {
+void admission_note_zone(const struct packet *packet, uint16_t bits) {
+    struct note *note = find_logged_syn(packet);
+    if (note != NULL) {
+        note->zone |= bits;
+    }
+}
+
+static void begin_flow(const struct note *note, struct queued *queued) {
     enum { BEFORE_FIRST_TIMEOUT_MS = 700 };
+    const struct tuple *tuple = &note->tuple;
     struct flow_state state = flow_initial_state(tuple, &queued->packet.tuple.from);
     state.route = queued->route;
+    state.zone = note->zone;
     state.is_local = queued->is_local;
     state.isn = queued->packet.seq;
     state.sent = state.isn + 1;
@@ -424,18 +434,20 @@ static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *s
 }
 
 void admission_take_syn(struct queued *queued) {
-    const struct tuple *tuple = find_logged_syn(&queued->packet);
-    if (tuple == NULL) { /* the log has overflowed, and TCP repeats the SYN */
+    const struct note *note = find_logged_syn(&queued->packet);
+    struct flow *flow = note != NULL ? flow_find(&note->tuple) : NULL;
+    /* The log has overflowed, or another zone has the same addresses and ports, which other logged
+     * packets could not tell apart. TCP repeats the SYN. */
+    if (note == NULL || (flow != NULL && flow->state.zone != note->zone)) {
         packet_drop(&queued->ticket);
         return;
     }
-    struct flow *flow = flow_find(tuple);
     if (flow != NULL && flow->state.isn != queued->packet.seq) {
         flow_end(flow); /* its port is in use again */
         flow = NULL;
     }
     if (flow == NULL) {
-        begin_flow(tuple, queued);
+        begin_flow(note, queued);
     } else if (flow->state.stage > FLOW_CONNECTING) { /* the answer was lost */
         packet_accept(&queued->ticket, NULL);
         flow_label(flow);

@@ -34,7 +34,7 @@ static void format_421_reply(char out[PACKET_TEXT_MAX], const char *code,
 }
 
 static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) {
-    if (!packet_send(&flow->state.tuple, flow->state.route, &fields)) {
+    if (!packet_send(&flow->state.tuple, flow->state.zone, flow->state.route, &fields)) {
         service_log("cannot end a connection to %s: %s; the firewall must accept the output of "
                     "established connections",
                     flow->state.host, strerror(errno));
@@ -45,7 +45,9 @@ static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) 
  */
 static void send_to_program(const struct flow *flow, struct tcp_fields fields) {
     const struct tuple reply = {flow->state.tuple.to, flow->state.outer};
-    (void)packet_send(&reply, (struct route){0}, &fields);
+    struct tracked entry;
+    const bool is_tracked = conntrack_find(&flow->state.tuple, flow->state.zone, &entry);
+    (void)packet_send(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0}, &fields);
 }
 
 /* ---- refusing ---- */
@@ -56,9 +58,9 @@ bool refuse_syn(const struct flow_state *state, const char *reason) {
     format_421_reply(text, "4.3.2", state, reason);
     const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, state->isn + 1, NULL};
     const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, state->isn + 1, text};
-    return conntrack_create_refused(&state->tuple) &&
-           packet_send(&reply, (struct route){0}, &answer) &&
-           packet_send(&reply, (struct route){0}, &refusal);
+    return conntrack_create_refused(&state->tuple, state->zone) &&
+           packet_send(&reply, state->zone, (struct route){0}, &answer) &&
+           packet_send(&reply, state->zone, (struct route){0}, &refusal);
 }
 
 void flow_refuse(struct flow *flow, const char *reason) {
@@ -89,7 +91,7 @@ void flow_half_close(struct flow *flow, const char *reason) {
 
 static void cancel_half_close(struct flow *flow) {
     flow_set_stage(flow, FLOW_OPEN);
-    conntrack_reopen(&flow->state.tuple);
+    conntrack_reopen(&flow->state.tuple, flow->state.zone);
     flow_label(flow);
 }
 
@@ -99,7 +101,7 @@ void ending_continue(struct flow *flow, int64_t now) {
         if (!flow->has_receiver_fin) {
             /* Conntrack forgets a half-closed connection after a minute, and a reply can take ten.
              */
-            conntrack_reopen(&flow->state.tuple);
+            conntrack_reopen(&flow->state.tuple, flow->state.zone);
         }
         return;
     }
@@ -171,7 +173,7 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
                                 packet.ack);
     }
     if (is_last) {
-        conntrack_label(&state->tuple, IS_CHOSEN | IS_ADMITTED);
+        conntrack_label(&state->tuple, state->zone, IS_CHOSEN | IS_ADMITTED);
         flow_end(flow);
     }
     return true;

@@ -18,7 +18,7 @@
 static const struct header {
     char magic[8];
     uint32_t version, row_size;
-} header = {"slotflow", 1, sizeof(struct flow_state)};
+} header = {"slotflow", 2, sizeof(struct flow_state)};
 
 static int file = -1;
 static bool is_used[FLOWS_MAX];

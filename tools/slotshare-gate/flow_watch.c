@@ -40,8 +40,8 @@ static bool is_limit_full(const struct flow *flow) {
 /* Without LABEL_ADMITTED, the firewall drops a late SYN-ACK. One may have come just before. */
 static void revoke_admission(struct flow *flow) {
     struct tracked entry;
-    conntrack_label(&flow->state.tuple, IS_CHOSEN);
-    if (conntrack_find(&flow->state.tuple, &entry) && conntrack_is_open(&entry)) {
+    conntrack_label(&flow->state.tuple, flow->state.zone, IS_CHOSEN);
+    if (conntrack_find(&flow->state.tuple, flow->state.zone, &entry) && conntrack_is_open(&entry)) {
         flow_set_stage(flow, FLOW_OPEN);
         flow_label(flow);
     } else {
@@ -149,7 +149,7 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
 /* is_reset: the receiver has just sent a reset, which conntrack may have found invalid */
 static void check_flow(struct flow *flow, int64_t now, bool is_reset) {
     struct tracked entry;
-    const bool is_tracked = conntrack_find(&flow->state.tuple, &entry);
+    const bool is_tracked = conntrack_find(&flow->state.tuple, flow->state.zone, &entry);
     flow->check_at = now + CHECK_MS;
     if (flow->state.stage == FLOW_CONNECTING) {
         check_connecting_flow(flow, is_tracked ? &entry : NULL, now, is_reset);

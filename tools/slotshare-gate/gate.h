@@ -44,6 +44,7 @@ struct settings {
     bool holds; /**< if_ended is "wait" */
     bool off, relay, version;
     bool ends_idle_early;    /**< --idle was given */
+    bool has_zones;          /**< the kernel has conntrack zones; only known in the direct mode */
     int64_t syn_wait_ms;     /**< wait_ms, or less if connect() would give up before */
     struct ports further;    /**< of `ports` */
     struct binding *binding; /**< of `bindings` */
@@ -142,6 +143,7 @@ bool host_network_has(uint32_t device, const union address *address);
 
 #define PROBE_ADDRESS "127.0.79.25" /**< for the self-test, with the port of --listen */
 #define LOG_UNTRACKED "untracked"   /**< prefix of a logged SYN that has no conntrack entry */
+#define LOG_ZONE "zone " /**< prefix of a further copy of a SYN; one bit of its zone follows */
 
 /** Check the settings for the rules. @return false, after a message */
 bool firewall_check(void);

@@ -264,6 +264,19 @@ static bool write_direct_match_rules(FILE *out, int priority) {
     return good;
 }
 
+/* Not all kernels tell the log a packet's conntrack zone, so log a SYN once for each bit of that.
+ */
+static void write_zone_rules(FILE *out, int group) {
+    (void)fputs("chain zone { ", out);
+    for (unsigned bit = 1; bit <= UINT16_MAX; bit <<= 1) {
+        (void)fprintf(out,
+                      "ct original zone & %u != 0 log prefix \"" LOG_ZONE
+                      "%u\" group %d queue-threshold 1; ",
+                      bit, bit, group);
+    }
+    (void)fputs("}; ", out);
+}
+
 /* The log gets each SYN before source NAT, and FINs and resets at once. Of the data it gets the
  * last packet of each write, in batches. */
 static void write_log_rules(FILE *out, int group) {
@@ -275,13 +288,14 @@ static void write_log_rules(FILE *out, int group) {
                   "tcp flags & psh != 0 log group %d snaplen 128; }; ",
                   group, group, LABEL_INSPECTED, group, group, group);
     (void)fprintf(out,
-                  "chain chosen { " SYN "log group %d queue-threshold 1 accept; "
+                  "chain chosen { " SYN "log group %d queue-threshold 1 %s; "
                   "ct label %d goto watch; tcp flags & syn != 0 drop; }; "
                   "chain watch_in { type filter hook input priority 1999999999; "
                   "ct label %d goto chosen; }; "
                   "chain watch_out { type filter hook postrouting priority -401; "
                   "ct label %d ct direction original drop; ct label %d goto chosen; }; ",
-                  group, LABEL_ADMITTED, LABEL_CHOSEN, LABEL_REFUSED, LABEL_CHOSEN);
+                  group, settings.has_zones ? "goto zone" : "accept", LABEL_ADMITTED, LABEL_CHOSEN,
+                  LABEL_REFUSED, LABEL_CHOSEN);
 }
 
 static bool write_direct_gate(FILE *out) {
@@ -292,6 +306,9 @@ static bool write_direct_gate(FILE *out) {
                   "chain probe { type filter hook output priority %d; ip daddr " PROBE_ADDRESS
                   " tcp dport %d " SYN "ct label set %d; }; ",
                   group, LABEL_CHOSEN, AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
+    if (settings.has_zones) {
+        write_zone_rules(out, group);
+    }
     write_log_rules(out, group);
     return write_direct_match_rules(out, AFTER_NAT);
 }

@@ -10,8 +10,8 @@ enum { V4_SIZE = 20, V4_LENGTH = 2, V4_FRAGMENT = 6, V4_TTL = 8, V4_PROTOCOL = 9
 enum { V6_SIZE = 40, V6_LENGTH = 4, V6_PROTOCOL = 6, V6_TTL = 7 };
 enum { V4_SOURCE = 12, V6_SOURCE = 8, UDP_SIZE = 8 };
 enum { TCP_SIZE = 20, TCP_SEQ = 4, TCP_ACK = 8, TCP_OFFSET = 12, TCP_FLAGS = 13 };
-enum { TCP_WINDOW = 14, TCP_SUM = 16 };
-enum { FORGED_WINDOW = 4093, TTL = 64 };
+enum { TCP_WINDOW = 14, TCP_SUM = 16, TCP_URGENT = 18 };
+enum { TTL = 64 };
 
 static uint32_t get16(const uint8_t *at) {
     return (uint32_t)at[0] << 8 | at[1];
@@ -198,7 +198,7 @@ void packet_shorten(struct packet *packet, uint32_t data_size) {
     }
 }
 
-size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple,
+size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t zone,
                     const struct tcp_fields *fields) {
     const bool v4 = tuple->to.any.sa_family == AF_INET;
     const size_t tcp_at = v4 ? V4_SIZE : V6_SIZE, ip = ip_size(tuple->to.any.sa_family);
@@ -217,6 +217,7 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple,
     tcp[TCP_OFFSET] = TCP_SIZE / 4 << 4;
     tcp[TCP_FLAGS] = fields->flags;
     put16(tcp + TCP_WINDOW, FORGED_WINDOW);
+    memcpy(tcp + TCP_URGENT, &zone, sizeof zone);
     if (text > 0) {
         memcpy(tcp + TCP_SIZE, fields->text, text);
     }

@@ -31,7 +31,7 @@ static inline struct tuple tuple_reverse(const struct tuple *tuple) {
     return (struct tuple){tuple->to, tuple->from};
 }
 
-enum { FLAG_FIN = 1, FLAG_SYN = 2, FLAG_RST = 4, FLAG_PSH = 8, FLAG_ACK = 16 };
+enum { FLAG_FIN = 1, FLAG_SYN = 2, FLAG_RST = 4, FLAG_PSH = 8, FLAG_ACK = 16, FLAG_URG = 32 };
 
 /** Compare sequence numbers, which wrap around. */
 static inline bool seq_after(uint32_t one, uint32_t other) {
@@ -70,6 +70,7 @@ void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack);
 /** Keep only the beginning of the data, and no FIN. TCP retransmits the rest. */
 void packet_shorten(struct packet *packet, uint32_t data_size);
 
+enum { FORGED_WINDOW = 4093 }; /**< of each packet of packet_build() */
 enum { PACKET_TEXT_MAX = 512, PACKET_BUILT_MAX = 60 + PACKET_TEXT_MAX };
 
 /** What packet_build() puts into a packet. */
@@ -79,6 +80,7 @@ struct tcp_fields {
     const char *text; /**< the data, of which PACKET_TEXT_MAX bytes are used; NULL: none */
 };
 
-/** @return the size of the packet */
-size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple,
+/** @param zone  goes into the unused urgent pointer, in host order: see packet_queue.c
+ * @return the size of the packet */
+size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t zone,
                     const struct tcp_fields *fields);

@@ -19,6 +19,7 @@
 
 static int line = -1;
 static int syn_queue;
+static bool has_zones;
 
 static int queue_number(enum queue queue) {
     return queue == QUEUE_SYN ? syn_queue : syn_queue - 1;
@@ -47,6 +48,10 @@ static const struct chain {
     {"admit", NF_INET_POST_ROUTING, 2000000001, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN,
      QUEUE_NONE}};
 
+/* It runs before conntrack and the host's raw rules, and the first zone that is set counts. */
+static const struct chain forged_chain = {
+    .name = "forged", .hook = NF_INET_LOCAL_OUT, .priority = -401};
+
 struct expression {
     struct nlattr *element, *data;
 };
@@ -69,9 +74,9 @@ static void put_value(struct nlmsghdr *rule, uint16_t type, const void *value, u
     mnl_attr_nest_end(rule, nest);
 }
 
-/* Match if (register & mask) == value. */
-static void put_comparison(struct nlmsghdr *rule, const void *mask, const void *value,
-                           uint32_t size) {
+/* Compare (register & mask) with the value. */
+static void put_comparison(struct nlmsghdr *rule, enum nft_cmp_ops operation, const void *mask,
+                           const void *value, uint32_t size) {
     static const struct label_bits zero;
     struct expression expression = begin_expression(rule, "bitwise");
     netlink_put32(rule, NFTA_BITWISE_SREG, NFT_REG_1);
@@ -82,47 +87,84 @@ static void put_comparison(struct nlmsghdr *rule, const void *mask, const void *
     end_expression(rule, expression);
     expression = begin_expression(rule, "cmp");
     netlink_put32(rule, NFTA_CMP_SREG, NFT_REG_1);
-    netlink_put32(rule, NFTA_CMP_OP, NFT_CMP_EQ);
+    netlink_put32(rule, NFTA_CMP_OP, operation);
     put_value(rule, NFTA_CMP_DATA, value, size);
     end_expression(rule, expression);
 }
 
-/* direction: NFTA_CT_DREG reads the labels into the register, NFTA_CT_SREG adds those in it */
-static void put_labels(struct nlmsghdr *rule, uint16_t direction) {
+/* direction: NFTA_CT_DREG reads the key into the register, NFTA_CT_SREG sets it or adds labels */
+static void put_ct(struct nlmsghdr *rule, enum nft_ct_keys key, uint16_t direction) {
     const struct expression expression = begin_expression(rule, "ct");
-    netlink_put32(rule, NFTA_CT_KEY, NFT_CT_LABELS);
+    netlink_put32(rule, NFTA_CT_KEY, key);
     netlink_put32(rule, direction, NFT_REG_1);
     end_expression(rule, expression);
 }
 
-static void put_match(struct nlmsghdr *rule, const struct chain *chain) {
-    enum { TCP_FLAGS_AT = 13 };
-    const struct label_bits label = conntrack_label_bits(chain->label);
-    put_labels(rule, NFTA_CT_DREG);
-    put_comparison(rule, &label, &label, sizeof label);
-    struct expression expression = begin_expression(rule, "meta");
+enum { TCP_FLAGS_AT = 13, TCP_WINDOW_AT = 14, TCP_SUM_AT = 16, TCP_URGENT_AT = 18 };
+
+static void put_tcp_match(struct nlmsghdr *rule) {
+    const struct expression expression = begin_expression(rule, "meta");
     netlink_put32(rule, NFTA_META_KEY, NFT_META_L4PROTO);
     netlink_put32(rule, NFTA_META_DREG, NFT_REG_1);
     end_expression(rule, expression);
-    put_comparison(rule, &(uint8_t){UINT8_MAX}, &(uint8_t){IPPROTO_TCP}, 1);
-    expression = begin_expression(rule, "payload");
+    put_comparison(rule, NFT_CMP_EQ, &(uint8_t){UINT8_MAX}, &(uint8_t){IPPROTO_TCP}, 1);
+}
+
+/* direction: NFTA_PAYLOAD_DREG reads the field into the register, NFTA_PAYLOAD_SREG writes it */
+static void put_tcp_field(struct nlmsghdr *rule, uint16_t direction, uint32_t at, uint32_t size) {
+    const struct expression expression = begin_expression(rule, "payload");
     netlink_put32(rule, NFTA_PAYLOAD_BASE, NFT_PAYLOAD_TRANSPORT_HEADER);
-    netlink_put32(rule, NFTA_PAYLOAD_OFFSET, TCP_FLAGS_AT);
-    netlink_put32(rule, NFTA_PAYLOAD_LEN, 1);
-    netlink_put32(rule, NFTA_PAYLOAD_DREG, NFT_REG_1);
+    netlink_put32(rule, NFTA_PAYLOAD_OFFSET, at);
+    netlink_put32(rule, NFTA_PAYLOAD_LEN, size);
+    netlink_put32(rule, direction, NFT_REG_1);
+    if (direction == NFTA_PAYLOAD_SREG) {
+        netlink_put32(rule, NFTA_PAYLOAD_CSUM_TYPE, NFT_PAYLOAD_CSUM_INET);
+        netlink_put32(rule, NFTA_PAYLOAD_CSUM_OFFSET, TCP_SUM_AT);
+    }
     end_expression(rule, expression);
-    put_comparison(rule, &chain->flag_mask, &chain->flags, 1);
+}
+
+static void put_constant(struct nlmsghdr *rule, const void *value, uint32_t size) {
+    const struct expression expression = begin_expression(rule, "immediate");
+    netlink_put32(rule, NFTA_IMMEDIATE_DREG, NFT_REG_1);
+    put_value(rule, NFTA_IMMEDIATE_DATA, value, size);
+    end_expression(rule, expression);
+}
+
+static void put_match(struct nlmsghdr *rule, const struct chain *chain) {
+    const struct label_bits label = conntrack_label_bits(chain->label);
+    put_ct(rule, NFT_CT_LABELS, NFTA_CT_DREG);
+    put_comparison(rule, NFT_CMP_EQ, &label, &label, sizeof label);
+    put_tcp_match(rule);
+    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
+    put_comparison(rule, NFT_CMP_EQ, &chain->flag_mask, &chain->flags, 1);
+}
+
+/* The host's rules choose a conntrack zone by the interface, say, which a forged packet lacks. So
+ * that carries its zone in the urgent pointer, and this rule moves it from there. */
+static void put_zone_rule(struct nlmsghdr *rule) {
+    const uint16_t all = UINT16_MAX, none = 0, window = htons(FORGED_WINDOW);
+    put_tcp_match(rule);
+    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_WINDOW_AT, sizeof window);
+    put_comparison(rule, NFT_CMP_EQ, &all, &window, sizeof window);
+    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
+    put_comparison(rule, NFT_CMP_EQ, &(uint8_t){FLAG_URG}, &none, 1);
+    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_URGENT_AT, sizeof none);
+    put_comparison(rule, NFT_CMP_NEQ, &all, &none, sizeof none);
+    put_ct(rule, NFT_CT_ZONE, NFTA_CT_SREG);
+    put_constant(rule, &none, sizeof none);
+    put_tcp_field(rule, NFTA_PAYLOAD_SREG, TCP_URGENT_AT, sizeof none);
 }
 
 static void put_action(struct nlmsghdr *rule, enum queue queue, bool is_native) {
-    const struct expression expression = begin_expression(rule, queue == QUEUE_NONE ? "immediate"
-                                                                : is_native         ? "queue"
-                                                                                    : "target");
     if (queue == QUEUE_NONE) {
         const struct label_bits labels = conntrack_label_bits(IS_ADMITTED | IS_INSPECTED);
-        netlink_put32(rule, NFTA_IMMEDIATE_DREG, NFT_REG_1);
-        put_value(rule, NFTA_IMMEDIATE_DATA, &labels, sizeof labels);
-    } else if (is_native) {
+        put_constant(rule, &labels, sizeof labels);
+        put_ct(rule, NFT_CT_LABELS, NFTA_CT_SREG);
+        return;
+    }
+    const struct expression expression = begin_expression(rule, is_native ? "queue" : "target");
+    if (is_native) {
         mnl_attr_put_u16(rule, NFTA_QUEUE_NUM, htons((uint16_t)queue_number(queue)));
     } else {
         const struct {
@@ -134,44 +176,52 @@ static void put_action(struct nlmsghdr *rule, enum queue queue, bool is_native) 
         mnl_attr_put(rule, NFTA_TARGET_INFO, sizeof target, &target);
     }
     end_expression(rule, expression);
-    if (queue == QUEUE_NONE) {
-        put_labels(rule, NFTA_CT_SREG);
-    }
 }
 
-static struct nlmsghdr *next_in_batch(const struct nlmsghdr *last, int type, int flags,
-                                      int family) {
-    return netlink_begin(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type,
-                         NLM_F_CREATE | flags, family, 0);
+static struct nlmsghdr *next_in_batch(const struct nlmsghdr *last, int type, int family) {
+    return netlink_begin(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type, NLM_F_CREATE,
+                         family, 0);
+}
+
+static struct nlmsghdr *begin_chain_and_rule(const struct nlmsghdr *last, int family,
+                                             const struct chain *chain) {
+    struct nlmsghdr *at = next_in_batch(last, NFT_MSG_NEWCHAIN, family);
+    mnl_attr_put_strz(at, NFTA_CHAIN_TABLE, table);
+    mnl_attr_put_strz(at, NFTA_CHAIN_NAME, chain->name);
+    struct nlattr *nest = mnl_attr_nest_start(at, NFTA_CHAIN_HOOK);
+    netlink_put32(at, NFTA_HOOK_HOOKNUM, chain->hook);
+    netlink_put32(at, NFTA_HOOK_PRIORITY, (uint32_t)chain->priority);
+    mnl_attr_nest_end(at, nest);
+    at = next_in_batch(at, NFT_MSG_NEWRULE, family);
+    mnl_attr_put_strz(at, NFTA_RULE_TABLE, table);
+    mnl_attr_put_strz(at, NFTA_RULE_CHAIN, chain->name);
+    return at;
 }
 
 /* @return 0; an errno */
 static int load_table(int owner, int family, bool is_native) {
     enum { CHAINS = sizeof chains / sizeof *chains, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
-    union netlink_request batch[CHAINS + 1];
+    union netlink_request batch[CHAINS + 2];
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
         netlink_begin(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
-    at = next_in_batch(at, NFT_MSG_NEWTABLE, 0, family);
+    at = next_in_batch(at, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(at, NFTA_TABLE_NAME, table);
     netlink_put32(at, NFTA_TABLE_FLAGS, OWNED);
     for (const struct chain *chain = chains; chain < chains + CHAINS; chain++) {
-        at = next_in_batch(at, NFT_MSG_NEWCHAIN, 0, family);
-        mnl_attr_put_strz(at, NFTA_CHAIN_TABLE, table);
-        mnl_attr_put_strz(at, NFTA_CHAIN_NAME, chain->name);
-        struct nlattr *nest = mnl_attr_nest_start(at, NFTA_CHAIN_HOOK);
-        netlink_put32(at, NFTA_HOOK_HOOKNUM, chain->hook);
-        netlink_put32(at, NFTA_HOOK_PRIORITY, (uint32_t)chain->priority);
-        mnl_attr_nest_end(at, nest);
-        at = next_in_batch(at, NFT_MSG_NEWRULE, chain == chains + CHAINS - 1 ? NLM_F_ACK : 0,
-                           family);
-        mnl_attr_put_strz(at, NFTA_RULE_TABLE, table);
-        mnl_attr_put_strz(at, NFTA_RULE_CHAIN, chain->name);
-        nest = mnl_attr_nest_start(at, NFTA_RULE_EXPRESSIONS);
+        at = begin_chain_and_rule(at, family, chain);
+        struct nlattr *nest = mnl_attr_nest_start(at, NFTA_RULE_EXPRESSIONS);
         put_match(at, chain);
         put_action(at, chain->queue, is_native);
         mnl_attr_nest_end(at, nest);
     }
+    if (has_zones) {
+        at = begin_chain_and_rule(at, family, &forged_chain);
+        struct nlattr *nest = mnl_attr_nest_start(at, NFTA_RULE_EXPRESSIONS);
+        put_zone_rule(at);
+        mnl_attr_nest_end(at, nest);
+    }
+    at->nlmsg_flags |= NLM_F_ACK;
     at = netlink_begin(mnl_nlmsg_get_payload_tail(at), 0, NFNL_MSG_BATCH_END, 0, AF_UNSPEC,
                        NFNL_SUBSYS_NFTABLES);
     return netlink_claim(owner, batch,
@@ -202,6 +252,7 @@ static int bind_queue(enum queue queue) {
 
 int packet_queue_open(int number) {
     syn_queue = number;
+    has_zones = conntrack_has_zones();
     line = netlink_open();
     const int owner = netlink_open(); /* stays open */
     int why = line < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
@@ -275,9 +326,10 @@ void packet_queue_read(void (*take)(struct queued *queued)) {
 
 /* ---- forged packets ---- */
 
-bool packet_send(const struct tuple *tuple, struct route route, const struct tcp_fields *fields) {
+bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
+                 const struct tcp_fields *fields) {
     uint8_t bytes[PACKET_BUILT_MAX];
-    const size_t size = packet_build(bytes, tuple, fields);
+    const size_t size = packet_build(bytes, tuple, zone, fields);
     union address to = tuple->to;
     to.v4.sin_port = 0;
     const int fd = socket(to.any.sa_family, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_RAW);

@@ -45,5 +45,7 @@ void packet_accept(struct ticket *ticket, const struct packet *edited);
 void packet_drop(struct ticket *ticket);
 
 /** Send a packet from any address, which needs CAP_NET_RAW. It passes the host's firewall and NAT.
+ * @param zone  in which conntrack looks it up; 0: as the host's rules say
  * @return false, and errno */
-bool packet_send(const struct tuple *tuple, struct route route, const struct tcp_fields *fields);
+bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
+                 const struct tcp_fields *fields);

@@ -550,7 +550,7 @@ static void choose_binding(struct relayed *relayed) {
 static pid_t find_slot_owner(const struct relayed *relayed, const union address *local) {
     struct tuple tuple = {relayed->from, relayed->to};
     struct tracked entry;
-    if (conntrack_find(&(struct tuple){*local, relayed->from}, &entry)) {
+    if (conntrack_find(&(struct tuple){*local, relayed->from}, 0, &entry)) {
         tuple.from.v4.sin_port = entry.tuple.from.v4.sin_port;
     }
     return slot_owner_find(gate_segment.handle, &tuple, 0);
