@@ -373,6 +373,19 @@ class Restart(Case):
         self.assertEqual(finish(busy[0]), b"250")
         eventually("all slots are free", lambda: self.counter()["in_use"] == 0)
 
+    def test_a_connection_in_a_flowtable_keeps_its_slot(self) -> None:
+        container = self.host.container()
+        if self.host.call("nft", "table ip fast { flowtable f { hook ingress priority 0; devices = { docker0, eth0 }; }; "
+                                 "chain c { type filter hook forward priority 0; meta l4proto tcp flow add @f; }; }")[0] != 0:
+            self.skipTest("the kernel has no flowtables")
+        gate = self.host.gate()
+        busy = self.greeted(25, MX, container)
+        self.assertIn("[OFFLOAD]", self.host.shell("cat /proc/net/nf_conntrack"))
+        gate.send_signal(signal.SIGHUP)
+        eventually("it is on again", lambda: self.host.log().count(": on;") == 2)
+        self.assertEqual((self.counter()["in_use"], finish(busy)), (1, b"250"))
+        eventually("its slot is free", lambda: self.counter()["in_use"] == 0)
+
     def test_a_late_reply_survives_a_kill(self) -> None:
         self.host.configure(limit(1))
         container = self.host.container()
