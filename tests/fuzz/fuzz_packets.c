@@ -15,6 +15,7 @@ static void edit(struct packet *packet) {
     const bool has_timestamp = packet_timestamp(packet, &timestamp);
     packet_set_timestamp(packet, timestamp + 1);
     packet_set_numbers(packet, packet->seq + 1, packet->ack - 1);
+    packet_set_note(packet, 1);
     packet_shorten(packet, packet->data_size / 2);
     must(packet_parse(packet->bytes, packet->size, &again), "an edited packet is invalid");
     must(again.seq == packet->seq && again.ack == packet->ack && again.flags == packet->flags &&

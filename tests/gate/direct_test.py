@@ -322,6 +322,8 @@ class Zones(Case):
         self.host.shell(f"nft 'table inet raw {{ {rules} }}'")
         self.host.configure(limit(0) + limit(1, 'host "198.18.8.1"') + "cluster_outbound_throttle_recipients = 2/1\n")
         receiver = self.listen("198.18.8.1")
+        subprocess.run(["nft", "table ip strict { chain c { type filter hook input priority 0; tcp urgptr != 0 drop; }; }"],
+                       check=True)  # the gate's notes in that field must not leave the host
         gate = self.host.gate("--idle", "0.1")
         self.assertIn(b"421 4.3.2", self.open(25, self.address, network).recv(100))
         idle = self.open(25, "198.18.8.1", network)

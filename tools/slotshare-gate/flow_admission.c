@@ -39,9 +39,13 @@ static void let_held_syn_pass(struct flow *flow) {
     if (is_renewed) {
         packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
     }
-    flow_accept_held(flow, is_renewed);
+    const bool has_note = flow->inspection != NULL && packet_is_editable(syn);
+    if (has_note) {
+        packet_set_note(syn, 1);
+    }
+    flow_accept_held(flow, is_renewed || has_note);
     flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();
-    if (flow->inspection == NULL) {
+    if (flow->inspection != NULL && !has_note) {
         flow_label(flow);
     }
 }
@@ -364,42 +368,43 @@ void admission_fetch(void) {
 
 /* ---- SYNs ---- */
 
-enum { NOTES = 8192 };
-static struct note {
+enum { LOGGED_SYNS = 8192 };
+static struct logged_syn {
     uint32_t seq;
     uint16_t zone;
     struct tuple tuple;
-} notes[NOTES]; /* a ring */
-static size_t note_count;
+} logged_syns[LOGGED_SYNS]; /* a ring */
+static size_t logged_count;
 
 void admission_note_syn(const struct packet *packet) {
-    notes[note_count++ % NOTES] = (struct note){.seq = packet->seq, .tuple = packet->tuple};
+    logged_syns[logged_count++ % LOGGED_SYNS] =
+        (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
 }
 
-static struct note *find_logged_syn(const struct packet *syn) {
-    for (size_t age = 1; age <= NOTES && age <= note_count; age++) {
-        struct note *note = &notes[(note_count - age) % NOTES];
-        if (note->seq == syn->seq &&
-            memcmp(&note->tuple.to.any, &syn->tuple.to.any, address_size(&syn->tuple.to)) == 0) {
-            return note;
+static struct logged_syn *find_logged_syn(const struct packet *syn) {
+    for (size_t age = 1; age <= LOGGED_SYNS && age <= logged_count; age++) {
+        struct logged_syn *logged = &logged_syns[(logged_count - age) % LOGGED_SYNS];
+        if (logged->seq == syn->seq &&
+            memcmp(&logged->tuple.to.any, &syn->tuple.to.any, address_size(&syn->tuple.to)) == 0) {
+            return logged;
         }
     }
     return NULL;
 }
 
 void admission_note_zone(const struct packet *packet, uint16_t bits) {
-    struct note *note = find_logged_syn(packet);
-    if (note != NULL) {
-        note->zone |= bits;
+    struct logged_syn *logged = find_logged_syn(packet);
+    if (logged != NULL) {
+        logged->zone |= bits;
     }
 }
 
-static void begin_flow(const struct note *note, struct queued *queued) {
+static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     enum { BEFORE_FIRST_TIMEOUT_MS = 700 };
-    const struct tuple *tuple = &note->tuple;
+    const struct tuple *tuple = &logged->tuple;
     struct flow_state state = flow_initial_state(tuple, &queued->packet.tuple.from);
     state.route = queued->route;
-    state.zone = note->zone;
+    state.zone = logged->zone;
     state.is_local = queued->is_local;
     state.isn = queued->packet.seq;
     state.sent = state.isn + 1;
@@ -434,11 +439,11 @@ static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *s
 }
 
 void admission_take_syn(struct queued *queued) {
-    const struct note *note = find_logged_syn(&queued->packet);
-    struct flow *flow = note != NULL ? flow_find(&note->tuple) : NULL;
+    const struct logged_syn *logged = find_logged_syn(&queued->packet);
+    struct flow *flow = logged != NULL ? flow_find(&logged->tuple) : NULL;
     /* The log has overflowed, or another zone has the same addresses and ports, which other logged
      * packets could not tell apart. TCP repeats the SYN. */
-    if (note == NULL || (flow != NULL && flow->state.zone != note->zone)) {
+    if (logged == NULL || (flow != NULL && flow->state.zone != logged->zone)) {
         packet_drop(&queued->ticket);
         return;
     }
@@ -447,7 +452,7 @@ void admission_take_syn(struct queued *queued) {
         flow = NULL;
     }
     if (flow == NULL) {
-        begin_flow(note, queued);
+        begin_flow(logged, queued);
     } else if (flow->state.stage > FLOW_CONNECTING) { /* the answer was lost */
         packet_accept(&queued->ticket, NULL);
         flow_label(flow);

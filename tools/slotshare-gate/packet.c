@@ -188,6 +188,11 @@ void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack) {
     write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
 }
 
+void packet_set_note(struct packet *packet, uint16_t note) {
+    memcpy(packet->bytes + packet->tcp_at + TCP_URGENT, &note, sizeof note);
+    write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
+}
+
 void packet_shorten(struct packet *packet, uint32_t data_size) {
     if (data_size < packet->data_size) {
         packet->data_size = data_size;
@@ -198,7 +203,7 @@ void packet_shorten(struct packet *packet, uint32_t data_size) {
     }
 }
 
-size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t zone,
+size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t note,
                     const struct tcp_fields *fields) {
     const bool v4 = tuple->to.any.sa_family == AF_INET;
     const size_t tcp_at = v4 ? V4_SIZE : V6_SIZE, ip = ip_size(tuple->to.any.sa_family);
@@ -217,7 +222,7 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
     tcp[TCP_OFFSET] = TCP_SIZE / 4 << 4;
     tcp[TCP_FLAGS] = fields->flags;
     put16(tcp + TCP_WINDOW, FORGED_WINDOW);
-    memcpy(tcp + TCP_URGENT, &zone, sizeof zone);
+    memcpy(tcp + TCP_URGENT, &note, sizeof note);
     if (text > 0) {
         memcpy(tcp + TCP_SIZE, fields->text, text);
     }

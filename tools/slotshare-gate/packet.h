@@ -67,6 +67,9 @@ bool packet_is_editable(const struct packet *packet);
 /* Each of these also corrects the checksums. */
 void packet_set_timestamp(struct packet *packet, uint32_t value);
 void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack);
+/** A note is for the gate's own rules, which remove it: see packet_queue.c. It is in the unused
+ * urgent pointer, in host order. 0: none */
+void packet_set_note(struct packet *packet, uint16_t note);
 /** Keep only the beginning of the data, and no FIN. TCP retransmits the rest. */
 void packet_shorten(struct packet *packet, uint32_t data_size);
 
@@ -80,7 +83,6 @@ struct tcp_fields {
     const char *text; /**< the data, of which PACKET_TEXT_MAX bytes are used; NULL: none */
 };
 
-/** @param zone  goes into the unused urgent pointer, in host order: see packet_queue.c
- * @return the size of the packet */
-size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t zone,
+/** @return the size of the packet */
+size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, uint16_t note,
                     const struct tcp_fields *fields);

@@ -19,38 +19,12 @@
 
 static int line = -1;
 static int syn_queue;
-static bool has_zones;
 
 static int queue_number(enum queue queue) {
     return queue == QUEUE_SYN ? syn_queue : syn_queue - 1;
 }
 
-/* ---- rules ---- */
-
-static const char table[] = "slotshare_queue";
-
-/* A base chain with one rule. A reset is never queued, because the kernel loses a queued one that
- * the host's own `reject` has made. */
-static const struct chain {
-    const char *name;
-    uint32_t hook;
-    int32_t priority;
-    uint8_t label, flag_mask, flags; /* what it matches */
-    enum queue queue;                /* QUEUE_NONE: it labels the connection as admitted */
-} chains[] = {
-    {"inspect_in", NF_INET_LOCAL_IN, 2000000000, IS_INSPECTED, FLAG_SYN | FLAG_RST, 0,
-     QUEUE_INSPECTED},
-    {"inspect_out", NF_INET_POST_ROUTING, -400, IS_INSPECTED, FLAG_SYN | FLAG_RST, 0,
-     QUEUE_INSPECTED},
-    {"hold", NF_INET_POST_ROUTING, 2000000000, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN, QUEUE_SYN},
-    /* An admitted connection begins as inspected, so that no command slips by before the gate has
-     * said whether it counts messages. */
-    {"admit", NF_INET_POST_ROUTING, 2000000001, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN,
-     QUEUE_NONE}};
-
-/* It runs before conntrack and the host's raw rules, and the first zone that is set counts. */
-static const struct chain forged_chain = {
-    .name = "forged", .hook = NF_INET_LOCAL_OUT, .priority = -401};
+/* ---- expressions ---- */
 
 struct expression {
     struct nlattr *element, *data;
@@ -131,40 +105,41 @@ static void put_constant(struct nlmsghdr *rule, const void *value, uint32_t size
     end_expression(rule, expression);
 }
 
-static void put_match(struct nlmsghdr *rule, const struct chain *chain) {
-    const struct label_bits label = conntrack_label_bits(chain->label);
+/* Match a connection with this label, and packets with these TCP flags. */
+static void put_match(struct nlmsghdr *rule, unsigned labels, uint8_t mask, uint8_t flags) {
+    const struct label_bits label = conntrack_label_bits(labels);
     put_ct(rule, NFT_CT_LABELS, NFTA_CT_DREG);
     put_comparison(rule, NFT_CMP_EQ, &label, &label, sizeof label);
     put_tcp_match(rule);
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
-    put_comparison(rule, NFT_CMP_EQ, &chain->flag_mask, &chain->flags, 1);
+    put_comparison(rule, NFT_CMP_EQ, &mask, &flags, 1);
 }
 
-/* The host's rules choose a conntrack zone by the interface, say, which a forged packet lacks. So
- * that carries its zone in the urgent pointer, and this rule moves it from there. */
-static void put_zone_rule(struct nlmsghdr *rule) {
-    const uint16_t all = UINT16_MAX, none = 0, window = htons(FORGED_WINDOW);
-    put_tcp_match(rule);
-    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_WINDOW_AT, sizeof window);
-    put_comparison(rule, NFT_CMP_EQ, &all, &window, sizeof window);
-    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
-    put_comparison(rule, NFT_CMP_EQ, &(uint8_t){FLAG_URG}, &none, 1);
+static void put_labelling(struct nlmsghdr *rule, unsigned labels) {
+    const struct label_bits bits = conntrack_label_bits(labels);
+    put_constant(rule, &bits, sizeof bits);
+    put_ct(rule, NFT_CT_LABELS, NFTA_CT_SREG);
+}
+
+/* Match a packet with a note (packet.h), and leave that in the register. */
+static void put_note_match(struct nlmsghdr *rule) {
+    const uint16_t all = UINT16_MAX, none = 0;
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_URGENT_AT, sizeof none);
     put_comparison(rule, NFT_CMP_NEQ, &all, &none, sizeof none);
-    put_ct(rule, NFT_CT_ZONE, NFTA_CT_SREG);
+}
+
+static void put_note_removal(struct nlmsghdr *rule) {
+    const uint16_t none = 0;
     put_constant(rule, &none, sizeof none);
     put_tcp_field(rule, NFTA_PAYLOAD_SREG, TCP_URGENT_AT, sizeof none);
 }
 
-static void put_action(struct nlmsghdr *rule, enum queue queue, bool is_native) {
-    if (queue == QUEUE_NONE) {
-        const struct label_bits labels = conntrack_label_bits(IS_ADMITTED | IS_INSPECTED);
-        put_constant(rule, &labels, sizeof labels);
-        put_ct(rule, NFT_CT_LABELS, NFTA_CT_SREG);
-        return;
-    }
-    const struct expression expression = begin_expression(rule, is_native ? "queue" : "target");
-    if (is_native) {
+static bool has_native_queue;
+
+static void put_queueing(struct nlmsghdr *rule, enum queue queue) {
+    const struct expression expression =
+        begin_expression(rule, has_native_queue ? "queue" : "target");
+    if (has_native_queue) {
         mnl_attr_put_u16(rule, NFTA_QUEUE_NUM, htons((uint16_t)queue_number(queue)));
     } else {
         const struct {
@@ -178,48 +153,102 @@ static void put_action(struct nlmsghdr *rule, enum queue queue, bool is_native) 
     end_expression(rule, expression);
 }
 
+/* ---- rules ---- */
+
+/* A reset is never queued: the kernel loses a queued one that the host's own `reject` has made. */
+static void put_inspect_rule(struct nlmsghdr *rule) {
+    put_match(rule, IS_INSPECTED, FLAG_SYN | FLAG_RST, 0);
+    put_queueing(rule, QUEUE_INSPECTED);
+}
+
+static void put_hold_rule(struct nlmsghdr *rule) {
+    put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
+    put_queueing(rule, QUEUE_SYN);
+}
+
+static void put_admit_rule(struct nlmsghdr *rule) {
+    put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
+    put_labelling(rule, IS_ADMITTED);
+}
+
+/* The gate can label a connection only after its SYN has passed, when a command may have slipped
+ * by. So a note in the SYN says that it is inspected. */
+static void put_admit_inspected_rule(struct nlmsghdr *rule) {
+    put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK | FLAG_URG, FLAG_SYN);
+    put_note_match(rule);
+    put_labelling(rule, IS_INSPECTED);
+    put_note_removal(rule);
+}
+
+/* The host's rules choose a conntrack zone by the interface, say, which a forged packet lacks. So
+ * its note is the zone. The first zone that a rule sets counts. */
+static void put_zone_rule(struct nlmsghdr *rule) {
+    const uint16_t all = UINT16_MAX, window = htons(FORGED_WINDOW);
+    put_tcp_match(rule);
+    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_WINDOW_AT, sizeof window);
+    put_comparison(rule, NFT_CMP_EQ, &all, &window, sizeof window);
+    put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
+    put_comparison(rule, NFT_CMP_EQ, &(uint8_t){FLAG_URG}, &(uint8_t){0}, 1);
+    put_note_match(rule);
+    put_ct(rule, NFT_CT_ZONE, NFTA_CT_SREG);
+    put_note_removal(rule);
+}
+
+static const char table[] = "slotshare_queue";
+
+/* Rules of one base chain follow each other. The last one is only for kernels with zones. */
+static const struct rule {
+    const char *chain;
+    uint32_t hook;
+    int32_t priority;
+    void (*put)(struct nlmsghdr *rule);
+} rules[] = {{"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_inspect_rule},
+             {"inspect_out", NF_INET_POST_ROUTING, -400, put_inspect_rule},
+             {"hold", NF_INET_POST_ROUTING, 2000000000, put_hold_rule},
+             {"admit", NF_INET_POST_ROUTING, 2000000001, put_admit_rule},
+             {"admit", NF_INET_POST_ROUTING, 2000000001, put_admit_inspected_rule},
+             {"forged", NF_INET_LOCAL_OUT, -401, put_zone_rule}};
+
 static struct nlmsghdr *next_in_batch(const struct nlmsghdr *last, int type, int family) {
     return netlink_begin(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type, NLM_F_CREATE,
                          family, 0);
 }
 
-static struct nlmsghdr *begin_chain_and_rule(const struct nlmsghdr *last, int family,
-                                             const struct chain *chain) {
-    struct nlmsghdr *at = next_in_batch(last, NFT_MSG_NEWCHAIN, family);
-    mnl_attr_put_strz(at, NFTA_CHAIN_TABLE, table);
-    mnl_attr_put_strz(at, NFTA_CHAIN_NAME, chain->name);
-    struct nlattr *nest = mnl_attr_nest_start(at, NFTA_CHAIN_HOOK);
-    netlink_put32(at, NFTA_HOOK_HOOKNUM, chain->hook);
-    netlink_put32(at, NFTA_HOOK_PRIORITY, (uint32_t)chain->priority);
-    mnl_attr_nest_end(at, nest);
-    at = next_in_batch(at, NFT_MSG_NEWRULE, family);
-    mnl_attr_put_strz(at, NFTA_RULE_TABLE, table);
-    mnl_attr_put_strz(at, NFTA_RULE_CHAIN, chain->name);
-    return at;
+static void put_chain(struct nlmsghdr *request, const struct rule *rule) {
+    mnl_attr_put_strz(request, NFTA_CHAIN_TABLE, table);
+    mnl_attr_put_strz(request, NFTA_CHAIN_NAME, rule->chain);
+    struct nlattr *nest = mnl_attr_nest_start(request, NFTA_CHAIN_HOOK);
+    netlink_put32(request, NFTA_HOOK_HOOKNUM, rule->hook);
+    netlink_put32(request, NFTA_HOOK_PRIORITY, (uint32_t)rule->priority);
+    mnl_attr_nest_end(request, nest);
+}
+
+static void put_rule(struct nlmsghdr *request, const struct rule *rule) {
+    mnl_attr_put_strz(request, NFTA_RULE_TABLE, table);
+    mnl_attr_put_strz(request, NFTA_RULE_CHAIN, rule->chain);
+    struct nlattr *nest = mnl_attr_nest_start(request, NFTA_RULE_EXPRESSIONS);
+    rule->put(request);
+    mnl_attr_nest_end(request, nest);
 }
 
 /* @return 0; an errno */
-static int load_table(int owner, int family, bool is_native) {
-    enum { CHAINS = sizeof chains / sizeof *chains, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
-    union netlink_request batch[CHAINS + 2];
+static int load_table(int owner, int family) {
+    enum { RULES = sizeof rules / sizeof *rules, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
+    const size_t count = conntrack_has_zones() ? RULES : RULES - 1;
+    union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
         netlink_begin(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
     at = next_in_batch(at, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(at, NFTA_TABLE_NAME, table);
     netlink_put32(at, NFTA_TABLE_FLAGS, OWNED);
-    for (const struct chain *chain = chains; chain < chains + CHAINS; chain++) {
-        at = begin_chain_and_rule(at, family, chain);
-        struct nlattr *nest = mnl_attr_nest_start(at, NFTA_RULE_EXPRESSIONS);
-        put_match(at, chain);
-        put_action(at, chain->queue, is_native);
-        mnl_attr_nest_end(at, nest);
-    }
-    if (has_zones) {
-        at = begin_chain_and_rule(at, family, &forged_chain);
-        struct nlattr *nest = mnl_attr_nest_start(at, NFTA_RULE_EXPRESSIONS);
-        put_zone_rule(at);
-        mnl_attr_nest_end(at, nest);
+    for (size_t i = 0; i < count; i++) {
+        if (i == 0 || strcmp(rules[i].chain, rules[i - 1].chain) != 0) {
+            at = next_in_batch(at, NFT_MSG_NEWCHAIN, family);
+            put_chain(at, &rules[i]);
+        }
+        at = next_in_batch(at, NFT_MSG_NEWRULE, family);
+        put_rule(at, &rules[i]);
     }
     at->nlmsg_flags |= NLM_F_ACK;
     at = netlink_begin(mnl_nlmsg_get_payload_tail(at), 0, NFNL_MSG_BATCH_END, 0, AF_UNSPEC,
@@ -229,8 +258,10 @@ static int load_table(int owner, int family, bool is_native) {
 }
 
 static int load_table_for_family(int owner, int family) {
-    const int why = load_table(owner, family, true);
-    return why == ENOENT ? load_table(owner, family, false) : why;
+    has_native_queue = true;
+    const int why = load_table(owner, family);
+    has_native_queue = why != ENOENT;
+    return has_native_queue ? why : load_table(owner, family);
 }
 
 /* ---- the queues ---- */
@@ -252,7 +283,6 @@ static int bind_queue(enum queue queue) {
 
 int packet_queue_open(int number) {
     syn_queue = number;
-    has_zones = conntrack_has_zones();
     line = netlink_open();
     const int owner = netlink_open(); /* stays open */
     int why = line < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
