@@ -127,10 +127,20 @@ static void on_queued_packet(struct queued *queued) {
     }
 }
 
+/* Waking the gate costs more than handling a connection. While SYNs come in quick succession, each
+ * one reads the log anyway, so wait a moment for the next one only. That can delay the release of a
+ * slot by LINGER_MS, so do not if a flow waits for one. */
 static void read_queued_packets(struct watcher *self, uint32_t events) {
+    enum { LINGER_MS = 2 };
+    static int64_t read_at;
+    const bool is_busy = clock_ms() - read_at <= LINGER_MS;
     (void)self;
     (void)events;
     packet_queue_read(on_queued_packet);
+    read_at = clock_ms();
+    if (is_busy && !flows_are_waiting()) {
+        (void)poll(&(struct pollfd){.fd = queue_fd, .events = POLLIN}, 1, LINGER_MS);
+    }
 }
 
 static void fetch_queue_results(struct watcher *self, uint32_t events) {
@@ -268,7 +278,7 @@ static bool run_self_test(void) {
     char first = '\0';
     if (connect(fd, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EINPROGRESS) {
         for (const int64_t end = clock_ms() + PROBE_MS; clock_ms() < end && wanted->revents == 0;) {
-            read_queued_packets(NULL, 0);
+            packet_queue_read(on_queued_packet);
             (void)poll(wanted, 2, STEP_MS);
         }
         (void)recv(fd, &first, 1, 0);

@@ -20,7 +20,7 @@ enum { BUCKETS = 16384 };
 
 CDS_LIST_HEAD(flows);
 static struct flow *buckets[BUCKETS];
-static size_t flow_count;
+static size_t flow_count, waiting_count;
 
 /* ---- the table ---- */
 
@@ -53,11 +53,17 @@ struct flow *flow_add(const struct flow_state *state) {
         *find_hash_chain_link(&state->tuple) = flow;
         cds_list_add_tail(&flow->place, &flows);
         flow_count++;
+        waiting_count += state->stage == FLOW_WAITING;
     }
     return flow;
 }
 
+bool flows_are_waiting(void) {
+    return waiting_count > 0;
+}
+
 void flow_set_stage(struct flow *flow, enum flow_stage stage) {
+    waiting_count -= flow->state.stage == FLOW_WAITING;
     flow->state.stage = (uint8_t)stage;
     flow->since = clock_ms();
     flow->is_dirty = true;
@@ -82,7 +88,7 @@ void flow_end(struct flow *flow) {
         flow_release(flow, CLAIM_NEEDLESS);
         flow_store_erase(flow->row);
         *find_hash_chain_link(&flow->state.tuple) = flow->next;
-        flow->state.stage = FLOW_GONE;
+        flow_set_stage(flow, FLOW_GONE);
         flow_count--;
     }
 }

@@ -187,6 +187,8 @@ struct flow *flow_add(const struct flow_state *state);
 /** Return the state of a new flow, with its binding. Its names are the receiver's address. */
 struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer);
 
+/** Is any flow in the stage FLOW_WAITING? A flow never returns to that. */
+bool flows_are_waiting(void);
 void flow_set_stage(struct flow *flow, enum flow_stage stage);
 
 /** Release its slot, or leave the queue. Then it has this claim. */

@@ -206,7 +206,10 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
     size_t best = 0;
     int most = -1;
     for (size_t i = 0; i <= count; i++) {
-        const int points = score_names_by_limits(handle, binding, &all[i]);
+        /* Each cache often has the same names, and a score takes time. */
+        const bool is_known = i > 0 && strcmp(all[i].domain, all[best].domain) == 0 &&
+                              strcmp(all[i].host, all[best].host) == 0;
+        const int points = is_known ? most : score_names_by_limits(handle, binding, &all[i]);
         best = points > most ? i : best;
         most = points > most ? points : most;
     }
