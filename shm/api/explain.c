@@ -200,31 +200,30 @@ static void describe_rate_limit(const struct slotshare_limit *limit,
                        count, limit->limit, limit->seconds, limit->limit, limit->limit);
     } else if (count > 1 && count > limit->share && limit->retry_ms == UINT64_MAX) {
         (void)snprintf(text, size,
-                       "%s needs more than this host's share of %d (%d of %d have begun in the "
+                       "%s needs more than this host's share of %d (%d of %d used in the "
                        "cluster within %u s)",
                        what, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
     } else if (room || (limit->in_use > 0 && limit->in_use + count > limit->share)) {
-        (void)snprintf(text, size, "%d of %d have begun on this host within %u s%s", limit->in_use,
+        (void)snprintf(text, size, "%d of %d used on this host within %u s%s", limit->in_use,
                        limit->share, limit->seconds, next);
     } else if (limit->retry_ms == RATE_STORING_MS) {
-        (void)snprintf(text, size,
-                       "slotshare-bridge has not stored yet that more can begin (%d of %d have "
-                       "begun on this host within %u s): start slotshare-bridge if it has ended",
-                       limit->in_use, limit->share, limit->seconds);
+        (void)snprintf(
+            text, size,
+            "slotshare-bridge has not yet stored a checkpoint that allows more (%d of %d "
+            "used on this host within %u s): start slotshare-bridge if it has ended",
+            limit->in_use, limit->share, limit->seconds);
     } else if (*next != '\0') {
         (void)snprintf(text, size,
-                       "this host has just started, and does not know what it began before%s",
-                       next);
+                       "this host has just started, and does not know what it sent before%s", next);
     } else if (limit->in_use < limit->share) {
         (void)snprintf(text, size,
                        "this host has just started, and does not know what others have used of its "
                        "part: it requests a share");
     } else {
-        (void)snprintf(
-            text, size,
-            "this host's share of the limit of %d is 0 now (%d have begun in the cluster "
-            "within %u s); it has requested more",
-            limit->limit, limit->cluster_in_use, limit->seconds);
+        (void)snprintf(text, size,
+                       "this host's share of the limit of %d is 0 now (%d used in the cluster "
+                       "within %u s); it has requested more",
+                       limit->limit, limit->cluster_in_use, limit->seconds);
     }
 }
 
@@ -329,13 +328,13 @@ static void finish_explanation(const struct readonly_view *view, const struct de
     }
     if (readonly_grow_errno(&view->segment) == 0) {
         (void)snprintf(out->reason, sizeof out->reason,
-                       "no room for it in the tables of the segment: raise %s in [node], which "
+                       "the tables of the segment are full: raise %s in [node], which "
                        "takes effect at the next boot",
                        decisive->full);
     } else {
         (void)snprintf(out->reason, sizeof out->reason,
-                       "no room for it in the tables of the segment, and they cannot grow, because "
-                       "its file system or the memory is full: make room there");
+                       "the tables of the segment are full, and they cannot grow, because "
+                       "its file system or the memory is full: free some space there");
     }
 }
 

@@ -145,12 +145,12 @@ class Night(unittest.TestCase):
         # When is a daily rate free again?
         def used_up() -> bool:
             daily.give_back()
-            return daily.take() == 0 and re.search(r"is used up here: [5-9] of 10 begun within 1d .*; the next can begin "
+            return daily.take() == 0 and re.search(r"is used up here: [5-9] of 10 used within 1d .*; the next can begin "
                                                    r"(tomorrow|on \S+), about \d\d:\d\d, ",
                                                    mta1.ask("explain", "--host", DAILY)[1]) is not None
         wait_for("the end of the rate", used_up)
         # A refusal stops counting as waiting mail if the node's share grows later, so the worker keeps asking.
-        self.everywhere("mail-waits", rf"^host:{DAILY}.* of 10 begun within 1d; .*the next can begin .*about \d\d:\d\d",
+        self.everywhere("mail-waits", rf"^host:{DAILY}.* of 10 used within 1d; .*the next can begin .*about \d\d:\d\d",
                         meanwhile=used_up)
         self.answers(mta4, r"^\S+: mail WAITS.*the next can begin .*about \d\d:\d\d", "explain", "--host", DAILY,
                      meanwhile=lambda: mta4.ask("run", "--host", DAILY, "true"))

@@ -290,7 +290,7 @@ class FromSegment(Case):
         for words in (["--host", "r.example"], ["r"]):
             found = eventually("it waits", lambda words=words: re.match(
                 r"\S+: mail WAITS for \S+: (.*)", self.call(SLOTSHARE, "explain", *words)[1]))
-            self.assertRegex(found[1], r'^\[limit "r"\]: this host has just started, and does not know what it began '
+            self.assertRegex(found[1], r'^\[limit "r"\]: this host has just started, and does not know what it sent '
                                        r"before: the next can begin in [\dms ]+$")
         waiter.kill()
         waiter.wait()
@@ -298,7 +298,7 @@ class FromSegment(Case):
     def test_a_long_rate_after_the_start(self) -> None:
         self.make_segment('[host "r.example"]\ncluster_outbound_throttle_connections = 5/86400\n')
         self.assertRegex(self.call(SLOTSHARE, "explain", "--host", "r.example")[1],
-                         r"^\S+: mail WAITS: .* has just started.*nothing has begun within 1d, .* slotshare-bridge --found ")
+                         r"^\S+: mail WAITS: .* has just started.*nothing was sent within 1d, .* slotshare-bridge --found ")
 
     def test_blocked(self):
         self.make_segment()

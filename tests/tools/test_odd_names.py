@@ -113,11 +113,11 @@ class OddNames(unittest.TestCase):
         self.assertTrue(series)
         self.assertEqual(len(series), len(set(series)))
 
-    def test_a_full_table_of_lowerings_is_told(self):
+    def test_a_full_table_of_throttles_is_told(self):
         segment = self.open(FILES[0])
         for i in range(512):
             self.lower(segment, f"mx{i}.test")
-        self.assertIn("the table of lowerings is nearly full", self.run_program("slotshare", "status")[1])
+        self.assertIn("the table of throttles is nearly full", self.run_program("slotshare", "status")[1])
 
     def test_a_table_is_told_before_it_refuses(self):
         """A connection with two limits needs two places, and the bridge's places are of no use to workers."""

@@ -72,7 +72,7 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
     } else if (stat->limit < 0) {
         fprintf(out, "%d in use, no limit", stat->cluster_in_use);
     } else if (stat->seconds != 0) {
-        fprintf(out, "%d of %d begun within %s", stat->cluster_in_use, stat->limit,
+        fprintf(out, "%d of %d used within %s", stat->cluster_in_use, stat->limit,
                 text_span(stat->seconds).text);
     } else {
         fprintf(out, "%d of %d in use", stat->cluster_in_use, stat->limit);
@@ -212,7 +212,7 @@ static const struct problem_table tables[SNAPSHOT_TABLES] = {
                                    .when_full = "further ones are refused",
                                    .advice = "put them into the file, and clear them"},
     [SLOTSHARE_TABLE_THROTTLES] =
-        {.name = "lowerings",
+        {.name = "throttles",
          .when_full = "replies lower no further counter",
          .advice = "put the limits of 'slotshare override list' into the file, and clear them"},
     [SLOTSHARE_TABLE_REPLIES] = {.name = "replies",

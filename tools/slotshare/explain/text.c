@@ -99,7 +99,7 @@ static void print_limit_details(const struct found *found, const struct slotshar
     if (clustered) {
         print_number_field("reserve", limit->reserve);
     }
-    print_number_field(limit->seconds != 0 ? "begun here" : "in use here", limit->in_use);
+    print_number_field(limit->seconds != 0 ? "used here" : "in use here", limit->in_use);
     if (clustered) {
         print_number_field("in the cluster", limit->cluster_in_use);
     }
