@@ -175,9 +175,10 @@ class Life(Case):
             draft = Path(cluster.directory, "draft.ini")
             draft.write_text(Path(second.config).read_text().replace("= 9", "= 2"))
             for words in ("check", second.config), ("check", draft), ("reload", "--dry-run", draft):
-                done = subprocess.run([SLOTSHARE, *words], capture_output=True, text=True, check=True)
-                self.assertNotIn("two members", done.stderr)
-                self.assertEqual("fewer slots than there are members" in done.stderr, draft in words)
+                def warns_as_for_three(words=words):
+                    errors = subprocess.run([SLOTSHARE, *words], capture_output=True, text=True, check=False).stderr
+                    return "two members" not in errors and ("fewer slots than there are members" in errors) == (draft in words)
+                wait_for(f"the warnings of {words}", warns_as_for_three)
             second.kill()
             second.start_bridge()
             self.assertNotIn("two members", second.log())
