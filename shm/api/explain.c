@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Explain why a connection would get a slot or not. Nothing is written, and each index from the
- * segment is checked. */
+/* Explain why a connection would get a slot or not. This works on a read-only handle, and each
+ * index from the segment is checked. */
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>
@@ -16,6 +16,9 @@
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/wait/priority.h"
+
+/* Longer than the interval of a bridge or a waiter, so an explanation costs no more beside them. */
+enum { RECLAIM_MS = 1000 };
 
 /* Can this process take a slot of this chunk? If there is no room, chunks of dead processes are
  * reclaimed. */
@@ -365,6 +368,9 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
         return SLOTSHARE_EGONE;
     }
     question.binding = connection->binding != NULL ? connection->binding : "";
+    if (!handle->segment.read_only) { /* a caller that is told "full" may never try to acquire */
+        (void)handle_reap(handle, RECLAIM_MS);
+    }
     readonly_open(handle, &question.view);
     begin_explanation(&question.view, out);
     for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {

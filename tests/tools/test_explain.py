@@ -281,6 +281,15 @@ class FromSegment(Case):
         for holder in holders:
             self.let_go(holder)
 
+    def test_slots_of_dead_processes(self):
+        self.make_segment()
+        holders = [self.hold() for _ in range(2)]
+        self.assertIn("mail WAITS", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
+        holders[0].kill()
+        holders[0].stdin.close()
+        eventually("the answer", lambda: re.match(r"\S+ mail flows: 2 of 2 in use .*; processes that have ended hold 1 of them",
+                                                  self.call(SLOTSHARE, "explain", "--host", HOST)[1]))
+
     def test_a_rate_after_the_start(self):
         """Nothing can begin yet, and a higher limit would not help."""
         self.make_segment('[limit "r"]\nhosts = r.example\ncluster_outbound_throttle_connections = 5/60\n')
