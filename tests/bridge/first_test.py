@@ -4,6 +4,7 @@
 import datetime
 import os
 import select
+import shutil
 import subprocess
 import unittest
 from pathlib import Path
@@ -113,6 +114,23 @@ class Words(unittest.TestCase):
             for node in cluster.nodes:
                 set_day(node, 3)
             wait_for("the opening", lambda: all(w.take_all(1) for w in workers))
+
+    def test_hours_open_although_one_member_has_other_zone_data(self) -> None:
+        """By its data, the zone is a whole day behind. So that member opens a day later, and the others do not wait for it."""
+        today = int(datetime.datetime.now(datetime.timezone.utc).hour >= 12)  # in the zone of the others
+        with Cluster(limits=Cluster.LIMITS + f"hours = {weekday(today + 3)}-{weekday(today + 5)} Here\n", start=False) as cluster:
+            for node, zone in zip(cluster.nodes, ("GMT-12", "GMT-12", "GMT+12")):
+                shutil.copy(f"/usr/share/zoneinfo/Etc/{zone}", Path(node.directory, "Here"))
+                set_day(node, 0)
+                node.prefix.append(f"TZDIR={node.directory}")
+                node.start()
+            workers = [cluster.worker(i) for i in range(3)]
+            cluster.wait_sessions(workers)
+            self.assertEqual([w.take() for w in workers], [0] * 3)
+            for day, opened in ((3, workers[:2]), (4, workers)):
+                for node in cluster.nodes:
+                    set_day(node, day)
+                wait_for("the opening", lambda opened=opened: all(w.take_all(1) for w in opened))
 
     def test_hours_follow_the_time_of_most(self) -> None:
         """Two days are open, so that the test can run over midnight."""

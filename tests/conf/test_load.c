@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/time.h>
+#include <time.h>
 #include <unistd.h>
 
 #define MAX "cluster_max_outbound_connections = "
@@ -399,6 +400,36 @@ TEST(many_sections_are_read_fast) {
     assert_int_equal(support_conf(text)->limits, 60000);
     (void)setitimer(ITIMER_VIRTUAL, &(struct itimerval){0}, NULL);
     free(text);
+}
+
+/* Return the CPU time for each section of a file with `first`, to load it and to change it as a
+ * single host does. */
+static double cost_of_section_with_first(int sections) {
+    char *text = NULL;
+    size_t size = 0;
+    FILE *out = open_memstream(&text, &size);
+    assert_non_null(out);
+    for (int i = 0; i < sections; i++) {
+        fprintf(out, "[host \"h%d.test\"]\n" MAX "5\nfirst = password-* orders-%d receipts-%d\n", i,
+                i, i);
+    }
+    assert_int_equal(fclose(out), 0);
+    const clock_t start = clock();
+    const struct ruleset rules = support_rules(text);
+    struct conf *again = NULL;
+    assert_int_equal(ruleset_decompile(&rules, &again), SLOTSHARE_OK);
+    const clock_t end = clock();
+    conf_free(again);
+    free(text);
+    return (double)(end - start) / sections;
+}
+
+TEST(sections_with_first_cost_no_more_when_they_are_many) {
+    bool linear = false;
+    for (int i = 0; !linear && i < 5; i++) {
+        linear = cost_of_section_with_first(50000) < 4 * cost_of_section_with_first(2000);
+    }
+    assert_true(linear);
 }
 
 TEST(the_example_has_no_errors_or_warnings) {

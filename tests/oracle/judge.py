@@ -177,7 +177,9 @@ class Judge:
 
     def check_explanation(self, mail):
         here = [a for a in self.open if a.mail.node == mail.node]
-        true = sorted((c.most, c.seconds, 0 if c.seconds else self.used(c, here), c.enforced) for c in self.world.counters(mail))
+        drained = mail.node in self.world.drained  # such a node enforces every limit
+        true = sorted((c.most, c.seconds, 0 if c.seconds else self.used(c, here), c.enforced or drained)
+                      for c in self.world.counters(mail))
 
         def said():
             return sorted((limit.limit, limit.seconds, 0 if limit.seconds else limit.in_use, not limit.observed)

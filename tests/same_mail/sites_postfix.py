@@ -127,6 +127,21 @@ def tls_reuse(t):
     t.require(len(t.ledger.sessions) < len(sent) / 2, "most messages needed a session of their own")
 
 
+@site(*POSTFIX, short=POSTFIX)
+def complaints_within_tls(t):
+    """A receiver complains only after STARTTLS, as the largest ones do. Its replies throttle its counter."""
+    t.receiver("mx.one.example", "one.example", refuse=lambda _: "421 4.7.0 [TSS04] Messages temporarily deferred due to unexpected volume")
+    t.receiver("mx.other.example", "other.example")
+    t.limit(host="mx.one.example", connections=4)
+    t.start()
+    t.send(to("one.example", 4))
+    t.until("the mail is deferred", lambda: len(t.ledger.refusals) >= 3, lambda: len(t.ledger.refusals))
+    t.until_arrived(t.send(to("other.example", 2)), "other mail has arrived")
+    t.require(all(session.tls for session in t.ledger.sessions if session.domain), "a session had no TLS")
+    if t.with_slotshare:
+        t.until("the counter is throttled", lambda: "TSS04" in t.servers[0].host.run("slotshare", "override", "list"))
+
+
 @site(*POSTFIX)
 def address_pool(t):
     """Transports are chosen at random. Each keeps its pair of address and HELO name, which comes from $service_name."""

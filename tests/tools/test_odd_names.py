@@ -62,6 +62,11 @@ class OddNames(unittest.TestCase):
                     self.assertEqual(self.run_program("bash", "-c", command[0]), (0, "in force\n"), command[0])
                     self.assertEqual(self.limit(segment, name), 8)
 
+    def test_a_reply_is_not_taken_for_a_file(self):
+        self.lower(self.open(FILES[0]), "mx.a.test")
+        (limit,) = json.loads(self.run_program("slotshare", "explain", "--json", "--host", "mx.a.test")[1])["counters"]
+        self.assertEqual((limit["file"], limit["line"]), (os.path.join(self.directory, "test.ini"), 3))
+
     def test_printed_commands_name_the_segment(self):
         segment = self.open(FILES[0])
         self.lower(segment, "mx.a.test")
