@@ -16,7 +16,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from case import CLIENT, MX, Case, burst, connect, limit, send
-from internet import HERE, PATIENCE, Host, Network, enter, eventually, kill_children, replace_file
+from internet import HERE, PATIENCE, Host, Network, enter, eventually, kill_children
 
 EACH_HOST = "[global]\ncluster_max_outbound_connections = 1\ncount_per = host\n"
 TCP_TIMESTAMP = 24
@@ -175,15 +175,19 @@ class Path(Case):
         self.host.gate()
         self.assertEqual(self.host.shell(f"({command}) 2>/dev/null").strip(), own.strip())
 
-    def test_status_finds_a_saved_firewall(self) -> None:
-        if not os.path.isfile("/etc/nftables.conf"):
-            self.skipTest("there is no /etc/nftables.conf")
+    def test_status_and_a_stop_find_a_saved_firewall(self) -> None:
+        """It is in a file that the main one includes, as on RHEL."""
         gate = self.host.gate()
-        replace_file("/etc/nftables.conf", self.host.shell("nft list ruleset"))
-        self.stack.callback(subprocess.run, ["umount", "/etc/nftables.conf"], check=True)
+        saved = os.path.join(self.host.folder, "saved")
+        self.host.shell(f"mkdir -p {saved}/nftables; nft list ruleset >{saved}/nftables/main.nft")
+        overlay = ["mount", "-t", "overlay", "overlay", "-o", f"lowerdir={saved}:/etc", "/etc"]
+        if subprocess.run(overlay, check=False).returncode != 0:
+            self.skipTest("this needs overlayfs")
+        self.stack.callback(subprocess.run, ["umount", "--lazy", "/etc"], check=True)
         gate.terminate()
         gate.wait(PATIENCE)
-        self.expect_first_line("/etc/nftables.conf")
+        self.assertIn("/etc/nftables/main.nft has a copy", self.host.log())
+        self.expect_first_line("/etc/nftables/main.nft")
 
 
 class Ending(Case):
