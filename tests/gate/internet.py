@@ -19,6 +19,9 @@ from collections.abc import Callable, Iterator
 from typing import IO, Any, TypeVar
 
 HERE = os.path.dirname(os.path.abspath(__file__))
+sys.path.append(os.path.join(HERE, "..", "lib"))
+from polling import poll  # noqa: E402, found there
+
 BIN = os.path.join(os.environ.get("SLOTSHARE_BUILD", os.path.join(HERE, "..", "..", "build", "release")), "bin")
 NAME_SERVER = "198.18.0.53"
 PATIENCE = 120  # seconds until something that must happen counts as never happening
@@ -30,12 +33,9 @@ T = TypeVar("T")
 
 def eventually(what: str, condition: Callable[[], T]) -> T:
     """Wait until condition() is true, and return what it gave."""
-    end = time.monotonic() + PATIENCE
-    while not (result := condition()):
-        if time.monotonic() > end:
-            raise AssertionError("never happened: " + what)
-        time.sleep(0.02)
-    return result
+    if result := poll(condition, PATIENCE, 0.02):
+        return result
+    raise AssertionError("never happened: " + what)
 
 
 def enter() -> None:
