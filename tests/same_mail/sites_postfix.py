@@ -7,6 +7,7 @@ import ssl
 import time
 
 import fates
+from mail_server import OUTPUT
 from server_postfix import SASL, TRACE, table
 from sites import POSTFIX, unknown_users
 from trial import SENDER, mixed, site, to
@@ -601,3 +602,17 @@ def probe(t):
         t.require("probe" not in printed and "Traceback" not in printed, f"check printed: {printed}")
         printed = server.run("python3", "-B", "-c", script, check=False)
         t.require("see its connections" in printed, f"without the shim, the probe returned: {printed}")
+
+
+@site(*POSTFIX, short=POSTFIX)
+def beside_the_gate(t):
+    """slotshare-gate runs on the host, too. It asks for no second slot, which a limit of 1 would never have."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=1)
+    t.start()
+    for server in t.servers * t.with_slotshare:
+        gate = server.host.start("slotshare-gate", "--wait", "1", log=OUTPUT)
+        t.until("the gate is on, or cannot run on this kernel",
+                lambda host=server.host, gate=gate: gate.poll() is not None or "slotshare-gate: on;" in host.read(OUTPUT))
+    t.send(to("one.example", 3))
+    t.finish()

@@ -152,10 +152,10 @@ static bool write_source_match(void *out, const char *word) {
 
 /* ---- this host, as rules ---- */
 
-/* These users have access to the segment because their programs ask slotshare. So has root, but it
- * also runs all kinds of other programs: see slot_owner.c. */
-static void write_exempt_users(FILE *out) {
-    const struct group *group = getgrnam("slotshare");
+/* Programs of these users ask slotshare. Root may be a member, too, but it also runs all kinds of
+ * other programs: see slot_owner.c. */
+static void write_exempt_users(FILE *out, const char *group_name) {
+    const struct group *group = getgrnam(group_name);
     for (size_t i = 0; group != NULL && group->gr_mem[i] != NULL; i++) {
         const struct passwd *user = getpwnam(group->gr_mem[i]);
         if (user != NULL && user->pw_uid != 0) {
@@ -209,7 +209,9 @@ static bool write_match_chains(FILE *out) {
                         write_source_match, out)) {
         return false;
     }
-    write_exempt_users(out);
+    write_exempt_users(out, "slotshare");
+    write_exempt_users(out,
+                       "slotshare-exempt"); /* such as Postfix, without access to the segment */
     write_own_addresses(out);
     (void)fputs("ct status dnat accept; goto lead; }; chain ports { ", out);
     for (uint32_t i = 0; i < MAIL_PORTS + settings.further.count; i++) {
