@@ -189,6 +189,8 @@ class WithoutSlot(Case):
             with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=60) as answer:
                 return answer.read().decode()
         eventually("the metric", lambda: "\nslotshare_bridge_connections_without_slot 1\n" in get("/metrics"))
+        # An alert begins again when a label changes, so none may have the address.
+        eventually("its labels", lambda: 'command="ignore_connections_to = ADDRESS"' in get("/metrics"))
         self.assertEqual(json.loads(get("/status.json"))["without_slot"]["count"], 1)
         loop.kill()
         loop.wait()
