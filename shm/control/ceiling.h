@@ -9,9 +9,9 @@
  * 4 connections. So before such a step the node sets a *ceiling* at the share that it has. The
  * ceilings add up to no more than the shares did.
  *
- * Connections above a share end within the drain time, so a ceiling is needed no longer. The events
- * of a rate limit cannot be given back, and its window may be a month. So its ceiling also rises to
- * whatever the other nodes leave of the throttle.
+ * After the drain time and the window of a rate limit, no node exceeds its share, so a ceiling is
+ * needed no longer. But a window may be a month, and each election begins that time again. So a
+ * ceiling also rises to whatever the other nodes leave of the throttle.
  *
  * Only limits that several nodes share get ceilings. For the bridge's thread.
  */

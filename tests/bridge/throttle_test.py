@@ -48,6 +48,9 @@ class Throttle(unittest.TestCase):
                 self.command(a, word, c.name, "--wait", "0")
                 unchanged_until(word, lambda before=before: all(
                     len(n.committed()) > count for n, count in zip(cluster.nodes, before)))
+            # Slots that become free move on long before the drain time has passed.
+            workers[0].give_back(keep=1)
+            cluster.take_until(workers[1:], 3, 4)
 
     def test_a_throttled_quota_over_restarts(self):
         """mta1 has used 3 of 4, so exactly one of the callers that wait elsewhere may connect."""

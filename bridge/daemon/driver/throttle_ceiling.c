@@ -82,7 +82,7 @@ void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *t
         if (daemon->now >= state->held_at + drained + window ||
             (knows_usage && control_ceiling_is_idle(daemon->control, index))) {
             control_ceiling_lift(daemon->control, index);
-        } else if (knows_usage && window != 0) {
+        } else if (knows_usage) {
             control_ceiling_raise(daemon->control, index,
                                   held_by_others(daemon, throttle->override.counter));
         }
