@@ -35,8 +35,14 @@ static void *keep_rules_current(void *arg) {
 }
 
 bool firewall_upkeep_start(void) {
+    enum { STACK_BYTES = 1 << 20 }; /* the default of 8 MB would count against RLIMIT_DATA */
+    pthread_attr_t attributes;
+    (void)pthread_attr_init(&attributes);
+    (void)pthread_attr_setstacksize(&attributes, STACK_BYTES);
     stop_fd = eventfd(0, EFD_CLOEXEC);
-    const int why = stop_fd < 0 ? errno : pthread_create(&thread, NULL, keep_rules_current, NULL);
+    const int why =
+        stop_fd < 0 ? errno : pthread_create(&thread, &attributes, keep_rules_current, NULL);
+    (void)pthread_attr_destroy(&attributes);
     if (why != 0) {
         service_log("cannot start a thread for the firewall rules: %s", strerror(why));
     }
