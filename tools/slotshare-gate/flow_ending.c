@@ -195,10 +195,12 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     flow->ends_at = flow->since + CLOSE_MS;
     flow->has_got_421 = with_reply;
     flow_label(flow);
+    /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
+     * for too old, and does not apply NAT to it. */
+    send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL});
     send_to_program(flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK,
                                                            state->received, written, text}
                                      : (struct tcp_fields){FLAG_RST, state->received, 0, NULL});
-    send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL});
 }
 
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
