@@ -88,9 +88,10 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
     }
     struct core_limit now = look_up_limit(&rules, name, (struct core_limit){.slots = -1});
     if ((now.slots < 0 || now.slots == CONF_LIMIT_MAX) && said >= 0 && said <= CONF_LIMIT_MAX) {
+        /* A limit that was removed is not enforced any more, so exceeding it is no error. */
+        const bool removed = rules.size != 0 && pending_rules.size == 0 && said < CONF_LIMIT_MAX;
+        now.observed = now.observed || keys->entry[key].observed || removed;
         now.slots = said;
-        /* A limit that was only observed can be exceeded when it is removed, which is no error. */
-        now.observed = now.observed || keys->entry[key].observed;
     }
     const struct core_limit pending = look_up_limit(&pending_rules, name, now);
     now = now.slots >= 0 ? now : pending;
