@@ -264,7 +264,7 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
     if (known && !usage_may_be_unreported(core, now, account->counter)) {
         int64_t most = sum_reserves_of_unknown(core, account->counter, false);
         int32_t noted = offline_usage_bound(core, now, account);
-        most = most > noted ? most : noted;
+        most = (most > noted ? most : noted) + quarantine_usage_bound(core, now, account->counter);
         account->unaccounted = account->unaccounted < most ? account->unaccounted : (int32_t)most;
         account->unaccounted_raised = 0;
     }

@@ -531,6 +531,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         peer->lead.processed |= process_member_report(core, now, heartbeat, peer) ? 1 : 0;
         if (heartbeat->all_rates && !heartbeat->incomplete) {
             peer->lead.rates_epoch = heartbeat->epoch;
+            peer->lead.rates_excess = (uint32_t)core_earlier(heartbeat->rates_excess, CORE_WHOLE);
         }
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;

@@ -239,8 +239,7 @@ static bool unknown_are_at_base_share(const struct core *core, uint64_t now) {
             return false;
         }
     }
-    /* An inherited note is more exact, so leave time to confirm one. */
-    return now > core->since + core->timers.session && !core_any_config_pending(core);
+    return !core_any_config_pending(core);
 }
 
 /* Return true if the accounts say what this member can hold, and it gets no more. */
@@ -251,15 +250,18 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
     if (lead->state == PEER_NONE) { /* it holds nothing, but it could not confirm the note */
         return peer->committed && peer->hash != core->self && !core_in_contact(core, now, peer);
     }
+    /* An inherited note is more exact, so leave time to confirm one. */
+    const bool waited = now > core->since + core->timers.session;
     return offline_note_covers_member(core, peer) ||
-           (coordinator_is_unknown(peer) && unknown_are_at_base_share(core, now)) ||
+           (coordinator_is_unknown(peer) && waited && unknown_are_at_base_share(core, now)) ||
            ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
             lead->joined != CORE_JOIN_NO && !lead->lost_state &&
             (peer->last.leaving || !core_in_contact(core, now, peer)));
 }
 
-/* Return the members for the note. One that names a majority would never count, but would replace
- * the last one. That would happen each time a bridge says that it leaves while a host is off. */
+/* Return the members for the note. One that leaves no majority would never count, but would
+ * replace the last one. That would happen each time a bridge says that it leaves while a host is
+ * off. */
 static uint64_t offline_members(const struct core *core, uint64_t now) {
     uint64_t members = 0;
     uint32_t named = 0;
@@ -268,9 +270,22 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
         if (member_counts_as_offline(core, now, &core->peer[i])) {
             members |= core->peer[i].bit;
             named++;
+        } else if (coordinator_is_unknown(&core->peer[i])) {
+            return 0; /* it could not confirm this note, and the last one may be about it */
         }
     }
-    return 2 * named <= core->committed.members ? members : members & core->published.members;
+    return 2 * named < core->committed.members ? members : members & core->published.members;
+}
+
+/* A proposal to remove such a member ends what shows this, but the commit needs it. Rule 59. */
+static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
+    for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
+        struct peer *peer = &core->peer[i];
+        if (coordinator_is_unknown(peer) && !peer->lead.at_base_share) {
+            peer->lead.at_base_share =
+                offline_note_covers_member(core, peer) || unknown_are_at_base_share(core, now);
+        }
+    }
 }
 
 /* Rule 56. */
@@ -279,6 +294,7 @@ void offline_publish(struct core *core, uint64_t now) {
         .id = core->published.id, .members = offline_members(core, now), .age = UINT32_MAX};
     bool holders = false;
 
+    remember_unknown_at_base_share(core, now);
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         const struct coordinator_view *lead = &peer->lead;

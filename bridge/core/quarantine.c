@@ -11,7 +11,9 @@
  *
  * Example with 600/1d: c has sent 150, and is drained. It hands the 150 to a, which stores them
  * before the commit. After the commit all holders report their counters, and c's part is divided a
- * second later. Had c died instead, its part would have been quarantined for a day. */
+ * second later. Had c died instead, its part would have been quarantined for a day. The coordinator
+ * that removes it knows from its accounts that c has sent at most a third of any quota. Members
+ * gossip that *bound* with the ages, so that later coordinators hand out the other two thirds. */
 #include "bridge/core/internal.h"
 
 static const uint64_t for_ever = UINT64_C(1) << 40;
@@ -33,7 +35,7 @@ static int find_quarantined_node(const struct core_membership *membership, uint6
 
 void quarantine_start(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        core->quarantine[i] = (struct quarantine){(int64_t)now, (int64_t)now};
+        core->quarantine[i] = (struct quarantine){(int64_t)now, (int64_t)now, 0};
     }
     core->rates_read = false;
 }
@@ -41,7 +43,8 @@ void quarantine_start(struct core *core, uint64_t now) {
 void quarantine_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         out[i] = (struct core_quarantine_age){clamped_age_ms(now, core->quarantine[i].changed),
-                                              clamped_age_ms(now, core->quarantine[i].uncounted)};
+                                              clamped_age_ms(now, core->quarantine[i].uncounted),
+                                              core->quarantine[i].bound};
     }
 }
 
@@ -62,11 +65,67 @@ void quarantine_merge_ages(struct core *core, uint64_t now,
         struct quarantine *part = &core->quarantine[i];
         const bool changed = merge_quarantine_age(core, now, &part->changed, ages[i].changed);
         const bool uncounted = merge_quarantine_age(core, now, &part->uncounted, ages[i].uncounted);
-        core->notes_dirty = core->notes_dirty || changed || uncounted;
+        const bool bound =
+            ages[i].bound != 0 && ages[i].bound < (part->bound != 0 ? part->bound : CORE_WHOLE);
+        part->bound = bound ? (uint32_t)ages[i].bound : part->bound;
+        core->notes_dirty = core->notes_dirty || changed || uncounted || bound;
     }
 }
 
-/* Rules 53, 54. */
+static uint32_t fraction_of(int64_t count, int64_t limit) {
+    return count >= limit ? CORE_WHOLE : (uint32_t)((count * CORE_WHOLE + limit - 1) / limit);
+}
+
+/* Return what a holder has reported under this epoch of usage that it cannot list. */
+static uint32_t unlisted_excess_of(const struct core *core, const struct peer *peer) {
+    return peer->holds && peer->lead.rates_epoch == core->committed.epoch ? peer->lead.rates_excess
+                                                                          : 0;
+}
+
+static bool any_unlisted_excess(const struct core *core) {
+    bool any = false;
+
+    for (int i = 0; i < core->peers; i++) {
+        any = any || unlisted_excess_of(core, &core->peer[i]) != 0;
+    }
+    return any;
+}
+
+/* Return true if the member holds more than its base share only of counters with an account. While
+ * parts are quarantined, it can have inherited more, or have had a larger base share. */
+static bool accounts_have_its_excess(const struct core *core, const struct peer *peer) {
+    const struct coordinator_view *lead = &peer->lead;
+
+    return (lead->joined != CORE_JOIN_NO || lead->at_base_share) && !lead->lost_state &&
+           (core->committed.quarantined == 0 || lead->rates_epoch == core->committed.epoch);
+}
+
+/* Rule 59. */
+uint32_t quarantine_bound_of(const struct core *core, const struct peer *peer) {
+    uint32_t bound = fraction_of(1, core->rates.committed.count) + unlisted_excess_of(core, peer);
+
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        const struct account *account = &core->account[i];
+        const struct account_entry *entry = account_entry(core, account, peer);
+        const bool unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
+        const int64_t held = (int64_t)entry->outstanding + (unknown ? account->unaccounted : 0);
+        if (account->counter->usage_stored && held > 0) {
+            bound = (uint32_t)core_later(bound, fraction_of(held, account->counter->limit.slots));
+        }
+    }
+    return bound < CORE_WHOLE && accounts_have_its_excess(core, peer) ? bound : 0;
+}
+
+/* A node can leave twice without a hand-over. */
+static uint32_t add_bound(uint64_t now, const struct quarantine *part, uint32_t bound) {
+    if (clamped_age_ms(now, part->uncounted) == for_ever) {
+        return bound;
+    }
+    const bool known = part->bound != 0 && bound != 0 && part->bound + bound < CORE_WHOLE;
+    return known ? part->bound + bound : 0;
+}
+
+/* Rules 53, 54, 59. */
 void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
     struct quarantine next[CORE_MEMBERS_MAX];
     const bool follows = core->committed.epoch != 0 && epoch == core->committed.epoch + 1;
@@ -78,11 +137,12 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
         const struct peer *peer = at >= 0 ? &core->peer[at] : NULL;
         const bool leaves = peer != NULL && peer->holds && !peer->pending_holds;
         next[i] = was >= 0 ? core->quarantine[was]
-                           : (struct quarantine){(int64_t)now, (int64_t)now - (int64_t)for_ever};
+                           : (struct quarantine){(int64_t)now, (int64_t)now - (int64_t)for_ever, 0};
         if (!follows || leaves) {
             next[i].changed = (int64_t)now;
         }
         if (!follows || (leaves && !peer->inherited)) {
+            next[i].bound = follows ? add_bound(now, &next[i], peer->leaves_with) : 0;
             next[i].uncounted = (int64_t)now;
         }
     }
@@ -104,20 +164,41 @@ static bool all_holders_have_reported(const struct core *core) {
     return true;
 }
 
-/* Rules 53, 55. */
+/* Rules 53, 55, 59. */
 bool quarantine_affects_counter(const struct core *core, uint64_t now,
                                 const struct counter *counter) {
     const uint64_t counts = core_add_clock_drift(local_window_ms(counter));
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         const struct quarantine *part = &core->quarantine[i];
-        const bool counted = counter->usage_stored && clamped_age_ms(now, part->uncounted) > counts;
+        const bool known = counter->usage_stored &&
+                           (part->bound != 0 || clamped_age_ms(now, part->uncounted) > counts);
         if (clamped_age_ms(now, part->changed) <= counts &&
-            !(counted && all_holders_have_reported(core))) {
+            !(known && all_holders_have_reported(core))) {
             return true;
         }
     }
     return false;
+}
+
+/* Rule 59. */
+int64_t quarantine_usage_bound(const struct core *core, uint64_t now,
+                               const struct counter *counter) {
+    const uint64_t window = core_add_clock_drift(local_window_ms(counter));
+    const int64_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
+    int64_t sum = 0;
+
+    for (uint32_t i = 0; i < core->committed.quarantined && counter->usage_stored; i++) {
+        const struct quarantine *part = &core->quarantine[i];
+        if (clamped_age_ms(now, part->uncounted) <= window) {
+            sum += (limit * part->bound + CORE_WHOLE - 1) / CORE_WHOLE;
+        }
+    }
+    for (int i = 0; i < core->peers && counter->usage_stored; i++) {
+        const uint32_t excess = unlisted_excess_of(core, &core->peer[i]);
+        sum += excess != 0 ? limit * excess / CORE_WHOLE + 2 : 0; /* both base shares are rounded */
+    }
+    return sum;
 }
 
 /* Rule 55. */
@@ -127,7 +208,8 @@ bool quarantine_all_counted(const struct core *core, uint64_t now) {
             return false;
         }
     }
-    return core->committed.quarantined == 0 || all_holders_have_reported(core);
+    return core->committed.quarantined == 0 ||
+           (all_holders_have_reported(core) && !any_unlisted_excess(core));
 }
 
 /* ---- the hand-over ---- */
@@ -152,7 +234,15 @@ void core_inherited(struct core *core, uint64_t member) {
 
 /* ---- the end of a quarantine ---- */
 
-void core_rates_read(struct core *core) {
+/* Rule 57. */
+void core_rates_read(struct core *core, const struct share_holders *lost_among) {
+    const struct share_holders *now = &core->rates.committed;
+
+    core->rates_excess = 0;
+    if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, now)) {
+        const int32_t then = (int32_t)fraction_of(1, share_holders_fewest(lost_among));
+        core->rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
+    }
     core->rates_read = true;
     local_resend_records(core);
 }
@@ -170,6 +260,20 @@ static bool all_support_quarantine_ages(const struct core *core) {
     return true;
 }
 
+/* A node that has lost its state, or has left without a hand-over, may have used a larger base
+ * share than its part is now, because a node was added since. So no holder gets a base share back
+ * while that usage counts. */
+static bool must_stay_quarantined(const struct core *core, uint64_t now, uint64_t hash,
+                                  uint64_t longest) {
+    const int at = core_find_peer(core, hash);
+    bool uncounted = any_unlisted_excess(core);
+
+    for (uint32_t i = 0; i < core->committed.quarantined; i++) {
+        uncounted = uncounted || clamped_age_ms(now, core->quarantine[i].uncounted) < longest;
+    }
+    return uncounted && at >= 0 && core->peer[at].holds;
+}
+
 /* Rules 44, 55. */
 uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t longest,
                                 uint64_t unstored) {
@@ -182,7 +286,8 @@ uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t 
     for (uint32_t i = 0; i < core->committed.quarantined && i < 64; i++) {
         const uint64_t changed = clamped_age_ms(now, core->quarantine[i].changed);
         const bool counted =
-            reported && clamped_age_ms(now, core->quarantine[i].uncounted) >= longest;
+            reported && clamped_age_ms(now, core->quarantine[i].uncounted) >= longest &&
+            !must_stay_quarantined(core, now, core->committed.quarantined_hash[i], longest);
         const bool ends = changed >= longest || (counted && changed >= unstored);
         parts |= ends ? UINT64_C(1) << i : 0;
         all = all && ends;

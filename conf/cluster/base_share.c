@@ -50,12 +50,17 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
     return same;
 }
 
+uint32_t share_holders_fewest(const struct share_holders *members) {
+    uint32_t parts = 0;
+    for (uint32_t i = 0; i < members->count; i++) {
+        parts += !members->quarantined[i];
+    }
+    return parts > 0 ? parts : 1;
+}
+
 bool share_holders_keep_base_shares(const struct share_holders *before,
                                     const struct share_holders *now) {
-    bool keep = true;
-    for (uint32_t i = 0; keep && i < before->count; i++) {
-        keep = !before->quarantined[i];
-    }
+    bool keep = share_holders_fewest(before) == before->count;
     for (uint32_t i = 0; keep && i < now->count; i++) {
         keep = find_member(before, now->hash[i]) < before->count;
     }

@@ -60,6 +60,10 @@ void share_holders_remove(struct share_holders *members, uint64_t member);
  * members. */
 bool share_holders_equal(const struct share_holders *one, const struct share_holders *other);
 
+/** Return the fewest parts that limits can have had lately, and at least 1. Any quarantined part
+ * may just have been added. */
+uint32_t share_holders_fewest(const struct share_holders *members);
+
 /** Return true if no member's base share of any limit is lower under `now` than it was under
  * `before`, or under the holders that preceded `before`. That is so if no part was quarantined
  * then, and no part has been added since. */

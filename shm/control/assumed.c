@@ -218,14 +218,16 @@ void control_assume(struct control *control, const struct control_assumed *assum
 }
 
 /* Return the base share that this host can have had when it lost its state. It grows with the
- * limit of the file, which may have been that high before. But it does not grow because a member is
- * drained, or because an operator raises the limit to make up for the loss. */
+ * limit of the file, which may have been that high before. But it does not change with the members,
+ * or because an operator raises the limit to make up for the loss. */
 static uint32_t base_share_at_loss(const struct control_assumed *assumed,
                                    const struct counter_setup *setup) {
-    const uint32_t parts = assumed->holders.count;
+    if (assumed->holders.count == 0) {
+        return (uint32_t)setup->now.base_share;
+    }
+    const uint32_t parts = share_holders_fewest(&assumed->holders);
     const uint32_t limit = (uint32_t)(assumed->no_overrides ? setup->unraised : setup->now.limit);
-    const uint32_t most = parts > 0 ? limit / parts + (limit % parts != 0) : UINT32_MAX;
-    return cap_lower((uint32_t)setup->now.base_share, most);
+    return cap_lower(limit, CONF_LIMIT_MAX) / parts + (limit % parts != 0);
 }
 
 void control_apply_assumed(struct control *control, uint32_t index,

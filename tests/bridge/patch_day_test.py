@@ -26,6 +26,10 @@ def breakdown(node):
     return quota and (quota["sent"], quota["assumed"], quota["set_aside"], [(r["node"], r["cause"]) for r in quota["reasons"]])
 
 
+def notes(node):
+    return "".join(path.read_text(encoding="ascii") for path in pathlib.Path(node.state).glob("*.notes"))
+
+
 def reinstall(node):
     node.reboot()
     shutil.rmtree(node.state)
@@ -173,6 +177,23 @@ class PatchDay(unittest.TestCase):
             wait_for("the warning", lambda: "quota-set-aside" in problems(first))
             self.assertEqual(finish(send(first, 590, 0.5))[0], FULL)
             self.shows(first, r"known to be sent: 10;? set aside: up to \d+, because mta3 has left without handing over .* \(until ")
+
+    def test_a_dead_member_costs_its_part_only_once(self):
+        """The others reboot together after its removal, so only their disks know what it can have sent."""
+        with Cluster(QUOTA, session="6") as cluster:
+            first, second, dead = self.started(cluster)
+            self.sends(dead, 10)
+            dead.kill()
+            wait_for("its removal", lambda: first.ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
+                     or first.status()["epoch"] > 1)
+            for node in first, second:
+                wait_for("the bound", lambda node=node: re.search(r"vacant \d+ \d+ [1-9]", notes(node)))
+            for node in first, second:
+                node.kill(signal.SIGTERM)
+                node.reboot()
+            for node in first, second:
+                node.start()
+            self.sends_the_rest(second, 400)
 
     def test_what_a_crash_costs_is_shown_as_assumed(self):
         """All members show it, also after a restart of the bridge. A drain moves it, and does not count it twice."""

@@ -435,6 +435,71 @@ def state_lost_then_work(site: Site) -> None:
     site.drain(site.members[::2] * 2)
 
 
+@row(0.64)
+def state_lost_patch_day(site: Site) -> None:
+    """an idle host loses its state; then each host is drained and rebooted twice"""
+    site.reboot(site.members[1:2], signal.SIGKILL, disk=False)
+    site.drain(site.members * 2, reboot=True)
+    site.reboot(site.members)
+
+
+@row(0.64, kind="pods")
+def state_lost_scale(site: Site) -> None:
+    """an idle pod loses its state; then two pods come and go, and a rollout follows"""
+    site.reboot(site.members[1:2], signal.SIGKILL, disk=False)
+    scale(site)
+    site.reboot(reversed(site.members))
+
+
+def await_settled(site: Site, epoch: int) -> None:
+    """A later commit ends the quarantine of a node that was added."""
+    wait_for("that commit", lambda: all(node.status()["epoch"] >= epoch for node in site.members))
+
+
+def replace_dead(site: Site) -> None:
+    dead = site.members.pop()
+    site.switch_off(dead, signal.SIGKILL, disk=False)
+    wait_for("the removal", lambda: site.members[0].ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
+             or site.members[0].status()["epoch"] > 1)
+    site.add(site.nodes[3])
+
+
+@row(0.64)
+def dead_patch_day(site: Site) -> None:
+    """an idle host dies and is replaced; then each host is drained and rebooted, and all lose power"""
+    site.send(dict.fromkeys(site.members[:2], 20))
+    replace_dead(site)
+    site.drain(site.members, reboot=True)
+    site.cut_power(site.members, signal.SIGTERM)
+
+
+@row()
+def dead_replaced(site: Site) -> None:
+    """a host sends its third, dies, and is replaced; the others send their quarters"""
+    site.send({site.nodes[2]: 200})
+    replace_dead(site)
+    time.sleep(70)  # in which the quarantine of the new host's part could end
+    site.send_each(150)
+
+
+@row()
+def weekend_slow_start(site: Site) -> None:
+    """all hosts are off for a weekend, and one reboots and restarts before the others return"""
+    first = site.members[0]
+    site.send({first: 570})
+    for node in site.members:
+        site.switch_off(node)
+    site.let_pass(2 * DAY)
+    site.sent = 0
+    for reboots in True, False:
+        first.start()
+        time.sleep(1)
+        first.kill(signal.SIGTERM)
+        if reboots:
+            first.reboot()
+    site.begin()
+
+
 @row(CRASH)
 def weekend_without_one(site: Site) -> None:
     """all hosts are off for a weekend, and one does not return"""
@@ -503,8 +568,29 @@ def host_dead_restart(site: Site) -> None:
     site.restart(lose_a_host(site, signal.SIGKILL))
 
 
-SAME_AS = {"host_off_restart": "host_off", "host_off_both": "host_off", "host_off_reboot": "host_off",
-           "host_dead_restart": "host_dead"}
+def lose_the_fourth(site: Site) -> None:
+    site.add(site.nodes[3])
+    site.send_each(20)
+    await_settled(site, 3)
+    site.switch_off(site.nodes[3], signal.SIGKILL)
+    time.sleep(14)
+
+
+@row(0)
+def fourth_dead(site: Site) -> None:
+    """one of four hosts has died, and stays off"""
+    lose_the_fourth(site)
+
+
+@row(0)
+def fourth_dead_reboot(site: Site) -> None:
+    """the same, and the other hosts reboot twice"""
+    lose_the_fourth(site)
+    site.reboot(site.members[:3] * 2)
+
+
+SAME_AS = {"fourth_dead_reboot": "fourth_dead", "host_off_restart": "host_off", "host_off_both": "host_off",
+           "host_off_reboot": "host_off", "host_dead_restart": "host_dead"}
 
 
 @row(most=2)

@@ -119,7 +119,7 @@ static void empty_messages(void **state) {
 
 /* What members say about quotas arrives. */
 static void quota_fields(void **state) {
-    static const struct core_quarantine_age ages[2] = {{1, 2}, {3, UINT64_MAX}};
+    static const struct core_quarantine_age ages[2] = {{1, 2, 0}, {3, UINT64_MAX, CORE_WHOLE / 3}};
     static const uint32_t held[2] = {0, 41};
     const struct core_offline note = {5, 6, 4, 7};
     struct pair *f = *state;
@@ -130,12 +130,14 @@ static void quota_fields(void **state) {
     message.heartbeat.quarantine_age = ages;
     message.heartbeat.offline = note;
     message.heartbeat.served = 3;
+    message.heartbeat.rates_excess = 5;
     message.heartbeat.lost_state = message.heartbeat.all_rates = true;
     encode(f, &message);
     assert_int_equal(
         wire_decode(f->decoder, f->sent.bytes[0], f->sent.size[0], &f->their_names, true, &back),
         WIRE_OK);
     assert_int_equal(back.heartbeat.quarantined, 2);
+    assert_int_equal(back.heartbeat.rates_excess, 5);
     assert_memory_equal(back.heartbeat.quarantine_age, ages, sizeof ages);
     assert_memory_equal(&back.heartbeat.offline, &note, sizeof note);
     assert_true(back.heartbeat.served == 3 && back.heartbeat.lost_state &&

@@ -10,13 +10,15 @@
 #include "tests/sim/node.h"
 
 enum { NODES = 5 };
-enum { LOOK, DRAIN, MEMBER, REINSTALL, RESTART, REBOOT, WARM_UP, HUNGRY, JUDGE };
+enum { LOOK, DRAIN, MEMBER, REINSTALL, RESTART, REBOOT, DIE, WARM_UP, HUNGRY, JUDGE };
 
 struct day {
     bool calm;
     uint64_t fills_after;   /* ms until a part is filled that is free already */
     uint64_t drain, member; /* nodes to drain or resume, and to add or remove, in the next file */
     uint64_t wiped;         /* nodes that were set up again */
+    uint64_t died;          /* a member that is lost for good, until its removal is committed */
+    sim_time noticed;       /* when the operator removes it */
     int warmed_up;          /* the newest file that only changes the limits; 0: none */
     bool lowered;           /* such a file has lowered them */
 };
@@ -77,9 +79,17 @@ static void look(struct sim *sim, struct day *day) {
     const uint64_t old = sim->config[sim->committed].mask, nodes = old | sim->config[last].mask;
     bool everywhere = sim->committed == last;
 
+    day->died &= old;
+    if (day->died != 0) {
+        day->drain = 0;
+        day->member = sim->now >= day->noticed ? day->died : 0;
+    }
     for (int i = 0; i < NODES; i++) {
         const struct sim_node *n = &sim->node[i];
-        if ((nodes & bit(i)) != 0 && (!n->exists || n->config != last)) {
+        if (day->died != 0 && n->exists && n->loaded == last && last != sim->committed) {
+            files_vouch(sim, i);
+        }
+        if ((nodes & ~day->died & bit(i)) != 0 && (!n->exists || n->config != last)) {
             everywhere = false;
             if ((sim->dead & bit(i)) != 0) {
                 node_return(sim, i, last);
@@ -89,7 +99,7 @@ static void look(struct sim *sim, struct day *day) {
         }
     }
     const uint64_t members = old ^ day->member, witnesses = (sim->witnesses ^ day->drain) & members;
-    const uint64_t filled = everywhere ? fillable(sim, day) : 0;
+    const uint64_t filled = everywhere && day->died == 0 ? fillable(sim, day) : 0;
     if (!everywhere || sim->configs == SIM_CONFIGS) {
         return;
     }
@@ -138,13 +148,27 @@ static void reinstall(struct sim *sim, struct day *day, int node) {
     }
 }
 
+/* A member is lost for good, and is removed a little later. No other one may be missing then. */
+static void die(struct sim *sim, struct day *day, int node) {
+    const struct sim_config *config = &sim->config[sim->committed];
+
+    if (!day->calm && !day->lowered && sim->committed == sim->configs - 1 && sim->dead == 0 &&
+        (config->mask & bit(node)) != 0 && config->allocation.count > 2) {
+        day->died = bit(node);
+        day->wiped |= bit(node);
+        day->noticed = sim->now + (sim_time)(SIM_PICK(&sim->random, 0, 3, 3, 7) * 1e6);
+        node_bury(sim, node);
+    }
+}
+
 /* Set all limits to so many sixths of the first ones, as a warm-up or an override does. This can
  * replace such a file that a host which is down has held up. */
 static void warm_up(struct sim *sim, struct day *day, int sixths) {
     const int last = sim->configs - 1;
     int32_t limits[SIM_KEYS] = {0};
 
-    if (sim->configs == SIM_CONFIGS || (sim->committed != last && day->warmed_up != last)) {
+    if (sim->configs == SIM_CONFIGS || day->died != 0 ||
+        (sim->committed != last && day->warmed_up != last)) {
         return;
     }
     for (int i = 0; i < NODES; i++) { /* look() has yet to take a removed node away */
@@ -193,6 +217,8 @@ static void story(struct sim *sim, uint64_t what, uint64_t which) {
         node_bridge_leave(sim, node, .1);
     } else if (what == REBOOT && is_quiet(sim)) {
         node_host_crash(sim, node, .5);
+    } else if (what == DIE) {
+        die(sim, day, node);
     } else if (what == WARM_UP) {
         warm_up(sim, day, node);
     } else if (what == HUNGRY) {
@@ -308,6 +334,8 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
     }
     if (!day->calm && seed % 11 < 4) {
         plan_outages(sim, seed);
+    } else if (seed % 11 < 8) {
+        plan(sim, sim_draw_uniform(&steps, 5, 12), DIE, (int)sim_draw(&steps, 3));
     }
     if (day->calm) {
         plan(sim, sim->seconds - .1, JUDGE, 0);

@@ -18,12 +18,9 @@ static bool assumes(const struct sim *sim, const struct sim_node *n) {
     return sim->now < n->disk.assumes_until;
 }
 
-/* Return whether a host that has lost its state can report all quotas above its base shares, as
- * checkpoint_lists_all_excess() does. */
-static bool lists_all_excess(const struct sim *sim, const struct sim_node *n) {
-    return !assumes(sim, n) || sim->always_reports ||
-           share_holders_keep_base_shares(&sim->config[n->disk.lost_under].rates,
-                                          &sim->config[n->config].rates);
+static int32_t assumed_base_share(const struct sim *sim, const struct sim_node *n, int key) {
+    const int32_t parts = (int32_t)share_holders_fewest(&sim->config[n->disk.lost_under].rates);
+    return (sim->config[n->config].limit[key] + parts - 1) / parts;
 }
 
 /* ---- the disk ---- */
@@ -106,16 +103,19 @@ void quotas_options(struct sim *sim, int node, struct core_options *options) {
 static void read_rates(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
-    if (!sim->hands_over || n->earlier || n->config < 0 || n->rates_read == n->epoch ||
-        !lists_all_excess(sim, n)) {
+    if (!sim->hands_over || n->earlier || n->config < 0 || n->rates_read == n->epoch) {
         return;
     }
     n->rates_read = n->epoch;
     for (int key = 0; key < sim->keys; key++) {
-        core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key],
-                            node_wants(sim, node, key));
+        /* A bridge has no counter for usage that it only assumes. */
+        if (!assumes(sim, n) || n->in_use[key] > assumed_base_share(sim, n, key)) {
+            core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key],
+                                node_wants(sim, node, key));
+        }
     }
-    core_rates_read(n->core);
+    const bool lost = assumes(sim, n) && !sim->always_reports;
+    core_rates_read(n->core, lost ? &sim->config[n->disk.lost_under].rates : NULL);
 }
 
 static void restore_offline_note(struct sim *sim, int node) {
@@ -274,13 +274,11 @@ void quotas_commit(struct sim *sim, int node, bool first) {
     if (first && n->epoch == 1 && !core_lost_state(n->core)) {
         report_silence(sim, node);
     }
-    if (n->handed_in == n->epoch && !holds(sim, n, n->config)) {
+    if ((n->handed_in == n->epoch || assumes(sim, n)) && !holds(sim, n, n->config)) {
+        n->disk.assumes_until = 0;
         forget_starts(sim, node);
     }
     for (int key = 0; key < sim->keys && assumes(sim, n) && !sim->assumes_no_base_share; key++) {
-        const int32_t parts = (int32_t)sim->config[n->disk.lost_under].rates.count;
-        const int32_t most = (sim->config[n->config].limit[key] + parts - 1) / parts;
-        const int32_t base_share = n->base_share[n->config + 1][key];
-        quotas_assume(sim, node, key, base_share < most ? base_share : most);
+        quotas_assume(sim, node, key, assumed_base_share(sim, n, key));
     }
 }

@@ -97,12 +97,16 @@ static void add_quarantined(struct breakdown *to) {
     const uint64_t window = conf_rate_ms(to->match.seconds);
     struct core_notes notes;
     core_notes(daemon->core, daemon->now, &notes);
+    bool uncounted = false; /* then counted parts stay quarantined, but they are handed out */
+    for (uint32_t i = 0; i < notes.quarantined; i++) {
+        uncounted = uncounted || notes.quarantine_age[i].uncounted < window;
+    }
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         if (ages->uncounted < window) {
             add_reason(to, committed->quarantined[i], left, 0, window - ages->uncounted);
-        } else if (ages->changed < window &&
-                   (to->match.seconds <= CONF_SECONDS_STORED || ages->changed > ENDED_MS)) {
+        } else if (ages->changed < window && (to->match.seconds <= CONF_SECONDS_STORED ||
+                                              (ages->changed > ENDED_MS && !uncounted))) {
             add_reason(to, committed->quarantined[i], moved, 0, window - ages->changed);
         }
     }

@@ -4,7 +4,7 @@
  * core_notes). A cluster without quotas writes nothing.
  *
  * NAME.notes has the line "served MASK", a bit mask of the members that have ever held shares, and
- * a line "vacant CHANGED UNCOUNTED" with the two ages of each quarantined part of a quota
+ * a line "vacant CHANGED UNCOUNTED BOUND" for each quarantined part of a quota
  * (bridge/core/quarantine.c). These facts stay true for as long as the same configuration is
  * committed.
  *
@@ -87,9 +87,10 @@ void daemon_notes_store(struct daemon *daemon) {
     }
     int size = snprintf(text, sizeof text, "served %" PRIu64 "\n", notes.served);
     for (uint32_t i = 0; i < notes.quarantined; i++) {
-        size +=
-            snprintf(text + size, sizeof text - (size_t)size, "vacant %" PRIu64 " %" PRIu64 "\n",
-                     notes.quarantine_age[i].changed, notes.quarantine_age[i].uncounted);
+        size += snprintf(text + size, sizeof text - (size_t)size,
+                         "vacant %" PRIu64 " %" PRIu64 " %" PRIu64 "\n",
+                         notes.quarantine_age[i].changed, notes.quarantine_age[i].uncounted,
+                         notes.quarantine_age[i].bound);
     }
     /* Without this file the others tell this node again, so a failure is not reported. */
     if (state_store(daemon->state, STATE_NOTES, notes.epoch, 1, text, (size_t)size, NULL, 0) == 0) {
@@ -106,8 +107,10 @@ void daemon_notes_load(struct daemon *daemon) {
         char *at = NULL;
         notes->served = strtoull(saved.text + 7, &at, 10);
         while (strncmp(at, "\nvacant ", 8) == 0 && notes->quarantined < CORE_MEMBERS_MAX) {
-            notes->quarantine_age[notes->quarantined].changed = strtoull(at + 8, &at, 10);
-            notes->quarantine_age[notes->quarantined++].uncounted = strtoull(at, &at, 10);
+            struct core_quarantine_age *part = &notes->quarantine_age[notes->quarantined++];
+            part->changed = strtoull(at + 8, &at, 10);
+            part->uncounted = strtoull(at, &at, 10);
+            part->bound = strtoull(at, &at, 10);
         }
     }
     free(saved.whole);

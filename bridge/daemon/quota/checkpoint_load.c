@@ -123,6 +123,10 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
         /* An earlier bridge of this segment may have aged the usage already. */
         checkpoint->loaded_time =
             daemon->persistent.generation == 1 && number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
+    } else if (match_header_line(line, "unaged", number) && daemon->conf->clustered) {
+        checkpoint->loaded_time = number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
+        checkpoint->loaded_at = (uint64_t)time_before(number[1] + reading->ms);
+        checkpoint->loaded_unaged = true;
     } else if (match_header_line(line, "unlisted", number)) {
         reading->unlisted = true;
     } else if (match_header_line(line, "assume-homes", number)) {
@@ -253,8 +257,10 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
 /* Each of the two times can differ by WALL_SAME_S from that of the majority. */
 static int64_t downtime_seconds(const struct daemon *daemon) {
     const struct checkpoint *checkpoint = &daemon->checkpoint;
-    return wall_time(daemon->changes.clock_offset, checkpoint->loaded_at) -
-           checkpoint->loaded_time - INT64_C(2) * WALL_SAME_S;
+    const uint64_t now = control_now(); /* loaded_at can be before the boot */
+    return wall_time(daemon->changes.clock_offset, now) -
+           (int64_t)((now - checkpoint->loaded_at) / 1000) - 1 - checkpoint->loaded_time -
+           INT64_C(2) * WALL_SAME_S;
 }
 
 static int age_usage(const struct control_rate *rate, void *arg) {
@@ -293,8 +299,13 @@ void checkpoint_catch_up(struct daemon *daemon) {
     if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
         return;
     }
+    if (!checkpoint->has_time) { /* or the next bridge would age the usage again */
+        checkpoint->dirty = true;
+        return;
+    }
     if (downtime_seconds(daemon) > 0) {
-        if (checkpoint->aging == 0) {
+        /* After a restart, nobody knows which faults and messages came before the downtime. */
+        if (checkpoint->aging == 0 && !checkpoint->loaded_unaged) {
             age_assumptions(daemon);
             report_silence(daemon);
         }

@@ -1,8 +1,25 @@
 /* SPDX-License-Identifier: MIT */
 /* Short stories of a quota: 30 starts in any 100 seconds, which hosts store. */
+#include "tests/sim/node.h"
 #include "tests/sim/stories/stories.h"
 
-enum { SEND, OFF, ON, REBOOT, RESTART, PAUSE, STOP, REINSTALL, CUT, HEAL, LOAD, COMMITTED, SENT };
+enum {
+    SEND,
+    OFF,
+    ON,
+    REBOOT,
+    RESTART,
+    PAUSE,
+    STOP,
+    REINSTALL,
+    DEAD,
+    CUT,
+    HEAL,
+    LOAD,
+    FILL,
+    COMMITTED,
+    SENT
+};
 
 /* @param which  a node, and a number above its lowest three bits */
 static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
@@ -27,6 +44,24 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
     case REINSTALL:
         node_bury(sim, node);
         node_return(sim, node, number);
+        break;
+    case DEAD:
+        for (int i = A; i <= C; i++) {
+            if (sim->node[i].bridge) {
+                core_declare_dead(sim->node[i].core, sim_local(sim, i), sim->node[node].hash);
+            }
+        }
+        break;
+    case FILL: /* load that file if a core ends the quarantine of the last part */
+        for (int i = A; i <= C; i++) {
+            const struct core *core = sim->node[i].core;
+            const uint32_t last = sim->config[sim->committed].membership.quarantined - 1;
+            if (core != NULL &&
+                core_ended_quarantines(core, sim_local(sim, i), sim_lingers(sim, 0), 0) >> last !=
+                    0) {
+                quota_story(sim, LOAD, which);
+            }
+        }
         break;
     case CUT:
     case HEAL:
@@ -115,6 +150,31 @@ void offline_stale_begin(struct sim *sim, uint64_t seed) {
     step(sim, 62, SEND, B, 60);
 }
 
+/* While A leaves, its heartbeats confirm no note, as if it had not learned the numbers. */
+static double fourth_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)sim, (void)to;
+    if (from == A && message->type == CORE_SEND_HEARTBEAT && message->heartbeat.leaving) {
+        message->heartbeat.offline = (struct core_offline){.id = 0};
+    }
+    return 0;
+}
+
+/* The fourth member is off. The others say that they leave, and reboot in turn. */
+void offline_fourth_begin(struct sim *sim, uint64_t seed) {
+    sim->stores = sim->exact = true;
+    sim->window_s = 100;
+    sim->leave_s = SIM_PICK(&(uint64_t){seed}, .2, .5, 1, 1.9);
+    sim->intercept = fourth_intercept;
+    start_nodes(sim, seed, 4, quota_story);
+    step(sim, 8, OFF, C + 1, 0);
+    for (int node = A; node <= B; node++) {
+        step(sim, 22 + 22 * node, STOP, node, 0);
+        step(sim, 24 + 22 * node, REBOOT, node, 0);
+    }
+    step(sim, 70, SEND, C, 60);
+    step(sim, 76, SENT, A, 22);
+}
+
 /* A founds the cluster, B is new, and C never starts. A can send all but C's reserve. */
 void silent_founder_begin(struct sim *sim, uint64_t seed) {
     start_quota(sim, seed, 100);
@@ -179,14 +239,24 @@ void lost_base_share_begin(struct sim *sim, uint64_t seed) {
     lose_state(sim, seed, 10);
 }
 
-/* B has sent its base share of 15, and loses its state. Its first commit resumes C, so it assumes
- * only 10. */
+/* A real bridge has no counter for usage that it only assumes. */
+static double unlisted_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)to;
+    if (from == B && message->type == CORE_SEND_HEARTBEAT && seconds(sim) > 20) {
+        message->heartbeat.records = 0;
+    }
+    return 0;
+}
+
+/* B has sent its base share of 15, and loses its state. Its first commit resumes C, so its base
+ * share is 10. A can send the other 15, less what is lost to rounding. */
 void lost_resumed_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
 
     sim->hands_over = true;
     sim->witnesses = 1 << C;
     start_quota(sim, seed, 100);
+    sim->intercept = unlisted_intercept;
     sim->witnesses = 0;
     sim_add_config(sim, 7, &limit);
     step(sim, 8, SEND, B, 15);
@@ -194,6 +264,7 @@ void lost_resumed_begin(struct sim *sim, uint64_t seed) {
     step(sim, 20, REINSTALL, B, 1);
     step(sim, 20, LOAD, A, 1);
     step(sim, 34, SEND, A, 60);
+    step(sim, 38, SENT, A, 23);
 }
 
 /* B has lost its state, which costs its part. Draining C costs nothing more. */
@@ -208,6 +279,75 @@ void lost_drained_begin(struct sim *sim, uint64_t seed) {
     step(sim, 36, LOAD, A, 1);
     step(sim, 42, SEND, A, 60);
     step(sim, 46, SENT, A, 20);
+}
+
+/* A member sends `sent`, dies, and is removed. The others reboot in turn. */
+static void remove_dead(struct sim *sim, uint64_t seed, int sent) {
+    const int32_t limit = 30;
+    const int dead = (int)(seed % 3), next = (dead + 1) % 3;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 7 & ~(1U << dead), &limit);
+    step(sim, 6, SEND, dead, sent);
+    step(sim, 10, OFF, dead, 0);
+    step(sim, 24, LOAD, A, 1);
+    step(sim, 25, DEAD, dead, 0);
+    step(sim, 29, COMMITTED, A, 1);
+    step(sim, 30, REBOOT, next, 0);
+    step(sim, 46, REBOOT, (dead + 2) % 3, 0);
+    step(sim, 62, SEND, next, 60);
+}
+
+/* They can send all that it has not had. */
+void dead_bound_begin(struct sim *sim, uint64_t seed) {
+    remove_dead(sim, seed, 10);
+    step(sim, 68, SENT, A, 30);
+}
+
+/* It had borrowed. */
+void dead_loan_begin(struct sim *sim, uint64_t seed) {
+    remove_dead(sim, seed, 22);
+}
+
+/* The same, but the others have lost power, too. So nobody knows that any more. */
+void dead_forgotten_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 3, &limit);
+    step(sim, 6, SEND, C, 22);
+    step(sim, 10, OFF, C, 0);
+    step(sim, 10, REBOOT, A, 0);
+    step(sim, 10, REBOOT, B, 0);
+    step(sim, 24, LOAD, A, 1);
+    step(sim, 25, DEAD, C, 0);
+    step(sim, 36, SEND, A, 60);
+}
+
+/* B sends its base share of 15 without a report, and is drained without a hand-over. C takes its
+ * place, which makes three parts of 10. */
+void dead_replaced_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = sim->no_vacancy = true;
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 100);
+    sim->witnesses = 1 << B;
+    sim_add_config(sim, 7, &limit);
+    struct sim_config *filled = &sim->config[sim_add_config(sim, 7, &limit)];
+    filled->rates.quarantined[1] = false; /* the parts are those of A, C and B */
+    filled->membership.quarantined = 1;
+    for (int node = A; node <= C; node++) {
+        host_allocation(sim, node);
+    }
+    sim->node[B].disk.assumes_until = 100 * SIM_S; /* so it cannot hand over */
+    step(sim, 8, SEND, B, 15);
+    step(sim, 10, LOAD, A, 1);
+    step(sim, 14, FILL, A, 2);
+    step(sim, 20, SEND, A, 10);
+    step(sim, 20, SEND, C, 10);
 }
 
 /* C is removed without a hand-over. A and B reboot in turn. A window after the removal they can
