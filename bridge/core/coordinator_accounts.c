@@ -264,7 +264,9 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
     if (known && !usage_may_be_unreported(core, now, account->counter)) {
         int64_t most = sum_reserves_of_unknown(core, account->counter, false);
         int32_t noted = offline_usage_bound(core, now, account);
-        most = (most > noted ? most : noted) + quarantine_usage_bound(core, now, account->counter);
+        const struct counter *counter = account->counter;
+        int32_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
+        most = (most > noted ? most : noted) + quarantine_usage_bound(core, now, counter, limit);
         account->unaccounted = account->unaccounted < most ? account->unaccounted : (int32_t)most;
         account->unaccounted_raised = 0;
     }

@@ -182,10 +182,9 @@ bool quarantine_affects_counter(const struct core *core, uint64_t now,
 }
 
 /* Rule 59. */
-int64_t quarantine_usage_bound(const struct core *core, uint64_t now,
-                               const struct counter *counter) {
+int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const struct counter *counter,
+                               int64_t limit) {
     const uint64_t window = core_add_clock_drift(local_window_ms(counter));
-    const int64_t limit = core_max(counter->limit.slots, account_next_grant_limit(core, counter));
     int64_t sum = 0;
 
     for (uint32_t i = 0; i < core->committed.quarantined && counter->usage_stored; i++) {
