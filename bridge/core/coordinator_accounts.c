@@ -360,8 +360,10 @@ static bool was_at_base_share(const struct core *core, uint64_t now, const struc
 
 /* Return the part of a rate limit that nobody else has used lately, because the member knows what
  * it had lent. A host that has restarted does not know that. Rule 42. */
-static int32_t own_unlent_rate_share(const struct account_entry *entry) {
-    enum core_join joined = entry->peer->lead.joined;
+static int32_t own_unlent_rate_share(const struct counter *counter,
+                                     const struct account_entry *entry) {
+    const bool forgot = counter->usage_stored && entry->peer->lead.grants_only;
+    enum core_join joined = forgot ? CORE_JOIN_FRESH : entry->peer->lead.joined;
 
     return joined == CORE_JOIN_VALID     ? entry->base_share
            : joined == CORE_JOIN_EXPIRED ? entry->reserve
@@ -381,7 +383,7 @@ static int32_t account_for_unreported(const struct core *core, uint64_t now,
     /* Unknown members may have what a proposal has lowered, and a reserve without a session. */
     int32_t known = base_share && entry->peer->lead.proposed == 0 ? entry->outstanding : 0;
     bool new = local_window_ms(counter) != 0 && account_may_miss_usage(core, now, counter);
-    return new ? core_min(own_unlent_rate_share(entry), known) : known;
+    return new ? core_min(own_unlent_rate_share(counter, entry), known) : known;
 }
 
 struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t key) {

@@ -115,6 +115,13 @@ static int32_t slots_reported_by_member(const struct account *account) {
     return core_clamp(rate ? account->joins->cap : account->joins->held);
 }
 
+/* Return true if a join omits a quota although the member may have lent its base share, before it
+ * was restarted. Its session says nothing about that. Rule 42. */
+static bool may_have_lent_unlisted(const struct core_heartbeat *heartbeat,
+                                   const struct account *account) {
+    return heartbeat->grants_only && account->counter->usage_stored && account->joins == NULL;
+}
+
 /* Return the slots that are no longer part of `unaccounted` because this member is known. Rules 13,
  * 17. */
 static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
@@ -124,6 +131,9 @@ static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
     int32_t reported = account->joins != NULL ? slots_reported_by_member(account) : 0;
     bool rate = local_window_ms(account->counter) != 0;
 
+    if (may_have_lent_unlisted(heartbeat, account)) {
+        return 0;
+    }
     /* Earlier, it may have reported less than its base share or reserve. Then unknown members may
      * have the rest. */
     if ((heartbeat->proposed != 0 || (rate && account->joins != NULL)) && reported < held) {
@@ -230,7 +240,7 @@ static int32_t unlent_reserve(const struct core_heartbeat *heartbeat, const stru
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
     }
-    return core_min(held, entry->reserve);
+    return may_have_lent_unlisted(heartbeat, account) ? 0 : core_min(held, entry->reserve);
 }
 
 /* Return the most that an admission gives of a lower grant limit: the new base share, if that is
@@ -360,7 +370,10 @@ static void process_join_request(struct core *core, uint64_t now,
     learn_gone_members(core, heartbeat);
     count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
     offline_on_join(core, now, heartbeat);
-    peer->lead.joined = peer->lead.joined != CORE_JOIN_NO ? peer->lead.joined : heartbeat->join;
+    if (peer->lead.joined == CORE_JOIN_NO) {
+        peer->lead.joined = heartbeat->join;
+        peer->lead.grants_only = heartbeat->grants_only;
+    }
     if (coordinator_is_unknown(peer)) {
         peer->lead.state = valid ? PEER_LIVE : PEER_GONE;
         peer->lead.last_ack = now;

@@ -234,7 +234,7 @@ int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct 
 static bool unknown_are_at_base_share(const struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && peer->lead.joined != CORE_JOIN_VALID &&
+        if (peer->holds && (peer->lead.joined != CORE_JOIN_VALID || peer->lead.grants_only) &&
             (!coordinator_is_unknown(peer) || core_in_contact(core, now, peer))) {
             return false;
         }

@@ -241,6 +241,9 @@ void core_rates_read(struct core *core, const struct share_holders *lost_among) 
     if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, now)) {
         const int32_t then = (int32_t)fraction_of(1, share_holders_fewest(lost_among));
         core->rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
+        if (share_holders_fewest(lost_among) < lost_among->count) {
+            core->rates_excess = CORE_WHOLE; /* it may have inherited what it never reported */
+        }
     }
     core->rates_read = true;
     local_resend_records(core);
@@ -259,18 +262,16 @@ static bool all_support_quarantine_ages(const struct core *core) {
     return true;
 }
 
-/* A node that has lost its state, or has left without a hand-over, may have used a larger base
- * share than its part is now, because a node was added since. So no holder gets a base share back
- * while that usage counts. */
-static bool must_stay_quarantined(const struct core *core, uint64_t now, uint64_t hash,
-                                  uint64_t longest) {
-    const int at = core_find_peer(core, hash);
+/* A node that has lost its state, or has left without a hand-over, may have used more than its part
+ * is now: it had borrowed, or a node was added since. The other quarantined parts may cover that,
+ * so none ends early while such usage counts. */
+static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64_t longest) {
     bool uncounted = any_unlisted_excess(core);
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         uncounted = uncounted || clamped_age_ms(now, core->quarantine[i].uncounted) < longest;
     }
-    return uncounted && at >= 0 && core->peer[at].holds;
+    return uncounted;
 }
 
 /* Rules 44, 55. */
@@ -278,15 +279,13 @@ uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t 
                                 uint64_t unstored) {
     const bool decides =
         core_leading(core, now) && !core->minority && all_support_quarantine_ages(core);
-    const bool reported = decides && all_holders_have_reported(core);
+    const bool counted =
+        decides && all_holders_have_reported(core) && !any_usage_is_uncounted(core, now, longest);
     uint64_t parts = 0;
     bool all = true;
 
     for (uint32_t i = 0; i < core->committed.quarantined && i < 64; i++) {
         const uint64_t changed = clamped_age_ms(now, core->quarantine[i].changed);
-        const bool counted =
-            reported && clamped_age_ms(now, core->quarantine[i].uncounted) >= longest &&
-            !must_stay_quarantined(core, now, core->committed.quarantined_hash[i], longest);
         const bool ends = changed >= longest || (counted && changed >= unstored);
         parts |= ends ? UINT64_C(1) << i : 0;
         all = all && ends;

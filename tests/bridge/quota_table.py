@@ -443,7 +443,7 @@ def state_lost_patch_day(site: Site) -> None:
     site.reboot(site.members)
 
 
-@row(0.64, kind="pods")
+@row(0.5, kind="pods")
 def state_lost_scale(site: Site) -> None:
     """an idle pod loses its state; then two pods come and go, and a rollout follows"""
     site.reboot(site.members[1:2], signal.SIGKILL, disk=False)

@@ -131,6 +131,7 @@ static void quota_fields(void **state) {
     message.heartbeat.offline = note;
     message.heartbeat.served = 3;
     message.heartbeat.rates_excess = 5;
+    message.heartbeat.grants_only = true;
     message.heartbeat.lost_state = message.heartbeat.all_rates = true;
     encode(f, &message);
     assert_int_equal(
@@ -138,6 +139,7 @@ static void quota_fields(void **state) {
         WIRE_OK);
     assert_int_equal(back.heartbeat.quarantined, 2);
     assert_int_equal(back.heartbeat.rates_excess, 5);
+    assert_true(back.heartbeat.grants_only);
     assert_memory_equal(back.heartbeat.quarantine_age, ages, sizeof ages);
     assert_memory_equal(&back.heartbeat.offline, &note, sizeof note);
     assert_true(back.heartbeat.served == 3 && back.heartbeat.lost_state &&

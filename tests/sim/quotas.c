@@ -178,7 +178,7 @@ void quotas_strip(const struct sim *sim, int from, int to, struct sim_message *m
     if (message->type == CORE_SEND_HEARTBEAT) {
         message->heartbeat.served = message->heartbeat.quarantined = 0;
         message->heartbeat.offline = (struct core_offline){.id = 0};
-        message->heartbeat.all_rates = false;
+        message->heartbeat.all_rates = message->heartbeat.grants_only = false;
     } else if (message->type == CORE_SEND_ALLOCATION) {
         message->allocation.served = 0;
         message->allocation.offline = (struct core_offline){.id = 0};

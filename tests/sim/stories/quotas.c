@@ -12,6 +12,7 @@ enum {
     PAUSE,
     STOP,
     REINSTALL,
+    CRASH,
     DEAD,
     CUT,
     HEAL,
@@ -44,6 +45,9 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
     case REINSTALL:
         node_bury(sim, node);
         node_return(sim, node, number);
+        break;
+    case CRASH:
+        node_bridge_crash(sim, node, .1);
         break;
     case DEAD:
         for (int i = A; i <= C; i++) {
@@ -248,7 +252,7 @@ static double unlisted_intercept(struct sim *sim, int from, int to, struct sim_m
     return 0;
 }
 
-/* B has sent its base share of 15, and loses its state. Its first commit resumes C, so its base
+/* B has sent its base share of 15, and loses its state. Then C is resumed, so its base
  * share is 10. A can send the other 15, less what is lost to rounding. */
 void lost_resumed_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
@@ -261,8 +265,8 @@ void lost_resumed_begin(struct sim *sim, uint64_t seed) {
     sim_add_config(sim, 7, &limit);
     step(sim, 8, SEND, B, 15);
     step(sim, 10, SEND, B, 0);
-    step(sim, 20, REINSTALL, B, 1);
-    step(sim, 20, LOAD, A, 1);
+    step(sim, 20, REINSTALL, B, 0);
+    step(sim, 30, LOAD, A, 1);
     step(sim, 34, SEND, A, 60);
     step(sim, 38, SENT, A, 23);
 }
@@ -279,6 +283,18 @@ void lost_drained_begin(struct sim *sim, uint64_t seed) {
     step(sim, 36, LOAD, A, 1);
     step(sim, 42, SEND, A, 60);
     step(sim, 46, SENT, A, 20);
+}
+
+/* C has borrowed, and all lose power. A and B get sessions without C, and elect again. */
+void loan_forgotten_begin(struct sim *sim, uint64_t seed) {
+    start_quota(sim, seed, 100);
+    step(sim, 6, SEND, C, 26);
+    step(sim, 10, OFF, C, 0);
+    step(sim, 10, REBOOT, A, 0);
+    step(sim, 10, REBOOT, B, 0);
+    step(sim, 30, CRASH, A, 0);
+    step(sim, 30, CRASH, B, 0);
+    step(sim, 56, SEND, A, 60);
 }
 
 /* A member sends `sent`, dies, and is removed. The others reboot in turn. */

@@ -362,6 +362,7 @@ const struct sim_scenario sim_directed[] = {
     {"silent-weekend", 90, false, silent_weekend_begin},
     {"silent-late", 110, false, silent_late_begin},
     {"silent-outage", 50, false, silent_outage_begin},
+    {"loan-forgotten", 66, false, loan_forgotten_begin},
     {"dead-bound", 72, false, dead_bound_begin},
     {"dead-loan", 68, false, dead_loan_begin},
     {"dead-forgotten", 42, false, dead_forgotten_begin},
