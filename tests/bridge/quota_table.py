@@ -630,6 +630,7 @@ def upgrade_pods(site: Site) -> None:
     site.joins = False
     site.load(site.limits)
     change_version(site, None)
+    time.sleep(3)  # until all have learned the version of the last one
     site.drain(site.members, reboot=True, disk=False)
     site.joins = True
     site.load(site.limits)

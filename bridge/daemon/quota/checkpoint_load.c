@@ -13,9 +13,10 @@
 #include "conf/cluster/windows.h"
 
 enum {
-    CLOCK_S = 3600, /* a clock can be wrong by less than this */
-    SLACK_S = 60,   /* a right clock differs by less from that of the last boot */
-    AGING = 4096,   /* counters in one turn of checkpoint_catch_up() */
+    CLOCK_S = 3600,  /* a clock can be wrong by less than this */
+    SLACK_S = 60,    /* a right clock differs by less from that of the last boot */
+    AGREE_MS = 5000, /* after the first session, members have compared their clocks by then */
+    AGING = 4096,    /* counters in one turn of checkpoint_catch_up() */
 };
 
 /* ---- how old the file of a single host is ---- */
@@ -296,6 +297,9 @@ static void report_silence(struct daemon *daemon) {
 
 void checkpoint_catch_up(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
+    if (checkpoint->loaded_time != 0 && checkpoint->age_by == 0 && daemon_in_session(daemon)) {
+        checkpoint->age_by = daemon->now + AGREE_MS;
+    }
     if (checkpoint->loaded_time == 0 || daemon->changes.clock_offset == 0) {
         return;
     }
