@@ -463,9 +463,8 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
         (member == NULL || !member->witness)) {
         print_line(stdout,
                    "cost: none if all members run, with version 0.3.0 or later, and none has lost "
-                   "its state lately; otherwise the "
-                   "cluster cannot use %s's part of each rate limit for up to %s, "
-                   "because mail that was sent with it may still count",
+                   "its state lately; otherwise the cluster cannot use %s's part of each rate "
+                   "limit for up to %s, because mail that was sent with it may still count",
                    node, text_span(conf_longest_window(conf)).text);
     }
     conf_free(conf);

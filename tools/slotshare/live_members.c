@@ -17,15 +17,6 @@ static const json_t *find_named(const json_t *list, const char *name) {
     return NULL;
 }
 
-static bool names_member(const struct conf *conf, const char *name) {
-    for (uint32_t i = 0; i < conf->members; i++) {
-        if (strcmp(conf->member[i].name, name) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 static void add_change(struct conf_changes *changes, const char *name, enum conf_listed listed,
                        const char *url) {
     if (changes->nodes < CONF_MEMBERS_MAX) {
@@ -47,7 +38,7 @@ static void list_changes(const struct ask *ask, const json_t *status, const stru
     json_array_foreach(members, i, member) {
         const char *name = field_text(member, "name");
         const json_t *node = find_named(json_object_get(roles, "nodes"), name);
-        if (field_is_true(member, "member_now") && !names_member(own, name)) {
+        if (field_is_true(member, "member_now") && conf_member_find(own, name) == NULL) {
             add_change(out, name,
                        field_equals(node, "role", "witness") ? CONF_LISTED_WITNESS
                                                              : CONF_LISTED_MEMBER,
