@@ -167,6 +167,14 @@ class Path(Case):
         status, out = self.host.call("setpriv", "--bounding-set", "-net_raw", "slotshare-gate", "--config", self.host.config)
         self.assertEqual((status, "CAP_NET_RAW" in out, self.tables()), (71, True, []), out)
 
+    def test_it_starts_in_an_unprivileged_container(self) -> None:
+        """Newer kernels let no rule change a packet there. The gate tests its own path before it says that it is on."""
+        container = ("unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
+        if self.host.call(*container, "true")[0] != 0:
+            self.skipTest("needs user namespaces")
+        self.host.configure(limit(1))
+        self.host.gate(before=container)
+
     def test_the_manual_saves_the_firewall_without_the_gate(self) -> None:
         with open(os.path.join(HERE, "..", "..", "docs", "mta", "gate.md"), encoding="utf-8") as manual:
             command = next(line.strip() for line in manual if line.startswith("    nft list ruleset"))

@@ -39,13 +39,15 @@ static void let_held_syn_pass(struct flow *flow) {
     if (is_renewed) {
         packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
     }
-    const bool has_note = flow->inspection != NULL && packet_is_editable(syn);
+    const bool needs_inspection = flow->inspection != NULL;
+    const bool has_note = needs_inspection && packet_queue_has_notes() && packet_is_editable(syn);
     if (has_note) {
         packet_set_note(syn, 1);
     }
     flow_accept_held(flow, is_renewed || has_note);
     flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();
-    if (flow->inspection != NULL && !has_note) {
+    const bool is_inspected = has_note || !packet_queue_has_notes();
+    if (is_inspected != needs_inspection) {
         flow_label(flow);
     }
 }

@@ -135,6 +135,11 @@ static void put_note_removal(struct nlmsghdr *rule) {
 }
 
 static bool has_native_queue;
+static bool has_notes = true;
+
+bool packet_queue_has_notes(void) {
+    return has_notes;
+}
 
 static void put_queueing(struct nlmsghdr *rule, enum queue queue) {
     const struct expression expression =
@@ -168,7 +173,7 @@ static void put_hold_rule(struct nlmsghdr *rule) {
 
 static void put_admit_rule(struct nlmsghdr *rule) {
     put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
-    put_labelling(rule, IS_ADMITTED);
+    put_labelling(rule, has_notes ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
 }
 
 /* The gate can label a connection only after its SYN has passed, when a command may have slipped
@@ -196,7 +201,7 @@ static void put_zone_rule(struct nlmsghdr *rule) {
 
 static const char table[] = "slotshare_queue";
 
-/* Rules of one base chain follow each other. The last one is only for kernels with zones. */
+/* Rules of one base chain follow each other. The last two need notes, and the last one zones. */
 static const struct rule {
     const char *chain;
     uint32_t hook;
@@ -234,7 +239,7 @@ static void put_rule(struct nlmsghdr *request, const struct rule *rule) {
 /* @return 0; an errno */
 static int load_table(int owner, int family) {
     enum { RULES = sizeof rules / sizeof *rules, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
-    const size_t count = conntrack_has_zones() ? RULES : RULES - 1;
+    const size_t count = !has_notes ? RULES - 2 : conntrack_has_zones() ? RULES : RULES - 1;
     union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
@@ -287,7 +292,10 @@ int packet_queue_open(int number) {
     const int owner = netlink_open(); /* stays open */
     int why = line < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
     why = why == 0 ? bind_queue(QUEUE_INSPECTED) : why;
-    why = why == 0 ? load_table_for_family(owner, NFPROTO_IPV4) : why;
+    if (why == 0 && (why = load_table_for_family(owner, NFPROTO_IPV4)) == EPERM) {
+        has_notes = false;
+        why = load_table_for_family(owner, NFPROTO_IPV4);
+    }
     if (why == 0 && access("/proc/net/if_inet6", F_OK) == 0) {
         why = load_table_for_family(owner, NFPROTO_IPV6);
     }
@@ -359,7 +367,7 @@ void packet_queue_read(void (*take)(struct queued *queued)) {
 bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
                  const struct tcp_fields *fields) {
     uint8_t bytes[PACKET_BUILT_MAX];
-    const size_t size = packet_build(bytes, tuple, zone, fields);
+    const size_t size = packet_build(bytes, tuple, has_notes ? zone : 0, fields);
     union address to = tuple->to;
     to.v4.sin_port = 0;
     const int fd = socket(to.any.sa_family, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_RAW);

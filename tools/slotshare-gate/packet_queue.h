@@ -36,6 +36,10 @@ struct queued {
  * @return a socket to watch; -1, and errno */
 int packet_queue_open(int number);
 
+/** Return whether rules can remove notes (packet.h). Newer kernels let no rule change a packet in
+ * a user namespace, as of an unprivileged container. Each connection then begins as inspected. */
+bool packet_queue_has_notes(void);
+
 /** Read some packets. take() must give a verdict for each, now or later. */
 void packet_queue_read(void (*take)(struct queued *queued));
 
