@@ -166,6 +166,8 @@ class PatchDay(unittest.TestCase):
                 if count > 0:
                     self.sends(first, count)
                 self.assertEqual(finish(send(first, 1, 2))[0], FULL)
+                if count == 0:  # an override would not help
+                    wait_for("the advice", lambda: "why: slotshare status" in first.ask("explain", "--host", HOST)[1])
 
     def test_a_dead_member_is_set_aside_and_shown(self):
         with Cluster(QUOTA) as cluster:
