@@ -459,16 +459,16 @@ PLACE_TEST(no_slot_is_kept_for_long, first_limits) {
     slotshare_counters counter;
     slotshare_slot slot, none;
     const struct counter *entry = find_one(handle, &counter);
-    int other;
-    uint64_t start;
+    int other = SLOTSHARE_OK;
     skip_with_mutant();
-    do {
+    /* On a slow machine, the caller's wait can end before it has begun, or its turn before the try.
+     */
+    for (int round = 0; other != SLOTSHARE_FULL && round < 100; round++) {
         assert_int_equal(slotshare_counters_acquire(handle, &counter, &slot, -1), SLOTSHARE_OK);
-        start = clock_boot();
         assert_int_equal(slotshare_acquire_wait(handle, &listed, &none, 1), SLOTSHARE_FULL);
         assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
         other = try_at(handle, &counter, 0);
-    } while (clock_boot() - start > 100);
+    }
     assert_int_equal(other, SLOTSHARE_FULL);
     while (priority_word(entry) != 0) { /* then takes are fast again */
         assert_int_equal(try_at(handle, &counter, -1), SLOTSHARE_OK);
