@@ -43,16 +43,28 @@ static void add_tables(const struct daemon *daemon, struct problem_list *out) {
     }
 }
 
-/* Log the tables of one kind, at most once in this time. */
-static void log_tables(struct daemon *daemon, const struct problem_list *problems, const char *kind,
-                       struct log_rate *rate, uint64_t every_ms) {
-    if (problem_list_find(problems, kind, NULL, NULL) == NULL ||
-        !log_rate_ok(rate, daemon->now, every_ms)) {
-        return;
+/* Return whether a table was not logged within this time. Each table has a time of its own, so that
+ * one which is always full hides no other. */
+static bool is_due_for_log(const char *table, uint64_t now, uint64_t every_ms) {
+    enum { TABLES = 64 }; /* far more than there are */
+    static struct {
+        uint64_t hash;
+        struct log_rate rate;
+    } logged[TABLES];
+    const uint64_t hash = name_hash_text(table);
+    size_t at = 0;
+    while (at < TABLES - 1 && logged[at].hash != 0 && logged[at].hash != hash) {
+        at++;
     }
+    logged[at].hash = hash;
+    return log_rate_ok(&logged[at].rate, now, every_ms);
+}
+
+static void log_tables(struct daemon *daemon, const struct problem_list *problems, const char *kind,
+                       uint64_t every_ms) {
     for (size_t i = 0; i < problems->count; i++) {
         const struct problem *row = &problems->row[i];
-        if (strcmp(row->kind, kind) == 0) {
+        if (strcmp(row->kind, kind) == 0 && is_due_for_log(row->about, daemon->now, every_ms)) {
             log_event(daemon->log, row->level > PROBLEM_NOTE ? LOG_LEVEL_WARNING : LOG_LEVEL_NOTICE,
                       "table_full", "table", row->about, "reason", row->cost, "note",
                       row->advice[0] != '\0' ? row->advice : NULL, NULL);
@@ -61,8 +73,7 @@ static void log_tables(struct daemon *daemon, const struct problem_list *problem
 }
 
 void health_check_tables(struct daemon *daemon, struct problem_list *out) {
-    static struct log_rate record_rate;
     add_tables(daemon, out);
-    log_tables(daemon, out, PROBLEM_TABLE, &daemon->table_rate, COMPLAIN_MS);
-    log_tables(daemon, out, PROBLEM_RECORD, &record_rate, HOUR_MS);
+    log_tables(daemon, out, PROBLEM_TABLE, COMPLAIN_MS);
+    log_tables(daemon, out, PROBLEM_RECORD, HOUR_MS);
 }
