@@ -150,7 +150,8 @@ class PatchDay(unittest.TestCase):
                 set_day(node, 0)
                 node.start()
             first, second, missing = self.started(cluster)
-            self.sends(missing, 550)
+            self.sends(first, 10)
+            self.sends(missing, 540)
             wait_for("gossip, which has the time", lambda: breakdown(first) == breakdown(second) == (550, 0, 0, []))
             for day, count in (0, 0), (3, 550):
                 for node in first, second:
