@@ -426,6 +426,9 @@ static double cost_of_section_with_first(int sections) {
 
 TEST(sections_with_first_cost_no_more_when_they_are_many) {
     bool linear = false;
+#ifdef __SANITIZE_ADDRESS__
+    skip(); /* its realloc() always copies, so this would measure the sanitizer */
+#endif
     for (int i = 0; !linear && i < 5; i++) {
         linear = cost_of_section_with_first(50000) < 4 * cost_of_section_with_first(2000);
     }
