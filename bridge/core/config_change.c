@@ -33,8 +33,8 @@ static void fill_share_holders(struct share_holders *allocation,
             allocation->hash[allocation->count++] = membership->member[i].hash;
         }
     }
-    share_holders_quarantine(allocation, membership->quarantined_hash,
-                             rates ? membership->quarantined : 0);
+    share_holders_mark_quarantined(allocation, membership->quarantined_hash,
+                                   rates ? membership->quarantined : 0);
 }
 
 static void fill_holders_of_both_configs(struct core *core, struct division *parts, bool rates) {

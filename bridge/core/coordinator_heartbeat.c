@@ -73,7 +73,7 @@ static bool process_member_report(struct core *core, uint64_t now,
         int32_t held = core_clamp(record->held);
         const struct counter *counter = &core->counter[record->key];
         bool rate = local_window_ms(counter) != 0;
-        int32_t grant_limit = grant_limit_of(record->grant);
+        int32_t grant_limit = limit_encoded_in_grant_number(record->grant);
         if (counter->account == NULL && record->wants <= (rate ? record->cap : held) &&
             (grant_limit == 0 || grant_limit == account_next_grant_limit(core, counter)) &&
             held == member_base_share(core, counter, peer->hash, false)) {
@@ -154,7 +154,7 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     account->unaccounted -= account->unaccounted_raised;
     account->unaccounted_raised = 0;
     if (heartbeat->join == CORE_JOIN_VALID && account->joins != NULL) {
-        account_raise_grant_limit(account, grant_limit_of(account->joins->grant));
+        account_raise_grant_limit(account, limit_encoded_in_grant_number(account->joins->grant));
     }
     /* Of a rate limit, what has begun under an earlier limit may exceed the present one. */
     bool more = account->counter->limit.observed || local_window_ms(account->counter) != 0;

@@ -65,7 +65,7 @@ bool local_limit_changes(const struct core *core, const struct counter *counter)
 bool local_limit_rises(const struct core *core, const struct counter *counter) {
     const struct share_holders *members = &share_holders_for(core, counter)->committed;
     return core->pending.epoch != 0 &&
-           raise_keeps_shares(members, counter->limit.slots, counter->pending.slots);
+           shares_survive_limit_increase(members, counter->limit.slots, counter->pending.slots);
 }
 
 bool core_pending_lowers_limit(const struct core *core) {
@@ -138,7 +138,7 @@ static int32_t cap_for_share(const struct core *core, uint64_t now, const struct
 
     /* A pending limit that is only observed lowers nothing. */
     if (local_limit_changes(core, counter) && pending_config_enforces(core, counter)) {
-        int32_t grant_limit = grant_limit_of(grant);
+        int32_t grant_limit = limit_encoded_in_grant_number(grant);
         bool part =
             grant_limit != 0 && grant_limit == counter->pending.slots && has_absent_members(core);
         int32_t most = part ? grant_limit : counter->pending_base_share;

@@ -239,9 +239,9 @@ void core_rates_read(struct core *core, const struct share_holders *lost_among) 
 
     core->rates_excess = 0;
     if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, now)) {
-        const int32_t then = (int32_t)fraction_of(1, share_holders_fewest(lost_among));
+        const int32_t then = (int32_t)fraction_of(1, share_holders_min_recent_count(lost_among));
         core->rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
-        if (share_holders_fewest(lost_among) < lost_among->count) {
+        if (share_holders_min_recent_count(lost_among) < lost_among->count) {
             core->rates_excess = CORE_WHOLE; /* it may have inherited what it never reported */
         }
     }

@@ -36,7 +36,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     net->certificates_end = tls_side_expiry(side);
     net_tls_free(&net->files); /* the paths may have changed */
     net->files = files;
-    if (same || !value_url_tls(conf_own_url(net->conf))) {
+    if (same || !value_url_uses_tls(conf_own_url(net->conf))) {
         tls_side_close(side);
     } else {
         tls_side_close(net->tls); /* open connections use it until they end */
@@ -92,7 +92,7 @@ enum net_renewal net_renew(struct net *net, const struct conf *conf, char *error
     copy_auto_join_patterns(net, conf);
     const char *url = conf_own_url(conf);
     if (*url != '\0' && strcmp(url, net->own.url) != 0 &&
-        value_url_tls(url) == value_url_tls(net->own.url)) {
+        value_url_uses_tls(url) == value_url_uses_tls(net->own.url)) {
         net_probe_free(net->own.probe);
         net->own = (struct net_own){.changed = true};
         (void)snprintf(net->own.url, sizeof net->own.url, "%s", url);
@@ -144,7 +144,7 @@ static int choose_listen_address(const struct net *net, char *url, char *found, 
         return 0;
     }
     (void)snprintf(found, FOUND_TEXT, "on this host, %s is %s (see /etc/hosts)", name, address);
-    if (!value_url_tls(wanted)) {
+    if (!value_url_uses_tls(wanted)) {
         (void)snprintf(error, size,
                        "cannot listen on %s: %s, so other members cannot reach it: set listen = "
                        "tcp://ADDRESS%s in [node]",
@@ -163,7 +163,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
     if (choose_listen_address(net, url, found, error, error_size) != 0) {
         return NET_LATER;
     }
-    if (value_url_tls(url) &&
+    if (value_url_uses_tls(url) &&
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
         return errno == EAGAIN ? NET_LATER : -1;
     }

@@ -222,7 +222,7 @@ struct net_probe *net_probe_start(const struct conf_member *member,
     probe->member = *member;
     mbedtls_net_init(&probe->socket);
     mbedtls_ssl_init(&probe->session);
-    if ((files != NULL && value_url_tls(member->url) && !set_up_tls(probe, files)) ||
+    if ((files != NULL && value_url_uses_tls(member->url) && !set_up_tls(probe, files)) ||
         pthread_create(&thread, NULL, run_thread, probe) != 0) {
         destroy_probe(probe);
         return NULL;

@@ -160,7 +160,7 @@ static void identify_member_by_certificate(struct net *net, struct connection *c
     }
     for (size_t i = 0; c->visitor[0] == '\0' && tls_name(certificate, i, name); i++) {
         if (strlen(name) < sizeof c->visitor && strchr(name, '*') == NULL &&
-            conf_may_join(net->join, net->joins, name, NULL)) {
+            conf_node_may_auto_join(net->join, net->joins, name, NULL)) {
             memcpy(c->visitor, name, strlen(name) + 1);
         }
     }

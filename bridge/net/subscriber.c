@@ -101,7 +101,7 @@ static int dial_member(struct net *net, struct subscriber *subscriber, char *err
     nng_tls_config *tls = NULL;
     (void)snprintf(url, sizeof url, "%.*s%s%s", (int)(rest - member->url), member->url, family,
                    rest);
-    int rc = value_url_tls(url) ? net_tls_config(&tls, &net->files, member->name) : 0;
+    int rc = value_url_uses_tls(url) ? net_tls_config(&tls, &net->files, member->name) : 0;
     if (rc == 0) {
         drop_dialer(subscriber);
         subscriber->tls = tls;
@@ -183,7 +183,7 @@ int net_add(struct net *net, const struct conf_member *member, uint32_t *index, 
                           "restart the bridge",
                           member->name);
     }
-    if (value_url_tls(member->url) && !net_has_tls(net) &&
+    if (value_url_uses_tls(member->url) && !net_has_tls(net) &&
         net_load_certificates(net, path, error, error_size) == NET_RENEWAL_BAD) {
         return -1;
     }

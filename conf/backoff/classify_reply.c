@@ -34,7 +34,7 @@ static const struct {
 #undef REPLY
 enum { BUILT_IN = sizeof built_in / sizeof *built_in };
 
-enum reply_meaning reply_built_in(size_t index, struct reply_rule *rule) {
+enum reply_meaning reply_get_built_in_rule(size_t index, struct reply_rule *rule) {
     if (index >= BUILT_IN) {
         return REPLY_UNKNOWN;
     }
@@ -231,7 +231,7 @@ static size_t reply_code_pattern_length(const char *text, size_t length) {
 /* Read the code with which a line begins, in which x stands for any number.
  * @param size  its length; 0: none, so any code fits
  * @return false: it is another one */
-static bool parse_code(const char **line, size_t *length, size_t size, const char *code) {
+static bool match_reply_code(const char **line, size_t *length, size_t size, const char *code) {
     char pattern[STATUS_MAX + 1] = "";
     for (size_t i = 0; i < size; i++) {
         pattern[i] = (char)((*line)[i] == 'x' ? '*' : (*line)[i]);
@@ -254,8 +254,8 @@ static bool begins_with_plain_word(const char *line, size_t length) {
 /* Return whether a line "[CODE] [STATUS] WORDS" fits. */
 static bool rule_matches_reply(const struct reply *reply, const char *line, size_t length,
                                enum anchor anchor) {
-    if (!parse_code(&line, &length, reply_code_pattern_length(line, length), reply->code) ||
-        !parse_code(&line, &length, enhanced_status_length(line, length), reply->status)) {
+    if (!match_reply_code(&line, &length, reply_code_pattern_length(line, length), reply->code) ||
+        !match_reply_code(&line, &length, enhanced_status_length(line, length), reply->status)) {
         return false;
     }
     return text_contains_phrase(

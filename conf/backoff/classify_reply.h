@@ -44,7 +44,7 @@ int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *te
 
 /** Get a built-in rule by its index. Its text is NUL-terminated.
  * @return REPLY_UNKNOWN: there is none */
-enum reply_meaning reply_built_in(size_t index, struct reply_rule *rule);
+enum reply_meaning reply_get_built_in_rule(size_t index, struct reply_rule *rule);
 
 /**
  * Return the meaning of a reply, which may contain any bytes. Takes about 0.1 ms, and allocates

@@ -42,7 +42,7 @@ enum { BACK_OFF_WINDOW_MAX_S = 60 };
  * minute is a quota, not a speed. Halving what it has counted would stop the mail, which only
  * back_off = 0% may do. */
 static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back_off back_off) {
-    return seconds <= BACK_OFF_WINDOW_MAX_S || conf_back_off_closes(back_off);
+    return seconds <= BACK_OFF_WINDOW_MAX_S || conf_back_off_pauses_mail(back_off);
 }
 
 /**
@@ -57,14 +57,14 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
  * @return 0: replies lower nothing here, because back_off = no, because the counter does not
  *         depend on the receiver, or because of its window
  */
-unsigned back_off_rank_limit(const struct ruleset *rules, const struct ruleset_match *match,
-                             bool fast);
+unsigned back_off_score_limit_to_throttle(const struct ruleset *rules,
+                                          const struct ruleset_match *match, bool fast);
 
 /** Return how long the current recovery step of a throttle lasts. */
-uint64_t back_off_step_ms(const struct conf_override *override);
+uint64_t back_off_recovery_step_ms(const struct conf_override *override);
 
 /** Return whether the current step probes above the highest limit that is known to be accepted. */
-bool back_off_is_probing(const struct conf_override *override);
+bool back_off_is_probing_higher_limit(const struct conf_override *override);
 
 /** Lower a throttle, or the configured limit that it starts from, because the receiver found `open`
  * connections too many (UINT32_MAX: as many as the limit). Its times do not change. */

@@ -60,7 +60,7 @@ bool errors_any(const struct errors *errors) {
     return errors->found.count > 0 || errors->no_memory;
 }
 
-void errors_finish(struct errors *errors, struct conf_errors *out) {
+void errors_sort_and_export(struct errors *errors, struct conf_errors *out) {
     if (errors->cut) {
         errors_add(errors, LAST, "more than %d errors: the rest is not shown", ERRORS_MAX);
     }

@@ -13,10 +13,11 @@ struct errors {
     const char *file;  /**< its path; must outlive this */
     const char *files; /**< as in struct conf */
     struct conf_errors found;
-    uint32_t line[ERRORS_MAX + 2]; /**< of each error, sorted; two more for errors_finish() */
-    bool quiet;                    /**< ignore errors */
-    bool cut;                      /**< there were more than ERRORS_MAX */
-    bool no_memory;                /**< out of memory, which is always an error */
+    uint32_t
+        line[ERRORS_MAX + 2]; /**< of each error, sorted; two more for errors_sort_and_export() */
+    bool quiet;               /**< ignore errors */
+    bool cut;                 /**< there were more than ERRORS_MAX */
+    bool no_memory;           /**< out of memory, which is always an error */
 };
 
 /** Add an error. line 0: about the file as a whole. Copies both texts. */
@@ -37,4 +38,4 @@ bool errors_any(const struct errors *errors);
 /** Hand over all errors, sorted by line. Call this once. If memory is out, there can be none
  * although errors_any() was true.
  * @param out  NULL: free them */
-void errors_finish(struct errors *errors, struct conf_errors *out);
+void errors_sort_and_export(struct errors *errors, struct conf_errors *out);

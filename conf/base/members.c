@@ -20,7 +20,7 @@ bool conf_same_timers(const struct conf *a, const struct conf *b) {
            a->take_over_after_ms == b->take_over_after_ms;
 }
 
-bool conf_others_take_slots(const struct conf *conf, const char *name) {
+bool conf_has_other_sending_member(const struct conf *conf, const char *name) {
     bool others = false;
     for (uint32_t i = 0; i < conf->members; i++) {
         const struct conf_member *member = &conf->member[i];
@@ -29,7 +29,7 @@ bool conf_others_take_slots(const struct conf *conf, const char *name) {
     return others;
 }
 
-void conf_copy_local(struct conf *to, const struct conf *from) {
+void conf_copy_node_settings(struct conf *to, const struct conf *from) {
     const size_t first = offsetof(struct conf, segment);
     memcpy((char *)to + first, (const char *)from + first,
            offsetof(struct conf, clustered) - first);

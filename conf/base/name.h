@@ -38,7 +38,7 @@ static inline bool name_is_pattern(const char *name) {
 
 /** Generalise a name by one label, in place: a.b.net becomes *.b.net, and that becomes *.net.
  * @return false: there is none, and the name stays */
-bool name_next_pattern(char *name);
+bool name_to_next_wildcard(char *name);
 
 /** How counters, messages and overrides refer to each option that sets a limit. */
 extern const struct name_option {
@@ -52,15 +52,15 @@ extern const struct name_option {
 /** Find the option that limits the rate of this unit, such as "messages". local: for each node
  * separately, not for the cluster.
  * @return CONF_OPTIONS: there is none */
-enum conf_option name_find_rate(const char *unit, bool local);
+enum conf_option find_rate_option_by_unit(const char *unit, bool local);
 
 /** Find an option by conf_option_name(). @return CONF_OPEN also for another name */
-enum conf_option name_find_option(const char *name);
+enum conf_option find_limit_option_by_name(const char *name);
 
 /** Write the name of the counter that a section header identifies by itself. binding: or the name
  * of a [limit]; name: the host or domain */
-void name_of_section(enum slotshare_scope scope, const char *binding, const char *name,
-                     enum conf_option option, char out[SLOTSHARE_COUNTER_MAX + 1]);
+void counter_name_of_section(enum slotshare_scope scope, const char *binding, const char *name,
+                             enum conf_option option, char out[SLOTSHARE_COUNTER_MAX + 1]);
 
 /** The parts of a counter's name, as ruleset_resolve() writes it. */
 struct name_parts {
@@ -71,7 +71,7 @@ struct name_parts {
 };
 /** Split the name of a counter into its parts, which must be in the canonical order.
  * @return false: no counter has such a name */
-bool name_split(const char *name, struct name_parts *out);
+bool name_split_counter(const char *name, struct name_parts *out);
 
 /** Return whether this is the name of a counter of a limit that the cluster shares. */
 bool name_is_shared_counter(const char *name);

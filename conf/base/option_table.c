@@ -12,7 +12,7 @@
 
 #include "conf/base/value.h"
 
-void option_bad_value(struct parse *parse, const char *format, ...) {
+void option_report_bad_value(struct parse *parse, const char *format, ...) {
     char what_to_do[256];
     va_list arguments;
     va_start(arguments, format);
@@ -22,7 +22,7 @@ void option_bad_value(struct parse *parse, const char *format, ...) {
     parse_error(parse, "%s = %s: %s", parse->option->name, parse->value, what_to_do);
 }
 
-bool option_next_name(const char **at, char *out, size_t size) {
+bool option_next_list_item(const char **at, char *out, size_t size) {
     static const char between[] = " \t,\"";
     *at += strspn(*at, between);
     const size_t length = strcspn(*at, between);
@@ -31,32 +31,32 @@ bool option_next_name(const char **at, char *out, size_t size) {
     return length > 0;
 }
 
-void *option_destination(struct parse *parse) {
+void *option_value_address(struct parse *parse) {
     return (char *)parse->object + parse->option->at;
 }
 
 void option_set_number(struct parse *parse) {
     const struct option *option = parse->option;
     int64_t value = 0;
-    if (!value_number(parse->value, option->least, option->most, &value)) {
-        option_bad_value(parse, "write a number from %lld to %lld", (long long)option->least,
-                         (long long)option->most);
+    if (!value_parse_number(parse->value, option->least, option->most, &value)) {
+        option_report_bad_value(parse, "write a number from %lld to %lld", (long long)option->least,
+                                (long long)option->most);
     } else if (option->most > UINT32_MAX) {
-        *(uint64_t *)option_destination(parse) = (uint64_t)value;
+        *(uint64_t *)option_value_address(parse) = (uint64_t)value;
     } else {
-        *(uint32_t *)option_destination(parse) = (uint32_t)value;
+        *(uint32_t *)option_value_address(parse) = (uint32_t)value;
     }
 }
 
-void option_set_word(struct parse *parse) {
+void option_set_keyword(struct parse *parse) {
     const struct option *option = parse->option;
     for (uint8_t i = 0; i < OPTION_WORDS && option->word[i] != NULL; i++) {
         if (strcasecmp(parse->value, option->word[i]) == 0) {
-            *(uint8_t *)option_destination(parse) = i;
+            *(uint8_t *)option_value_address(parse) = i;
             return;
         }
     }
-    option_bad_value(parse, "%s", option->what_to_do);
+    option_report_bad_value(parse, "%s", option->what_to_do);
 }
 
 const char *conf_option_name(enum conf_option option) {

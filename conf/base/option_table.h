@@ -35,20 +35,20 @@ struct option {
 };
 
 /** Report an invalid value. */
-__attribute__((format(printf, 2, 3))) void option_bad_value(struct parse *parse, const char *format,
-                                                            ...);
+__attribute__((format(printf, 2, 3))) void option_report_bad_value(struct parse *parse,
+                                                                   const char *format, ...);
 
 /** Return the address at which the value of the current option is to be stored. */
-void *option_destination(struct parse *parse);
+void *option_value_address(struct parse *parse);
 
 /** Store a number: as uint64_t if the range needs that, otherwise as uint32_t or int32_t. */
 void option_set_number(struct parse *parse);
 
 /** Parse a value that must be one of option.word, and store its index as uint8_t or bool. */
-void option_set_word(struct parse *parse);
+void option_set_keyword(struct parse *parse);
 
 /** Read the next name of a list. @return false: there is none */
-bool option_next_name(const char **at, char *out, size_t size);
+bool option_next_list_item(const char **at, char *out, size_t size);
 
 /** Return the options of the sections that conf_changes_text() writes. */
-const struct option *changes_options(size_t *count);
+const struct option *changes_option_table(size_t *count);

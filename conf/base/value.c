@@ -14,7 +14,7 @@
 
 #define DIGITS "0123456789"
 
-bool value_next_number(const char **text, int64_t min, int64_t max, int64_t *out) {
+bool value_parse_next_number(const char **text, int64_t min, int64_t max, int64_t *out) {
     const size_t length = strspn(*text, DIGITS);
     if (length == 0 || length > 18) {
         return false;
@@ -28,21 +28,21 @@ bool value_next_number(const char **text, int64_t min, int64_t max, int64_t *out
     return true;
 }
 
-bool value_number(const char *text, int64_t min, int64_t max, int64_t *out) {
+bool value_parse_number(const char *text, int64_t min, int64_t max, int64_t *out) {
     int64_t value = 0;
     const int sign = *text == '-' ? -1 : 1;
     text += *text == '-' ? 1 : 0;
-    if (!value_next_number(&text, 0, INT64_MAX, &value) || *text != '\0' || sign * value < min ||
-        sign * value > max) {
+    if (!value_parse_next_number(&text, 0, INT64_MAX, &value) || *text != '\0' ||
+        sign * value < min || sign * value > max) {
         return false;
     }
     *out = sign * value;
     return true;
 }
 
-bool value_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t *out) {
+bool value_parse_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t *out) {
     int64_t value = 0;
-    if (!value_next_number(&text, 0, UINT32_MAX, &value)) {
+    if (!value_parse_next_number(&text, 0, UINT32_MAX, &value)) {
         return false;
     }
     value *= 1000;
@@ -56,13 +56,13 @@ bool value_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t 
     return *text == '\0' && value >= min_ms && value <= max_ms;
 }
 
-bool value_time(const char *text, int64_t min, int64_t max, int64_t *out) {
+bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out) {
     static const struct {
         char name[2];
         int seconds;
     } units[] = {{"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86400}};
     int64_t number = 0;
-    if (!value_next_number(&text, 1, max, &number)) {
+    if (!value_parse_next_number(&text, 1, max, &number)) {
         return false;
     }
     for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
@@ -74,7 +74,7 @@ bool value_time(const char *text, int64_t min, int64_t max, int64_t *out) {
     return false;
 }
 
-bool value_back_off(const char *text, struct conf_back_off *out) {
+bool value_parse_back_off(const char *text, struct conf_back_off *out) {
     static const char between[] = "% for ";
     int64_t percent = 0;
     int64_t seconds = 0;
@@ -82,28 +82,28 @@ bool value_back_off(const char *text, struct conf_back_off *out) {
     if (strcasecmp(text, "no") == 0) {
         return true;
     }
-    if (!value_next_number(&text, 0, 99, &percent) ||
+    if (!value_parse_next_number(&text, 0, 99, &percent) ||
         strncmp(text, between, strlen(between)) != 0 ||
-        !value_time(text + strlen(between), 10, INT64_C(7) * 86400, &seconds)) {
+        !value_parse_duration(text + strlen(between), 10, INT64_C(7) * 86400, &seconds)) {
         return false;
     }
     *out = (struct conf_back_off){(uint32_t)percent, (uint32_t)seconds};
     return true;
 }
 
-bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule) {
+bool value_parse_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule) {
     struct tm from = {0};
     uint16_t days = 0;
     int64_t number = 1;
     int64_t percent = 0;
-    for (; days < VALUE_DAYS_MAX && value_next_number(&text, number, CONF_LIMIT_MAX, &number);
+    for (; days < VALUE_DAYS_MAX && value_parse_next_number(&text, number, CONF_LIMIT_MAX, &number);
          days++) { /* the numbers rise */
         schedule[days] = (uint32_t)number;
         text += strspn(text, " \t");
     }
     if (*text == '+') {
         text += 1 + strspn(text + 1, " \t");
-        if (!value_next_number(&text, 1, 1000, &percent) || *text != '%') {
+        if (!value_parse_next_number(&text, 1, 1000, &percent) || *text != '%') {
             return false;
         }
         text += 1 + strspn(text + 1, " \t");
@@ -122,7 +122,8 @@ bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedul
     return true;
 }
 
-/* Write the host of a URL in the form that value_url() returns. @return NULL; else what is wrong */
+/* Write the host of a URL in the form that value_parse_url() returns. @return NULL; else what is
+ * wrong */
 static const char *normalize_url_host(const char *text, size_t length, char *host, size_t size) {
     unsigned char address[16];
     char copy[CONF_URL_MAX + 1];
@@ -153,7 +154,7 @@ static const char *normalize_url_host(const char *text, size_t length, char *hos
     return NULL;
 }
 
-const char *value_url(const char *text, char *out) {
+const char *value_parse_url(const char *text, char *out) {
     const bool tls = strncasecmp(text, "tls+tcp://", 10) == 0;
     if (!tls && strncasecmp(text, "tcp://", 6) != 0) {
         return "it does not begin with tcp:// or tls+tcp://";
@@ -164,7 +165,7 @@ const char *value_url(const char *text, char *out) {
     if (colon == NULL || strchr(colon, ']') != NULL) {
         return "it has no port";
     }
-    if (!value_number(colon + 1, 1, 65535, &port)) {
+    if (!value_parse_number(colon + 1, 1, 65535, &port)) {
         return "its port is not a number from 1 to 65535";
     }
     char host[CONF_URL_MAX + 4];
@@ -177,7 +178,7 @@ const char *value_url(const char *text, char *out) {
     return length <= CONF_URL_MAX ? NULL : "it is too long";
 }
 
-bool value_url_tls(const char *url) {
+bool value_url_uses_tls(const char *url) {
     return strncmp(url, "tls", 3) == 0;
 }
 
@@ -185,7 +186,7 @@ const char *value_url_address(const char *url) {
     return strstr(url, "//") + 2;
 }
 
-bool value_network(const char *text, struct conf_network *out) {
+bool value_parse_network(const char *text, struct conf_network *out) {
     char address[INET6_ADDRSTRLEN];
     const size_t length = strcspn(text, "/");
     const bool ipv6 = memchr(text, ':', length) != NULL;
@@ -195,7 +196,7 @@ bool value_network(const char *text, struct conf_network *out) {
     (void)snprintf(address, sizeof address, "%.*s", (int)length, text);
     if (length >= sizeof address ||
         inet_pton(ipv6 ? AF_INET6 : AF_INET, address, out->address + before / 8) != 1 ||
-        (text[length] == '/' && !value_number(text + length + 1, 0, bits, &bits))) {
+        (text[length] == '/' && !value_parse_number(text + length + 1, 0, bits, &bits))) {
         return false;
     }
     out->bits = (uint8_t)(before + bits);

@@ -8,29 +8,29 @@
 
 /** Parse a whole decimal number, with an optional '-'.
  * @return false: not a number, or out of range */
-bool value_number(const char *text, int64_t min, int64_t max, int64_t *out);
+bool value_parse_number(const char *text, int64_t min, int64_t max, int64_t *out);
 
 /** Parse a number without a sign, and go to the text after it. @return as above */
-bool value_next_number(const char **text, int64_t min, int64_t max, int64_t *out);
+bool value_parse_next_number(const char **text, int64_t min, int64_t max, int64_t *out);
 
 /** Parse seconds such as 6 or 0.5, with at most three decimals. @return as above */
-bool value_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t *out);
+bool value_parse_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t *out);
 
 /** Parse a time such as 10s or 1h. @param out  seconds. @return as above */
-bool value_time(const char *text, int64_t min, int64_t max, int64_t *out);
+bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out);
 
 /** Parse "no", or a text such as "50% for 1h". @return as above */
-bool value_back_off(const char *text, struct conf_back_off *out);
+bool value_parse_back_off(const char *text, struct conf_back_off *out);
 
 /** Parse a text such as "20 + 50% daily from 2027-01-04" or "50 100 200 daily from 2027-01-04".
  * @param out   `last` is not set, and `first` is the first number
  * @param schedule  VALUE_DAYS_MAX limits of single days
  * @return as above */
 enum { VALUE_DAYS_MAX = 128 };
-bool value_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule);
+bool value_parse_warm_up(const char *text, struct conf_warm_up *out, uint32_t *schedule);
 
 /** Parse ADDRESS or ADDRESS/BITS, for IPv4 or IPv6. @return false: invalid */
-bool value_network(const char *text, struct conf_network *out);
+bool value_parse_network(const char *text, struct conf_network *out);
 
 /**
  * Parse tcp://host:port or tls+tcp://host:port, with an IPv6 address in brackets. Equal addresses
@@ -39,8 +39,8 @@ bool value_network(const char *text, struct conf_network *out);
  * @param out  CONF_URL_MAX + 1 bytes
  * @return NULL; else what is wrong with it
  */
-const char *value_url(const char *text, char *out);
+const char *value_parse_url(const char *text, char *out);
 
-/** Return whether a URL from value_url() uses TLS, and its part after "//". */
-bool value_url_tls(const char *url);
+/** Return whether a URL from value_parse_url() uses TLS, and its part after "//". */
+bool value_url_uses_tls(const char *url);
 const char *value_url_address(const char *url);

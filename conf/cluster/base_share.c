@@ -21,7 +21,8 @@ static bool member_holds_share(const struct share_holders *members, uint64_t mem
     return i < members->count && !members->quarantined[i];
 }
 
-void share_holders_quarantine(struct share_holders *members, const uint64_t *hash, uint32_t count) {
+void share_holders_mark_quarantined(struct share_holders *members, const uint64_t *hash,
+                                    uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
         const uint32_t at = find_member(members, hash[i]);
         if (at < CONF_MEMBERS_MAX) {
@@ -50,7 +51,7 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
     return same;
 }
 
-uint32_t share_holders_fewest(const struct share_holders *members) {
+uint32_t share_holders_min_recent_count(const struct share_holders *members) {
     uint32_t parts = 0;
     for (uint32_t i = 0; i < members->count; i++) {
         parts += !members->quarantined[i];
@@ -60,7 +61,7 @@ uint32_t share_holders_fewest(const struct share_holders *members) {
 
 bool share_holders_keep_base_shares(const struct share_holders *before,
                                     const struct share_holders *now) {
-    bool keep = share_holders_fewest(before) == before->count;
+    bool keep = share_holders_min_recent_count(before) == before->count;
     for (uint32_t i = 0; keep && i < now->count; i++) {
         keep = find_member(before, now->hash[i]) < before->count;
     }
@@ -109,7 +110,7 @@ int32_t base_reserve_of(const struct share_holders *members, uint64_t member, in
     return member_holds_share(members, member) ? reserve_per_member(members, limit) : 0;
 }
 
-bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to) {
+bool shares_survive_limit_increase(const struct share_holders *members, int32_t from, int32_t to) {
     if (from < 0 || to <= from || to == CONF_LIMIT_MAX || members->count == 0) {
         return false; /* CONF_LIMIT_MAX: the core's number for an unlimited counter */
     }

@@ -51,7 +51,8 @@ int32_t base_share_of(const struct share_holders *members, uint64_t member, uint
 int32_t base_reserve_of(const struct share_holders *members, uint64_t member, int32_t limit);
 
 /** Count these nodes in the division, but let nobody use their shares. */
-void share_holders_quarantine(struct share_holders *members, const uint64_t *hash, uint32_t count);
+void share_holders_mark_quarantined(struct share_holders *members, const uint64_t *hash,
+                                    uint32_t count);
 
 /** Remove a member from the division, unless it is the last one. */
 void share_holders_remove(struct share_holders *members, uint64_t member);
@@ -62,7 +63,7 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
 
 /** Return the fewest parts that limits can have had lately, and at least 1. Any quarantined part
  * may just have been added. */
-uint32_t share_holders_fewest(const struct share_holders *members);
+uint32_t share_holders_min_recent_count(const struct share_holders *members);
 
 /** Return true if no member's base share of any limit is lower under `now` than it was under
  * `before`, or under the holders that preceded `before`. That is so if no part was quarantined
@@ -74,7 +75,7 @@ bool share_holders_keep_base_shares(const struct share_holders *before,
  * Return true if members keep their shares when their limit changes from `from` to `to`. They do if
  * it rises, unless the reserves of all members but one grow by more than the limit.
  */
-bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to);
+bool shares_survive_limit_increase(const struct share_holders *members, int32_t from, int32_t to);
 
 /**
  * The number of a grant also encodes its grant limit: the limit that the share was computed from,
@@ -87,6 +88,6 @@ bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32
 
 /** Return the grant limit that is encoded in the number of a grant. 0: the committed limit, or the
  * coordinator encodes none. */
-static inline int32_t grant_limit_of(uint64_t grant) {
+static inline int32_t limit_encoded_in_grant_number(uint64_t grant) {
     return grant > GRANT_NUMBER_FIRST ? (int32_t)((0 - grant) % GRANT_NUMBER_STEP) : 0;
 }

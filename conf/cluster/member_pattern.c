@@ -22,10 +22,11 @@ static bool expand_url_wildcard(const char *pattern, const char *text, size_t le
         size += more;
     }
     url[size] = '\0';
-    return value_url(url, out) == NULL;
+    return value_parse_url(url, out) == NULL;
 }
 
-bool conf_may_join(const struct conf_join *join, uint32_t joins, const char *name, char *url) {
+bool conf_node_may_auto_join(const struct conf_join *join, uint32_t joins, const char *name,
+                             char *url) {
     const size_t length = strlen(name);
     char ignored[CONF_URL_MAX + 1];
     for (uint32_t i = 0; i < joins; i++) {
@@ -52,7 +53,7 @@ void parse_member_pattern(struct parse *parse, const char *name, const char *url
                     "member %s: write one \"*\" in the name of nodes that may join by themselves",
                     name);
     } else if (strlen(url) > CONF_URL_MAX || !expand_url_wildcard(url, "1", 1, example) ||
-               !value_url_tls(example)) {
+               !value_url_uses_tls(example)) {
         parse_error(parse,
                     "%s is not an address of nodes that may join by themselves: write "
                     "tls+tcp://HOST:PORT, with \"*\" for the part of the name that differs. They "

@@ -12,10 +12,11 @@ struct conf_windows {
     uint32_t unstored; /**< of those up to CONF_SECONDS_STORED, whose usage no bridge stores */
 };
 
-static inline struct conf_windows conf_windows(const struct conf *conf) {
+static inline struct conf_windows conf_longest_rate_windows(const struct conf *conf) {
     struct conf_windows windows = {0, 0};
     for (size_t i = 0; i < conf->limits; i++) {
-        const uint32_t seconds = conf_is_local(conf->limit[i].option) ? 0 : conf->limit[i].seconds;
+        const uint32_t seconds =
+            conf_is_per_node(conf->limit[i].option) ? 0 : conf->limit[i].seconds;
         if (seconds > windows.longest) {
             windows.longest = seconds;
         }
@@ -28,5 +29,5 @@ static inline struct conf_windows conf_windows(const struct conf *conf) {
 
 /** Return whether members share a quota: a rate limit whose usage they store. */
 static inline bool conf_has_quota(const struct conf *conf) {
-    return conf != NULL && conf_windows(conf).longest > CONF_SECONDS_STORED;
+    return conf != NULL && conf_longest_rate_windows(conf).longest > CONF_SECONDS_STORED;
 }

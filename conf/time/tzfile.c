@@ -46,7 +46,7 @@ static int64_t parse_time(const char **text, int64_t otherwise) {
     const int sign = !skip_character(text, '+') && skip_character(text, '-') ? -1 : 1;
     int64_t seconds = -1;
     int64_t part = 0;
-    for (int unit = 3600; unit > 0 && value_next_number(text, 0, 167, &part); unit /= 60) {
+    for (int unit = 3600; unit > 0 && value_parse_next_number(text, 0, 167, &part); unit /= 60) {
         seconds = (seconds < 0 ? 0 : seconds) + unit * part;
         (void)skip_character(text, ':');
     }
@@ -60,9 +60,10 @@ struct yearly {
 
 static bool parse_yearly_rule(const char **text, struct yearly *out) {
     const bool good = skip_character(text, ',') && skip_character(text, 'M') &&
-                      value_next_number(text, 1, 12, &out->month) && skip_character(text, '.') &&
-                      value_next_number(text, 1, 5, &out->week) && skip_character(text, '.') &&
-                      value_next_number(text, 0, 6, &out->day);
+                      value_parse_next_number(text, 1, 12, &out->month) &&
+                      skip_character(text, '.') &&
+                      value_parse_next_number(text, 1, 5, &out->week) &&
+                      skip_character(text, '.') && value_parse_next_number(text, 0, 6, &out->day);
     out->seconds = skip_character(text, '/') ? parse_time(text, 0) : 7200;
     return good;
 }

@@ -12,7 +12,7 @@ int64_t wall_majority_offset(const int64_t *clock_offset, uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
         uint32_t same = 0;
         for (uint32_t j = 0; clock_offset[i] != 0 && j < count; j++) {
-            same += clock_offset[j] != 0 && wall_is_same(clock_offset[i], clock_offset[j]);
+            same += clock_offset[j] != 0 && wall_clocks_agree(clock_offset[i], clock_offset[j]);
         }
         if (2 * same > count) {
             return clock_offset[i];

@@ -38,7 +38,7 @@ static inline uint64_t wall_to_boot_time(int64_t clock_offset, int64_t seconds) 
     return seconds > clock_offset ? 1000 * (uint64_t)(seconds - clock_offset) : 0;
 }
 
-static inline bool wall_is_same(int64_t clock_offset, int64_t other) {
+static inline bool wall_clocks_agree(int64_t clock_offset, int64_t other) {
     return clock_offset - other < WALL_SAME_S && other - clock_offset < WALL_SAME_S;
 }
 

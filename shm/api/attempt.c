@@ -214,7 +214,8 @@ static uint64_t slot_turnover_count(const slotshare *handle, const struct thread
 
 static uint64_t rate_window_ms(const slotshare *handle, const slotshare_counters *counters,
                                uint32_t at) {
-    return conf_rate_ms((uint32_t)rate_span(&handle->segment, counters->counter[at].index));
+    return conf_padded_window_ms(
+        (uint32_t)rate_span(&handle->segment, counters->counter[at].index));
 }
 
 /* Follow a large message that a rate limit has refused. A thread that only tries can do so for

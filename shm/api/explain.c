@@ -125,8 +125,8 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_initial(&setup);
     decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
-    decisive->of_node = conf_is_local(match->option);
-    decisive->count = conf_is_recipients(match->option) && recipients > 1 ? recipients : 1;
+    decisive->of_node = conf_is_per_node(match->option);
+    decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = find_is_too_small(segment, match, recipients);
     hours_write_closed(setup.opens_at, setup.utc_offset_min, decisive->closed);
     if (result == SLOTSHARE_OK) {

@@ -128,7 +128,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         result = find_counter_of(handle, self, &matches.match[i], &counters->counter[i].index,
                                  &counters->counter[i].generation);
         counters->rates =
-            (uint16_t)(counters->rates + (conf_is_rate(matches.match[i].option) ? 1 : 0));
+            (uint16_t)(counters->rates + (conf_is_rate_limit(matches.match[i].option) ? 1 : 0));
     }
     /* With the mutex, so that a fork() copies it whole. If another thread has it, a later call can
      * store them. */

@@ -93,7 +93,7 @@ static void track_wall_clock(const struct segment *segment) {
     const uint64_t now = clock_boot();
     const uint64_t jumped = atomic_load_explicit(&header->jumped, memory_order_relaxed);
     const int64_t clock = wall_clock_offset(now);
-    const bool counts = wall_is_same(clock, host_clock_offset(segment)) ||
+    const bool counts = wall_clocks_agree(clock, host_clock_offset(segment)) ||
                         (jumped != 0 && now >= jumped + UINT64_C(1000) * WALL_DAY_S);
     if (counts) {
         atomic_store_explicit(&header->clock_offset, clock, memory_order_relaxed);
@@ -280,7 +280,7 @@ enum { SECONDS_MAX = 366 * 24 * 3600 };
 static int set_override(struct change *change) {
     struct conf_changes *changes = &change->conf->changes;
     struct conf_override *override = &change->override;
-    const char *problem = conf_override_problem(change->conf, override);
+    const char *problem = conf_check_override(change->conf, override);
     if (problem != NULL) {
         error_set(change->error, "%s", problem);
         return SLOTSHARE_ECONFIG;
@@ -305,7 +305,7 @@ static int clear_override(struct change *change) {
     } else {
         char section[CONF_SECTION_TEXT];
         error_set(change->error, "there is no override of %s",
-                  conf_override_section(&change->override, section));
+                  conf_override_format_target(&change->override, section));
         return SLOTSHARE_ECONFIG;
     }
     changes->version++;
@@ -338,7 +338,7 @@ static int change_by_operator(struct change *change) {
 /* The same for the override of a section. */
 static int change_section_override(struct change *change, const struct slotshare_section *section) {
     const char *problem = "";
-    const int result = conf_override_name(&change->override, section, &problem);
+    const int result = conf_override_set_section(&change->override, section, &problem);
     error_set(change->error, "%s", problem);
     return result == SLOTSHARE_OK ? change_by_operator(change) : result;
 }
@@ -392,7 +392,7 @@ int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
         return SLOTSHARE_EINVAL;
     }
     pthread_mutex_lock(&handle->mutex);
-    conf_note_set(&handle->note, user, reason);
+    conf_set_user_and_reason(&handle->note, user, reason);
     pthread_mutex_unlock(&handle->mutex);
     return SLOTSHARE_OK;
 }
@@ -457,8 +457,8 @@ static int replace_config(struct change *change) {
         return SLOTSHARE_ECONFIG;
     }
     if (change->difference->text != NULL) {
-        change->differences =
-            conf_difference(now, file, change->difference->text, change->difference->size);
+        change->differences = conf_describe_differences(now, file, change->difference->text,
+                                                        change->difference->size);
     }
     const struct conf_changes changes = now->changes;
     now->changes = file->changes;

@@ -61,9 +61,10 @@ static bool enough_refusals(const struct segment *segment, uint64_t counter, uin
 
 /* Return since when replies count after this throttle. */
 static uint64_t replies_count_since(const struct conf_override *found, bool observed) {
-    const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
+    const uint64_t step =
+        found->over ? throttle_tombstone_ms(found) : back_off_recovery_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
-    if (found->over || back_off_is_probing(found)) {
+    if (found->over || back_off_is_probing_higher_limit(found)) {
         return began + (observed ? PAUSE_MS : 0);
     }
     const uint32_t times = found->lowered.times < SLOWEST ? found->lowered.times : SLOWEST;
@@ -155,8 +156,8 @@ static void record_reply_and_throttle(const struct segment *segment,
     back_off_decrease(&next, again ? UINT32_MAX : cap_lower(open, CONF_LIMIT_MAX));
     next.over = match->observed;
     next.lowered.at = (uint64_t)time(NULL);
-    next.ms = now + back_off_step_ms(&next);
-    next.until = next.lowered.at + back_off_step_ms(&next) / 1000;
+    next.ms = now + back_off_recovery_step_ms(&next);
+    next.until = next.lowered.at + back_off_recovery_step_ms(&next) / 1000;
     (void)snprintf(next.lowered.node, sizeof next.lowered.node, "%.*s", SLOTSHARE_BINDING_MAX,
                    node);
     memcpy(next.lowered.reply, note->reply, sizeof note->reply);
@@ -177,7 +178,7 @@ bool back_off_review(const struct segment *segment, const struct throttle_entry 
         return back_off_apply(segment, found->index, &next, false);
     }
     const bool recent = next.lowered.times == 1 && next.lowered.bad == 0 &&
-                        next.ms + SUM_MS > clock_boot() + back_off_step_ms(&next);
+                        next.ms + SUM_MS > clock_boot() + back_off_recovery_step_ms(&next);
     if (!recent) {
         return false;
     }
@@ -206,7 +207,7 @@ static unsigned find_best_limit(const struct ruleset *rules, const struct rulese
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
         const bool may = match->limit >= 0 || (!*limited && match->option == CONF_OPEN);
-        const unsigned rank = may ? back_off_rank_limit(rules, match, fast) : 0;
+        const unsigned rank = may ? back_off_score_limit_to_throttle(rules, match, fast) : 0;
         const bool shorter = rank == most && rank > 0 && match->seconds < (*best)->seconds;
         *best = rank > most || shorter ? match : *best;
         most = rank > most ? rank : most;
@@ -338,7 +339,7 @@ void back_off_add_report(const struct segment *segment, uint32_t index, const ch
                           .in_use = report->in_use};
     back_off_sanitize_reply(note.reply, report->reply);
     if (ruleset_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
-        back_off_rank_limit(&rules, &match, true) > 0) {
+        back_off_score_limit_to_throttle(&rules, &match, true) > 0) {
         record_reply_and_throttle(segment, &match, index, node, &note);
     }
 }

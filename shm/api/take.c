@@ -23,8 +23,8 @@ uint32_t rate_cost_of_message(const slotshare *handle, const slotshare_counters 
         return 1;
     }
     const bool known = counter_name(&handle->segment, counters->counter[at].index, name) > 0 &&
-                       name_split(name, &parts);
-    return known && !conf_is_recipients(parts.option) ? 1 : recipients;
+                       name_split_counter(name, &parts);
+    return known && !conf_counts_recipients(parts.option) ? 1 : recipients;
 }
 
 bool reap_dead_if_due(slotshare *handle) {

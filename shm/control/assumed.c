@@ -20,7 +20,7 @@ static uint32_t generation_of(const struct control *control, uint32_t index) {
 }
 
 static int64_t window_of(const struct control *control, uint32_t index) {
-    return conf_rate_ms((uint32_t)rate_span(&control->handle->segment, index));
+    return conf_padded_window_ms((uint32_t)rate_span(&control->handle->segment, index));
 }
 
 static void note_most(struct most_assumed *most, struct most_assumed next) {
@@ -133,7 +133,7 @@ static void raise_to(struct control *control, uint32_t index, uint32_t least, in
     const uint64_t age = (uint64_t)((int64_t)clock_boot() - since);
     struct rate_stored rate;
     if (rate_read_stored(segment, index, &rate) && rate.in_use < least &&
-        age < conf_rate_ms(rate.seconds)) {
+        age < conf_padded_window_ms(rate.seconds)) {
         const uint32_t added =
             rate_raise(segment, control->me, index, (struct rate_age){least, age});
         assumed_note(control, index, &(struct control_assumption){added, cause, age});
@@ -199,7 +199,7 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
         const struct rate_age part = {
             rate_unlisted_allowance((uint32_t)rate->unraised, rate->stored.seconds),
             (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
-        if (part.count > 0 && part.ms < conf_rate_ms(rate->stored.seconds)) {
+        if (part.count > 0 && part.ms < conf_padded_window_ms(rate->stored.seconds)) {
             added =
                 rate_add(&control->handle->segment, control->me, rate->index, part.count, &part, 1);
             assumed_note(
@@ -225,7 +225,7 @@ static uint32_t base_share_at_loss(const struct control_assumed *assumed,
     if (assumed->holders.count == 0) {
         return (uint32_t)setup->now.base_share;
     }
-    const uint32_t parts = share_holders_fewest(&assumed->holders);
+    const uint32_t parts = share_holders_min_recent_count(&assumed->holders);
     const uint32_t limit = (uint32_t)(assumed->no_overrides ? setup->unraised : setup->now.limit);
     return cap_lower(limit, CONF_LIMIT_MAX) / parts + (limit % parts != 0);
 }

@@ -76,8 +76,9 @@ void control_ceiling_grant(struct control *control, uint32_t index, int32_t shar
 uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     const uint32_t seconds = (uint32_t)rate_span(segment, index);
-    return seconds != 0 && throttle_ceiling(segment, index) != UINT32_MAX ? conf_rate_ms(seconds)
-                                                                          : 0;
+    return seconds != 0 && throttle_ceiling(segment, index) != UINT32_MAX
+               ? conf_padded_window_ms(seconds)
+               : 0;
 }
 
 void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_others) {

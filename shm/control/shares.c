@@ -36,7 +36,7 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (!local && conf_is_local(match.option)) {
+    if (!local && conf_is_per_node(match.option)) {
         return SLOTSHARE_ENAME;
     }
     uint32_t generation;
@@ -319,7 +319,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
      * cap to the next bridge. */
     do {
         after = caps_with_grant(segment, index, before, (uint32_t)share, grant);
-        if (cap_share(after) > cap_share(before) && grant_limit_of(grant) != 0) {
+        if (cap_share(after) > cap_share(before) && limit_encoded_in_grant_number(grant) != 0) {
             atomic_store_explicit(&counter->grant, grant, memory_order_relaxed);
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->cap, &before, after,

@@ -142,9 +142,9 @@ static void compute_base_share_and_reserve(const struct ruleset *rules,
 
 static int compute_node_limit(const struct segment *segment, const struct ruleset *rules,
                               const struct ruleset_match *match, struct computed *out) {
-    *out =
-        (struct computed){.part = {.limit = match->limit, .seconds = match->seconds},
-                          .shared = segment_is_clustered(segment) && !conf_is_local(match->option)};
+    *out = (struct computed){.part = {.limit = match->limit, .seconds = match->seconds},
+                             .shared =
+                                 segment_is_clustered(segment) && !conf_is_per_node(match->option)};
     if (out->shared && ruleset_members(rules, &out->members, &out->self) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
@@ -173,7 +173,7 @@ static bool change_keeps_shares(const struct computed *now, const struct compute
     const struct node_limit *b = &next->part;
     const bool same =
         a->limit == b->limit && a->base_share == b->base_share && a->reserve == b->reserve;
-    return (same || raise_keeps_shares(&now->members, a->limit, b->limit)) &&
+    return (same || shares_survive_limit_increase(&now->members, a->limit, b->limit)) &&
            a->observed == b->observed && a->seconds == b->seconds &&
            share_holders_equal(&now->members, &next->members);
 }
@@ -256,7 +256,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
                                     .opens_at = match->opens_at,
                                     .utc_offset_min = match->utc_offset_min,
                                     .scope = match->scope,
-                                    .node = conf_is_local(match->option),
+                                    .node = conf_is_per_node(match->option),
                                     .rules = rules};
     setup->pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
     struct ruleset set = segment_rules_at(segment, rules);
@@ -376,8 +376,8 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
             return opening;
         }
         uint32_t reserve = commits ? cap_number(setup->now.reserve) : cap_reserve(cap);
-        return CAP_GRANTED |
-               lower_cap_to_pending_limit(setup, share, reserve, grant_limit_of(grant));
+        return CAP_GRANTED | lower_cap_to_pending_limit(setup, share, reserve,
+                                                        limit_encoded_in_grant_number(grant));
     }
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
@@ -477,7 +477,8 @@ uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t
         (void)caps_setup_by_name(segment, name, &setup);
     }
     return CAP_GRANTED | cap_generation |
-           lower_cap_to_pending_limit(&setup, share, cap_reserve(before), grant_limit_of(grant));
+           lower_cap_to_pending_limit(&setup, share, cap_reserve(before),
+                                      limit_encoded_in_grant_number(grant));
 }
 
 /* ---- publishing and committing --------------------------------------------------------------- */

@@ -113,7 +113,7 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
         struct counter_setup setup;
         uint32_t generation;
         uint32_t *counter = &out->counter[out->count];
-        if (conf_is_rate(match->option) || /* the connection began before the limit existed */
+        if (conf_is_rate_limit(match->option) || /* the connection began before the limit existed */
             caps_setup_from_match(segment, match, rules, &setup) != SLOTSHARE_OK ||
             (cap_reserve(caps_initial(&setup)) == CAP_UNLIMITED && setup.ceiling == 0)) {
             continue;

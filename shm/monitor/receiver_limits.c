@@ -20,7 +20,7 @@ static json_t *names_json(const char *limit, struct slotshare_connection names) 
 
 /* The facts behind the texts `section`, `option` and `source`. */
 static json_t *detail_json(slotshare *handle, const struct slotshare_limit *limit) {
-    const struct name_option *option = &name_option[name_find_option(limit->option)];
+    const struct name_option *option = &name_option[find_limit_option_by_name(limit->option)];
     struct slotshare_detail detail = {0};
     char of[CONF_SECTION_TEXT + 64];
     char cause[DESCRIBE_CAUSE_TEXT];
@@ -39,7 +39,7 @@ static json_t *detail_json(slotshare *handle, const struct slotshare_limit *limi
 
 static void add_limit_json(json_t *list, slotshare *handle, const struct slotshare_limit *limit) {
     struct name_parts parts;
-    (void)name_split(limit->counter, &parts);
+    (void)name_split_counter(limit->counter, &parts);
     json_t *need = json_pack(
         "{s:o, s:o, s:o, s:s, s:o, s:i, s:i, s:i, s:i, s:b}", "counter", text_json(limit->counter),
         "names", names_json(parts.limit, parts.connection), "section", text_json(limit->section),
@@ -54,7 +54,7 @@ static void add_limit_json(json_t *list, slotshare *handle, const struct slotsha
 static const struct slotshare_limit *choose_main_limit(const struct slotshare_explanation *all) {
     struct name_parts parts;
     for (uint32_t i = 0; i < all->count; i++) {
-        if (all->counter[i].limit >= 0 && name_split(all->counter[i].counter, &parts) &&
+        if (all->counter[i].limit >= 0 && name_split_counter(all->counter[i].counter, &parts) &&
             (parts.connection.domain != NULL || parts.connection.host != NULL)) {
             return &all->counter[i];
         }
@@ -67,7 +67,7 @@ json_t *receiver_limits_json(slotshare *handle, const char *name) {
     struct slotshare_explanation all;
     struct name_parts parts;
     json_t *list = json_array();
-    if (!name_split(name, &parts)) {
+    if (!name_split_counter(name, &parts)) {
         parts.connection = (struct slotshare_connection){.domain = name, .host = name};
     }
     const bool named = slotshare_explain_counter(handle, name, &own) == SLOTSHARE_OK;

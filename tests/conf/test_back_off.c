@@ -58,9 +58,9 @@ TEST(sections) {
             k++;
         }
         assert_int_not_equal(k, all.count);
-        if (back_off_rank_limit(&rules, &all.match[k], false) > 0) {
-            assert_true(conf_override_name_counter(&override, rows[i].counter));
-            conf_override_section(&override, section);
+        if (back_off_score_limit_to_throttle(&rules, &all.match[k], false) > 0) {
+            assert_true(conf_override_set_counter(&override, rows[i].counter));
+            conf_override_format_target(&override, section);
             assert_int_equal(all.match[k].back_off.percent, 30);
             assert_int_equal(all.match[k].back_off.seconds, 600);
         }
@@ -93,7 +93,7 @@ TEST(closes_for_a_while) {
     assert_true(conf_is_back_off(&override));
     back_off_decrease(&override, 5);
     assert_int_equal(override.limit, 0);
-    assert_int_equal(back_off_step_ms(&override), 7200000);
+    assert_int_equal(back_off_recovery_step_ms(&override), 7200000);
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
         assert_true(back_off_recover_step(&override));
         assert_int_equal(override.limit, steps[i]);
@@ -129,7 +129,7 @@ static void use_receiver(struct receiver *to, int32_t limit, uint32_t percent) {
         } else if (minute < step_ends) {
             continue;
         }
-        step_ends = minute + (double)back_off_step_ms(&override) / 60000;
+        step_ends = minute + (double)back_off_recovery_step_ms(&override) / 60000;
     }
 }
 
@@ -181,8 +181,9 @@ TEST(the_reason_is_kept) {
     struct conf_errors errors = {0};
     struct ruleset rules;
     void *base = NULL;
-    assert_int_equal(
-        conf_load_stored("t", text, sizeof text - 1, NULL, conf_defaults(), &conf, &errors), 0);
+    assert_int_equal(conf_load_stored("t", text, sizeof text - 1, NULL,
+                                      conf_latest_defaults_version(), &conf, &errors),
+                     0);
     assert_int_equal(ruleset_compile(conf, &base, &rules.size), 0);
     rules.base = base;
     assert_int_equal(ruleset_decompile(&rules, &back), 0);
@@ -214,7 +215,7 @@ TEST(counters_in_the_text) {
     struct conf_changes back;
     for (size_t i = 0; i < sizeof names / sizeof *names; i++) {
         struct conf_override one = {.limit = (int32_t)i, .last = {5, "a"}};
-        assert_true(conf_override_name_counter(&one, names[i]));
+        assert_true(conf_override_set_counter(&one, names[i]));
         assert_non_null(conf_override_put(&changes, &one));
     }
     char *text = conf_changes_text(&changes, true);
@@ -234,8 +235,9 @@ TEST(counters_in_the_text) {
         "[changes]\nversion = 1\n[override counter \"host:x\"]\nlimit = 99\n";
     struct conf *conf = NULL;
     struct conf_errors errors = {0};
-    assert_int_equal(
-        conf_load_stored("t", stored, sizeof stored - 1, NULL, conf_defaults(), &conf, &errors), 0);
+    assert_int_equal(conf_load_stored("t", stored, sizeof stored - 1, NULL,
+                                      conf_latest_defaults_version(), &conf, &errors),
+                     0);
     assert_int_equal(conf->limits, 1);
     assert_int_equal(conf->limit[0].limit, 8);
     conf_free(conf);

@@ -86,7 +86,7 @@ static bool restore_with_checksum(unsigned char *base, size_t size) {
     }
     char section[CONF_SECTION_TEXT];
     for (size_t i = 0; i < conf->limits; i++) {
-        (void)conf_limit_section(&conf->limit[i], section);
+        (void)conf_format_section_and_option(&conf->limit[i], section);
     }
     assert_int_equal(conf_changes_apply(conf), 0);
     assert_int_equal(ruleset_compile(conf, &again, &length), 0);

@@ -126,17 +126,17 @@ TEST(a_raise_has_room_for_all) {
         for (int i = 0; i < 4; i++) {
             fill(&members, count, percents[i]);
             for (int32_t from = 0; from <= 60; from++) {
-                assert_false(raise_keeps_shares(&members, from, from));
-                assert_false(raise_keeps_shares(&members, from + 1, from));
+                assert_false(shares_survive_limit_increase(&members, from, from));
+                assert_false(shares_survive_limit_increase(&members, from + 1, from));
                 for (int32_t to = from + 1; to <= 90; to++) {
-                    assert_int_equal(raise_keeps_shares(&members, from, to),
+                    assert_int_equal(shares_survive_limit_increase(&members, from, to),
                                      most_growth(&members, from, to) <= to - from);
                 }
             }
         }
     }
-    assert_false(raise_keeps_shares(&members, -1, 10));
-    assert_false(raise_keeps_shares(&members, 10, CONF_LIMIT_MAX));
+    assert_false(shares_survive_limit_increase(&members, -1, 10));
+    assert_false(shares_survive_limit_increase(&members, 10, CONF_LIMIT_MAX));
 }
 
 TEST(unlimited_strangers_and_empty_lists) {

@@ -28,7 +28,7 @@ static void changes(const char *text, const char *difference) {
     struct conf *before = with(base);
     struct conf *after = with(text);
     assert_int_equal(conf_digest(before) == conf_digest(after), difference == NULL);
-    conf_difference(before, after, said, sizeof said);
+    conf_describe_differences(before, after, said, sizeof said);
     assert_string_equal(said, difference != NULL ? difference : "nothing");
 }
 
@@ -90,7 +90,7 @@ TEST(a_rate_has_a_time) {
     struct conf *other = with("[host \"h\"]\ncluster_outbound_throttle_messages = 5\n");
     assert_false(conf_digest(before) == conf_digest(after));
     assert_false(conf_digest(other) == conf_digest(after));
-    conf_difference(before, after, said, sizeof said);
+    conf_describe_differences(before, after, said, sizeof said);
     assert_string_equal(said, "limit of [host \"h\"] for connections begun 5/60 -> 5");
 }
 
@@ -104,13 +104,13 @@ TEST(many_are_cut) {
     }
     struct conf *before = with(base);
     struct conf *after = with(text);
-    conf_difference(before, after, said, sizeof said);
+    conf_describe_differences(before, after, said, sizeof said);
     assert_non_null(strstr(said, "h04"));
     assert_null(strstr(said, "h05"));
     assert_non_null(strstr(said, ", and 15 more"));
     for (size_t size = 0; size < 60; size++) {
         memset(said, 'x', sizeof said);
-        conf_difference(before, after, said, size);
+        conf_describe_differences(before, after, said, size);
         assert_true(size == 0 || strlen(said) < size);
         assert_int_equal(said[size], 'x');
     }

@@ -279,7 +279,7 @@ TEST(joins) {
     assert_int_equal(conf->self, CONF_SELF_NONE);
     for (size_t i = 0; i < sizeof nodes / sizeof *nodes; i++) {
         const uint32_t joins = nodes[i].name[0] == 'm' ? 1 : 2;
-        const bool may = conf_may_join(conf->join, joins, nodes[i].name, url);
+        const bool may = conf_node_may_auto_join(conf->join, joins, nodes[i].name, url);
         assert_int_equal(may, nodes[i].url != NULL);
         assert_string_equal(may ? url : "", may ? nodes[i].url : "");
     }

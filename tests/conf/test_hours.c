@@ -95,7 +95,8 @@ static struct conf *at_minute(const char *section, uint32_t minute) {
     struct conf_errors errors = {0};
     (void)snprintf(text, sizeof text, "[node]\nname = a\n%s\n[changes]\nversion = 1\nminute = %u\n",
                    section, minute);
-    if (conf_load_stored("t", text, strlen(text), NULL, conf_defaults(), &conf, &errors) != 0) {
+    if (conf_load_stored("t", text, strlen(text), NULL, conf_latest_defaults_version(), &conf,
+                         &errors) != 0) {
         fail_msg("%s", errors.line[0]);
     }
     return support_keep(conf);

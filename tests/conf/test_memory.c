@@ -81,11 +81,11 @@ static bool there_and_back(const char *text, const struct conf *own) {
     struct conf_errors errors = {0};
     struct ruleset rules = {0};
     void *base = NULL;
-    bool done =
-        conf_load_stored("x.ini", text, strlen(text), "a", conf_defaults(), &conf, &errors) == 0;
+    bool done = conf_load_stored("x.ini", text, strlen(text), "a", conf_latest_defaults_version(),
+                                 &conf, &errors) == 0;
     conf_errors_free(&errors);
     if (done) {
-        conf_copy_local(conf, own);
+        conf_copy_node_settings(conf, own);
     }
     done = done && ruleset_compile(conf, &base, &rules.size) == 0;
     rules.base = base;

@@ -240,8 +240,8 @@ TEST(long_replies) {
 /* Each built-in line can be the one that counts, so none is without use. */
 TEST(each_line_counts) {
     struct reply_rule rule;
-    for (size_t i = 0; reply_built_in(i, &rule) != REPLY_UNKNOWN; i++) {
-        const enum reply_meaning meaning = reply_built_in(i, &rule);
+    for (size_t i = 0; reply_get_built_in_rule(i, &rule) != REPLY_UNKNOWN; i++) {
+        const enum reply_meaning meaning = reply_get_built_in_rule(i, &rule);
         char reply[200] = "421 ";
         const char *words = rule.text + (strncmp(rule.text, "4xx ", 4) == 0 ? 4 : 0);
         size_t length = 4;

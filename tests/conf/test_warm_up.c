@@ -18,8 +18,9 @@ static struct conf *on_day(const char *limit, uint32_t day) {
                    "max_outbound_connections = 90\nwarm_up = %s\n"
                    "[changes]\nversion = 1\nday = %u\n",
                    limit, day);
-    assert_int_equal(
-        conf_load_stored("t", text, strlen(text), NULL, conf_defaults(), &conf, &errors), 0);
+    assert_int_equal(conf_load_stored("t", text, strlen(text), NULL, conf_latest_defaults_version(),
+                                      &conf, &errors),
+                     0);
     return support_keep(conf);
 }
 
@@ -131,9 +132,9 @@ TEST(schedules_are_compared) {
         struct conf *one = on_day(pairs[i][0], FROM);
         struct conf *other = on_day(pairs[i][1], FROM);
         assert_int_not_equal(conf_digest(one), conf_digest(other));
-        conf_difference(one, other, said, sizeof said);
+        conf_describe_differences(one, other, said, sizeof said);
         assert_string_equal(said, "warm_up of [host \"x\"] changed");
-        conf_difference(one, one, said, sizeof said);
+        conf_describe_differences(one, one, said, sizeof said);
         assert_string_equal(said, "nothing");
     }
 }

@@ -131,7 +131,7 @@ static int32_t own_part(const struct cluster *cluster, const struct host *host, 
 /* Return true if the share of a counter ends when this host commits the file. */
 static bool changes(const struct cluster *cluster, const struct host *host, int file, int key) {
     int32_t from = cluster->limit[host->file][key], to = cluster->limit[file][key];
-    return from != to && !raise_keeps_shares(&cluster->allocation, from, to);
+    return from != to && !shares_survive_limit_increase(&cluster->allocation, from, to);
 }
 
 static int32_t cap_of(const struct cluster *cluster, const struct host *host, int key) {

@@ -71,14 +71,14 @@ static void taken(struct conf *conf, const uint8_t *data, size_t size) {
     must(ruleset_check(&rules), "what was compiled is not whole");
     must(ruleset_summary(&rules).digest == conf_digest(conf), "two digests of one file");
     for (size_t i = 0; i < conf->limits && i < 50; i++) {
-        if (!conf_is_rate(conf->limit[i].option)) { /* one of -1 counts nothing */
+        if (!conf_is_rate_limit(conf->limit[i].option)) { /* one of -1 counts nothing */
             resolve(&rules, &conf->limit[i]);
         }
     }
     must(conf_load_text("fuzz.ini", (const char *)data, size, "mta1", &second, &errors) == 0 &&
              conf_digest(second) == conf_digest(conf),
          "the same text has another digest the second time");
-    conf_difference(conf, second, text, sizeof text);
+    conf_describe_differences(conf, second, text, sizeof text);
     must(strcmp(text, "nothing") == 0, "the same text differs from itself");
     conf_errors_free(&errors);
     conf_free(second);

@@ -217,7 +217,7 @@ bool share_holders_equal(const struct share_holders *one, const struct share_hol
     return true;
 }
 
-bool raise_keeps_shares(const struct share_holders *members, int32_t from, int32_t to) {
+bool shares_survive_limit_increase(const struct share_holders *members, int32_t from, int32_t to) {
     (void)members;
     return to > from;
 }

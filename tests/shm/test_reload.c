@@ -493,9 +493,9 @@ PLACE_TEST(many_overrides, HOST(6)) {
                          i);
     }
     assert_in_range(used, 1, ROOM - 1);
-    assert_int_equal(
-        conf_load_stored(place->config, text, (size_t)used, NULL, conf_defaults(), &conf, &errors),
-        0);
+    assert_int_equal(conf_load_stored(place->config, text, (size_t)used, NULL,
+                                      conf_latest_defaults_version(), &conf, &errors),
+                     0);
     const struct error_text error = {place->error, sizeof place->error};
     assert_int_equal(reload_publish(&handle->segment, handle->leader, conf, &error), SLOTSHARE_OK);
     caps_commit(&handle->segment);

@@ -262,7 +262,7 @@ PLACE_TEST(from_members, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n")
                                      .ms = control_now() + 3600000,
                                      .until = 1,
                                      .last = {rows[i].version, "mta2"}};
-        assert_true(conf_override_name_counter(&sent, "host:mx"));
+        assert_true(conf_override_set_counter(&sent, "host:mx"));
         control_add_throttle(control, &sent);
         assert_int_equal(stat_of(handle, "host:mx").limit, rows[i].then);
     }

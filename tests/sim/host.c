@@ -108,7 +108,7 @@ int32_t node_share(struct sim *sim, int node, int key) {
         int32_t next = valid ? n->base_share[n->loaded + 1][key] : n->reserve[n->loaded + 1][key];
         const struct sim_config *file = &sim->config[n->loaded];
         if (valid && counter->record && file->leaves_out &&
-            grant_limit_of(counter->grant) == file->limit[key]) {
+            limit_encoded_in_grant_number(counter->grant) == file->limit[key]) {
             next = file->limit[key];
         }
         cap = next < cap ? next : cap;

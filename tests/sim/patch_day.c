@@ -66,8 +66,8 @@ static void add_file(struct sim *sim, uint64_t members, uint64_t filled, const i
             next->membership.quarantined_hash[next->membership.quarantined++] = hash;
         }
     }
-    share_holders_quarantine(&next->rates, next->membership.quarantined_hash,
-                             next->membership.quarantined);
+    share_holders_mark_quarantined(&next->rates, next->membership.quarantined_hash,
+                                   next->membership.quarantined);
     for (int i = 0; i < sim->top; i++) {
         host_allocation(sim, i);
     }

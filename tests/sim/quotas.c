@@ -19,7 +19,8 @@ static bool assumes(const struct sim *sim, const struct sim_node *n) {
 }
 
 static int32_t assumed_base_share(const struct sim *sim, const struct sim_node *n, int key) {
-    const int32_t parts = (int32_t)share_holders_fewest(&sim->config[n->disk.lost_under].rates);
+    const int32_t parts =
+        (int32_t)share_holders_min_recent_count(&sim->config[n->disk.lost_under].rates);
     return (sim->config[n->config].limit[key] + parts - 1) / parts;
 }
 

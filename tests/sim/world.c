@@ -225,8 +225,8 @@ int sim_add_config(struct sim *sim, uint64_t mask, const int32_t *limits) {
         note_quarantined(sim, at);
     }
     config->rates = config->allocation;
-    share_holders_quarantine(&config->rates, config->membership.quarantined_hash,
-                             config->membership.quarantined);
+    share_holders_mark_quarantined(&config->rates, config->membership.quarantined_hash,
+                                   config->membership.quarantined);
     for (int i = 0; i < sim->top; i++) {
         host_allocation(sim, i);
     }

@@ -107,7 +107,8 @@ static bool is_same_name(const char *one, const char *other) {
 /* The program may know its binding by another name than the gate, so compare only the rest. */
 static bool is_same_destination(const char *counter, const char *other) {
     struct name_parts a, b;
-    return name_split(counter, &a) && name_split(other, &b) && is_same_name(a.limit, b.limit) &&
+    return name_split_counter(counter, &a) && name_split_counter(other, &b) &&
+           is_same_name(a.limit, b.limit) &&
            is_same_name(a.connection.domain, b.connection.domain) &&
            is_same_name(a.connection.host, b.connection.host);
 }

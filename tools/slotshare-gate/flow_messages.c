@@ -20,8 +20,8 @@ struct inspection {
 };
 
 void messages_note_limits(struct flow *flow, const struct slotshare_explanation *limits) {
-    flow->has_message_limit = limits != NULL && limits_count(limits, conf_is_message);
-    flow->has_recipient_limit = limits != NULL && limits_count(limits, conf_is_recipients);
+    flow->has_message_limit = limits != NULL && limits_count(limits, conf_counts_messages);
+    flow->has_recipient_limit = limits != NULL && limits_count(limits, conf_counts_recipients);
     flow->rules = segment_facts.rules;
 }
 

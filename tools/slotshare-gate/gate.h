@@ -180,12 +180,13 @@ void firewall_upkeep_stop(void);
 
 /* ---- limits ---- */
 
-/** Is one of these limits set by an option of this kind, such as conf_is_message()? */
+/** Is one of these limits set by an option of this kind, such as conf_counts_messages()? */
 static inline bool limits_count(const struct slotshare_explanation *limits,
                                 bool (*is_kind)(enum conf_option option)) {
     for (uint32_t i = 0; i < limits->count; i++) {
         const struct slotshare_limit *limit = &limits->counter[i];
-        if (limit->limit != SLOTSHARE_UNLIMITED && is_kind(name_find_option(limit->option))) {
+        if (limit->limit != SLOTSHARE_UNLIMITED &&
+            is_kind(find_limit_option_by_name(limit->option))) {
             return true;
         }
     }

@@ -258,8 +258,8 @@ static void borrow_program_slot(struct relayed *relayed) {
 static void look_up_limits(struct relayed *relayed) {
     const struct slotshare_connection to = connection_names(relayed);
     const bool is_known = slotshare_explain(gate_segment.handle, &to, &why) == SLOTSHARE_OK;
-    relayed->has_message_limit = is_known && limits_count(&why, conf_is_message);
-    relayed->needs_recipients = is_known && limits_count(&why, conf_is_recipients);
+    relayed->has_message_limit = is_known && limits_count(&why, conf_counts_messages);
+    relayed->needs_recipients = is_known && limits_count(&why, conf_counts_recipients);
 }
 
 /* Acquire a slot, or wait in the queue. If possible, count the first message with it, because then

@@ -69,7 +69,7 @@ void status_note_uncounted(const struct slotshare_explanation *limits, bool is_l
     for (uint32_t i = 0; i < limits->count; i++) {
         const struct slotshare_limit *limit = &limits->counter[i];
         if (limit->limit != SLOTSHARE_UNLIMITED &&
-            conf_is_message(name_find_option(limit->option))) {
+            conf_counts_messages(find_limit_option_by_name(limit->option))) {
             record_uncounted_limit(limit, is_likely_over);
         }
     }

@@ -456,7 +456,7 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
     struct conf *conf = load_file_in_force(ask);
     bool shared = false;
     for (size_t i = 0; conf != NULL && i < conf->limits; i++) {
-        shared = shared || (conf->limit[i].seconds > 0 && !conf_is_local(conf->limit[i].option));
+        shared = shared || (conf->limit[i].seconds > 0 && !conf_is_per_node(conf->limit[i].option));
     }
     const struct conf_member *member = conf != NULL ? conf_member_find(conf, node) : NULL;
     if (shared && conf_longest_window(conf) > CONF_SECONDS_STORED &&
@@ -475,7 +475,8 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
     json_t *answer = NULL;
     new->version = 1;
     *(node ? &new->node->last : &new->override->last) = (struct conf_stamp){1, "slotshare"};
-    conf_note_set(node ? &new->node->note : &new->override->note, user_name(), ask->reason);
+    conf_set_user_and_reason(node ? &new->node->note : &new->override->note, user_name(),
+                             ask->reason);
     char *text = conf_changes_text(new, true);
     json_t *question =
         json_pack("{s:s, s:s, s:b}", "command", "change", "changes", text, "all", all);

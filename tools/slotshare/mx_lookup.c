@@ -48,7 +48,7 @@ static bool parse_server_address(const char *text, struct sockaddr_in *v4,
     if (parse_ip_address(text, NS_DEFAULTPORT, v4, v6)) {
         return true;
     }
-    if (colon == NULL || !value_number(colon + 1, 1, UINT16_MAX, &port)) {
+    if (colon == NULL || !value_parse_number(colon + 1, 1, UINT16_MAX, &port)) {
         return false;
     }
     const bool bracket = *text == '[' && colon[-1] == ']';

@@ -53,7 +53,7 @@ static void add_change_in_force(struct listing *listing, json_t *entry, struct s
 static bool changes_contain_override(const struct conf_changes *changes,
                                      const struct conf_override *override) {
     const struct conf_override *found = conf_override_find(changes, override);
-    return found != NULL && !found->over && conf_stamp_order(&found->last, &override->last) == 0;
+    return found != NULL && !found->over && conf_stamp_compare(&found->last, &override->last) == 0;
 }
 
 static void add_live_overrides(struct listing *listing, const struct conf *committed) {
@@ -64,7 +64,7 @@ static void add_live_overrides(struct listing *listing, const struct conf *commi
         if (one->over) {
             continue;
         }
-        const char *problem = conf_override_problem(committed, one);
+        const char *problem = conf_check_override(committed, one);
         add_change_in_force(listing, audit_override_entry(daemon, one),
                             problem != NULL ? make_change_status("without effect", problem, "")
                             : changes_contain_override(&committed->changes, one)

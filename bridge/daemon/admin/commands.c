@@ -71,7 +71,7 @@ static void add_reload_outcome(const struct daemon *daemon, struct reload_outcom
 
 static struct conf_note note_from_request(const json_t *request) {
     struct conf_note note;
-    conf_note_set(&note, field_text(request, "user"), field_text(request, "reason"));
+    conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
     return note;
 }
 

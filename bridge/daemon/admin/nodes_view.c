@@ -143,8 +143,8 @@ static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wan
                  "connected");
     }
     if (configs->pending.conf != NULL) {
-        conf_difference(configs->committed.conf, configs->pending.conf, difference,
-                        sizeof difference);
+        conf_describe_differences(configs->committed.conf, configs->pending.conf, difference,
+                                  sizeof difference);
         add_wait(daemon, list, 0,
                  "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
                  "%s",

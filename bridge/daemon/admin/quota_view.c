@@ -94,7 +94,7 @@ static void add_quarantined(struct breakdown *to) {
     static const struct cause moved = {"moved", "has come or gone within the window"};
     const struct daemon *daemon = to->daemon;
     const struct conf *committed = daemon->configs.committed.conf;
-    const uint64_t window = conf_rate_ms(to->match.seconds);
+    const uint64_t window = conf_padded_window_ms(to->match.seconds);
     struct core_notes notes;
     core_notes(daemon->core, daemon->now, &notes);
     bool uncounted = false; /* then counted parts stay quarantined, but they are handed out */
@@ -118,7 +118,7 @@ static void add_silent(struct breakdown *to) {
     static const struct cause kept = {"reserve",
                                       "is not in contact, and its reserve is kept for it"};
     const struct daemon *daemon = to->daemon;
-    const uint64_t counts = daemon_gone_ms(daemon) + conf_rate_ms(to->match.seconds);
+    const uint64_t counts = daemon_gone_ms(daemon) + conf_padded_window_ms(to->match.seconds);
     status_each_member(&daemon->status, each) {
         const struct member *member = each->member;
         if (member->position >= 0 && status_is_silent(each) &&
@@ -143,7 +143,7 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         return NULL;
     }
     all.reasons = json_array();
-    if (daemon->conf->clustered && !conf_is_local(all.match.option) &&
+    if (daemon->conf->clustered && !conf_is_per_node(all.match.option) &&
         ruleset_members(&rules, &holders, &self) == SLOTSHARE_OK) {
         ruleset_apply_quarantine(&rules, &holders);
         all.rest = all.match.limit;

@@ -17,7 +17,8 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
     char changes[1024] = "";
     json_t *drains = json_array();
     if (configs->pending.conf != NULL) {
-        conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
+        conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
+                                  sizeof changes);
     }
     if (daemon->serving && !state->fits) {
         control_each_unfit(daemon->control, add_draining_counter, drains);

@@ -54,7 +54,8 @@ static json_t *make_audit_entry(const char *kind, const char *of, const char *no
 }
 
 static void format_counter_name(const struct conf_override *override, char *out) {
-    name_of_section(override->scope, override->binding, override->name, override->option, out);
+    counter_name_of_section(override->scope, override->binding, override->name, override->option,
+                            out);
     if (override->counter[0] != '\0') {
         memcpy(out, override->counter, sizeof override->counter);
     }
@@ -74,7 +75,7 @@ json_t *audit_override_entry(const struct daemon *daemon, const struct conf_over
         override->over ? "clear"
         : reply        ? "reply"
                        : "override",
-        conf_override_section(override, of), node,
+        conf_override_format_target(override, of), node,
         version != 0 ? version : override->until << 21 ^ (uint32_t) override->limit);
     format_counter_name(override, counter);
     set_json_field(entry, "counter", text_json_if_nonempty(counter));
@@ -166,7 +167,7 @@ static void add_unstamped_entry(struct daemon *daemon, const char *kind, const c
 
 static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rules,
                                      const struct conf_override *of) {
-    const struct conf_limit like = conf_override_limit(of);
+    const struct conf_limit like = conf_override_to_limit(of);
     struct ruleset_match match;
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     const struct conf_limit *found = section_find(conf, conf->limits, &like);
@@ -254,7 +255,7 @@ static void audit_operator_throttles(struct daemon *daemon, const struct attribu
         }
         if (whole.over && !conf_is_back_off(&whole) && !found.received &&
             whole.last.version + SIGNED_S >= (uint64_t)time(NULL) &&
-            find_author_of_change(attribution, "clear", conf_override_section(&whole, of)) !=
+            find_author_of_change(attribution, "clear", conf_override_format_target(&whole, of)) !=
                 NULL) {
             found.override.note = attribution->note;
             append_audit_entry(daemon, audit_override_entry(daemon, &found.override));
@@ -283,14 +284,14 @@ static bool audit_limit_if_changed(struct daemon *daemon, struct loaded *loaded,
     }
     json_t *fields = json_copy(loaded->fields);
     loaded->left--;
-    name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
+    counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, counter);
     set_json_field(fields, "counter", text_json_if_nonempty(counter));
     set_json_field(fields, "from", was != NULL ? json_integer(was->limit) : NULL);
     set_json_field(fields, "to", is != NULL ? json_integer(is->limit) : NULL);
-    if (conf_is_local(limit->option)) {
+    if (conf_is_per_node(limit->option)) {
         (void)json_object_del(fields, "epoch");
     }
-    add_unstamped_entry(daemon, "file", conf_limit_section(limit, of), fields);
+    add_unstamped_entry(daemon, "file", conf_format_section_and_option(limit, of), fields);
     return true;
 }
 
@@ -325,9 +326,9 @@ static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, s
 static void use_limits_as_written(struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
-        limit->limit = conf_warms_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
-                       : limit->hours != 0            ? hours_limit_while_open(conf, limit)
-                                                      : limit->limit;
+        limit->limit = conf_has_warm_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
+                       : limit->hours != 0               ? hours_limit_while_open(conf, limit)
+                                                         : limit->limit;
     }
 }
 
@@ -349,7 +350,7 @@ static void record_config_difference(struct daemon *daemon, json_t *fields, stru
     apply_member_changes(daemon, old);
     apply_member_changes(daemon, new);
     audit_changed_limits(daemon, &loaded, old, new);
-    if (conf_difference(old, new, rest, sizeof rest) > 0) {
+    if (conf_describe_differences(old, new, rest, sizeof rest) > 0) {
         set_json_field(fields, "what", text_json(rest));
         add_unstamped_entry(daemon, "file", "", json_incref(fields));
     }
@@ -437,7 +438,7 @@ struct conf_note audit_signal_sender(const struct signalfd_siginfo *signal) {
            found->pw_uid != user) {
         ;
     }
-    conf_note_set(&note, found != NULL ? found->pw_name : log_uint(user).text, "");
+    conf_set_user_and_reason(&note, found != NULL ? found->pw_name : log_uint(user).text, "");
     if (users != NULL) {
         (void)fclose(users);
     }
@@ -475,7 +476,7 @@ static void record_override_cleared(struct daemon *daemon, const struct conf_ove
     json_t *fields = json_pack("{s:i, s:o*}", "from", (int)old->limit, "counter",
                                text_json_if_nonempty(counter));
     set_author_and_reason(
-        fields, find_author_of_change(attribution, "clear", conf_override_section(old, of)));
+        fields, find_author_of_change(attribution, "clear", conf_override_format_target(old, of)));
     add_unstamped_entry(daemon, "clear", of, fields);
 }
 

@@ -104,7 +104,7 @@ static void compare_for_status(const struct daemon *daemon, struct member *membe
     }
     comparison->until = 0;
     if (daemon_files_parse(daemon, member, file, &theirs)) {
-        conf_difference(ours, theirs.conf, comparison->text, sizeof comparison->text);
+        conf_describe_differences(ours, theirs.conf, comparison->text, sizeof comparison->text);
         config_version_free(&theirs);
     }
 }
@@ -136,8 +136,8 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     if (!daemon_files_parse(daemon, member, file, &theirs)) {
         return;
     }
-    const bool same = conf_difference(daemon_latest_config(daemon)->conf, theirs.conf, difference,
-                                      sizeof difference) == 0;
+    const bool same = conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf,
+                                                difference, sizeof difference) == 0;
     if (!same || daemon->configs.pending.conf == NULL) {
         log_config_mismatch(daemon, member, difference,
                             same); /* not of a file that was just loaded here */

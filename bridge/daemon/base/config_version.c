@@ -84,7 +84,7 @@ static int reparse_config_text(struct config_version *out, const struct conf *li
     const int result =
         conf_load_stored(like->file, out->text, out->size, like->node, defaults, &out->conf, NULL);
     if (result == 0) {
-        conf_copy_local(out->conf, like);
+        conf_copy_node_settings(out->conf, like);
         out->digest = conf_digest(out->conf);
     }
     return result;
@@ -138,7 +138,7 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
 /* Parse a stored text. Its digest tells which version's defaults it was written with. */
 static int parse_stored_config(struct config_version *out, const struct state_saved *saved,
                                const char *path, const char *node, struct conf_errors *errors) {
-    for (uint32_t defaults = conf_defaults();; defaults--) {
+    for (uint32_t defaults = conf_latest_defaults_version();; defaults--) {
         int result = conf_load_stored(path, saved->whole, saved->whole_size, node, defaults,
                                       &out->conf, errors);
         out->digest = result == 0 ? conf_digest(out->conf) : 0;
@@ -164,7 +164,7 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
         result = -1;
     }
     if (result == 0) {
-        conf_copy_local(out->conf, file);
+        conf_copy_node_settings(out->conf, file);
         out->text = memmove(saved->whole, saved->text, saved->size);
         out->file_size = size_without_runtime_changes(out->text, out->size);
     } else {

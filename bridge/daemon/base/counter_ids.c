@@ -68,11 +68,11 @@ static struct core_limit look_up_limit(const struct ruleset *rules, const char *
         return otherwise;
     }
     /* The core has no unlimited counters, so use the largest limit. */
-    const uint32_t lingers = conf_rate_ms(match.seconds);
+    const uint32_t lingers = conf_padded_window_ms(match.seconds);
     return (struct core_limit){.slots = match.limit >= 0 ? match.limit : CONF_LIMIT_MAX,
                                .observed = match.observed,
                                .window_ms = lingers,
-                               .stored = lingers > conf_rate_ms(CONF_SECONDS_STORED)};
+                               .stored = lingers > conf_padded_window_ms(CONF_SECONDS_STORED)};
 }
 
 /* Define a counter in the core with its current and its pending limit.

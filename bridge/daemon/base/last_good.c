@@ -195,7 +195,7 @@ void daemon_check_not_truncated(struct daemon *daemon, const struct config_versi
     }
     const size_t before = errors->count;
     if (lacks_trailing_limits(last.conf, file->conf) && looks_truncated(daemon, &last, file)) {
-        conf_difference(last.conf, file->conf, changes, sizeof changes);
+        conf_describe_differences(last.conf, file->conf, changes, sizeof changes);
         config_error_add(
             errors, daemon->config_path,
             "takes limits away, so it may be cut off, and follow = yes does not load it: "

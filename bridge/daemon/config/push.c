@@ -189,7 +189,7 @@ bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
         config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
         config_version_read(&own, path, NULL) == 0 && with_members(daemon, &replaced, &base) &&
         with_members(daemon, sent, &current) && with_members(daemon, &own, &edited) &&
-        conf_describe_reverts(base.conf, current.conf, edited.conf, out, size) > 0;
+        conf_describe_reverted_changes(base.conf, current.conf, edited.conf, out, size) > 0;
     config_version_free(&replaced);
     config_version_free(&own);
     config_version_free(&base);

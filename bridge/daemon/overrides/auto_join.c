@@ -26,7 +26,7 @@ static bool is_member(const struct conf *conf, const char *name) {
 }
 
 static bool node_may_auto_join(const struct conf *conf, const char *name, char *url) {
-    return conf != NULL && conf_may_join(conf->join, conf->joins, name, url);
+    return conf != NULL && conf_node_may_auto_join(conf->join, conf->joins, name, url);
 }
 
 static struct conf_node make_membership_change(const struct daemon *daemon, const char *name,
@@ -183,7 +183,7 @@ bool daemon_leave_begin(struct daemon *daemon) {
     if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE ||
         !node_may_auto_join(configs->committed.conf, daemon->conf->node, NULL) ||
         !is_member(configs->committed.conf, daemon->conf->node) || !daemon_may_change(daemon) ||
-        !conf_others_take_slots(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
+        !conf_has_other_sending_member(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
         !all_members_in_contact(daemon)) {
         return false;
     }

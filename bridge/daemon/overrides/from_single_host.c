@@ -32,7 +32,7 @@ void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_ch
         override.last = daemon_changes_stamp(daemon);
         override.keep = override.ms + CHANGES_REMEMBER_MS;
         if (override_lowers_limit(daemon, &override) &&
-            conf_override_problem(conf, &override) == NULL) {
+            conf_check_override(conf, &override) == NULL) {
             kept = conf_override_put(&new, &override) != NULL && kept;
         } else {
             daemon_log_ended(daemon, &override);
@@ -46,7 +46,7 @@ void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_ch
         node->drained = true;
         node->note = single->node[0].note;
         node->last = daemon_changes_stamp(daemon);
-        new.nodes = conf_others_take_slots(conf, node->name) ? 1 : 0;
+        new.nodes = conf_has_other_sending_member(conf, node->name) ? 1 : 0;
         kept = new.nodes == 1 && kept;
     }
     if (new.overrides > 0 || new.nodes > 0) {

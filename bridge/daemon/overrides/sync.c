@@ -24,7 +24,7 @@ static const uint64_t leap_max = UINT64_C(1) << 40; /* larger steps of versions 
 
 /* Note the stamp of a change. @return false: another change was noted before */
 static bool track_change_stamp(const struct conf_stamp **stamp, const struct conf_stamp *last) {
-    const bool same = *stamp == NULL || conf_stamp_order(*stamp, last) == 0;
+    const bool same = *stamp == NULL || conf_stamp_compare(*stamp, last) == 0;
     *stamp = last;
     return same;
 }
@@ -39,7 +39,7 @@ static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
     for (uint32_t i = 0; i < now->overrides; i++) {
         const struct conf_override *one = &now->override[i];
         const struct conf_override *old = conf_override_find(was, one);
-        if (old == NULL || conf_stamp_order(&old->last, &one->last) != 0) {
+        if (old == NULL || conf_stamp_compare(&old->last, &one->last) != 0) {
             only = track_change_stamp(&stamp, &one->last) && only;
             note = one->note;
         } else {
@@ -48,7 +48,7 @@ static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
     }
     for (uint32_t i = 0; i < now->nodes; i++) {
         const struct conf_node *old = conf_node_find(was, now->node[i].name);
-        if (old == NULL || conf_stamp_order(&old->last, &now->node[i].last) != 0) {
+        if (old == NULL || conf_stamp_compare(&old->last, &now->node[i].last) != 0) {
             only = track_change_stamp(&stamp, &now->node[i].last) && only;
             note = now->node[i].note;
         }
@@ -67,8 +67,8 @@ static void propose_config_with_changes(struct daemon *daemon, struct reload_out
         return;
     }
     outcome->digest = whole.digest;
-    outcome->differences =
-        conf_difference(from->conf, whole.conf, outcome->difference, sizeof outcome->difference);
+    outcome->differences = conf_describe_differences(from->conf, whole.conf, outcome->difference,
+                                                     sizeof outcome->difference);
     outcome->note = find_note_of_sole_change(&whole.conf->changes, &from->conf->changes);
     outcome->result = daemon_propose(daemon, &whole, &outcome->errors);
     config_version_free(&whole);
@@ -150,11 +150,11 @@ static void log_results_of_merge(struct daemon *daemon, struct conf_changes *bef
         const struct conf_override *old = &before->override[i];
         const struct conf_override *after = conf_override_find(now, old);
         char section[CONF_SECTION_TEXT];
-        const bool same = after != NULL && conf_stamp_order(&old->last, &after->last) == 0;
+        const bool same = after != NULL && conf_stamp_compare(&old->last, &after->last) == 0;
         if (same && after->over && !old->over) {
             daemon_log_ended(daemon, after); /* earlier than on this node */
         } else if (after != NULL && !same && !conf_is_back_off(old)) {
-            record_superseded_change(daemon, &old->last, conf_override_section(old, section),
+            record_superseded_change(daemon, &old->last, conf_override_format_target(old, section),
                                      after->last.author);
         }
     }
@@ -243,7 +243,7 @@ static void undrain_last_node(struct daemon *daemon) {
     for (uint32_t i = 0; i < conf->members; i++) {
         struct conf_node *node = conf_node_find(now, conf->member[i].name);
         if (!conf->member[i].witness && node != NULL &&
-            (last == NULL || conf_stamp_order(&node->last, &last->last) > 0)) {
+            (last == NULL || conf_stamp_compare(&node->last, &last->last) > 0)) {
             last = node;
         }
     }
@@ -255,7 +255,7 @@ static void undrain_last_node(struct daemon *daemon) {
 /* Merge the changes of a member. @return NULL; or what is wrong with them. */
 static const char *merge_member_changes(struct daemon *daemon, struct conf_changes *said) {
     struct changes *changes = &daemon->changes;
-    const uint64_t newest = conf_changes_newest(said);
+    const uint64_t newest = conf_changes_highest_version(said);
     struct conf_changes before;
     if (newest > said->version ||
         (newest > changes->now.version && newest - changes->now.version > leap_max)) {
@@ -320,13 +320,13 @@ static bool end_quarantines(struct daemon *daemon) {
             return false;
         }
     }
-    const struct conf_windows windows = conf_windows(committed);
-    const uint64_t unstored = conf_rate_ms(windows.unstored);
+    const struct conf_windows windows = conf_longest_rate_windows(committed);
+    const uint64_t unstored = conf_padded_window_ms(windows.unstored);
     const uint64_t wait = (uint64_t)WAIT_SESSIONS * daemon->timers.session;
     const uint64_t parts =
-        core_ended_quarantines(daemon->core, daemon->now, conf_rate_ms(windows.longest),
+        core_ended_quarantines(daemon->core, daemon->now, conf_padded_window_ms(windows.longest),
                                unstored > wait ? unstored : wait);
-    conf_changes_note_rate_holders(&changes->now, committed, daemon->configs.epoch, parts);
+    conf_record_members_sharing_rates(&changes->now, committed, daemon->configs.epoch, parts);
     return parts != 0;
 }
 
@@ -401,13 +401,14 @@ static bool advance_hours_minute(struct daemon *daemon) {
      */
     if (changes->clock_offset != 0 &&
         (changes->closed_at / 60 != changes->now.minute / 60 ||
-         hours_differ(conf, changes->closed_at, changes->now.minute))) {
+         hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute))) {
         daemon->due.ceiling = true;
     }
     const uint32_t wanted = daemon_hours_minute(daemon, conf);
     return !daemon->due.changes &&
-           (conf->changes.minute == 0 ? wanted != 0
-                                      : hours_differ(conf, conf->changes.minute, wanted));
+           (conf->changes.minute == 0
+                ? wanted != 0
+                : hours_differ_between_minutes(conf, conf->changes.minute, wanted));
 }
 
 void daemon_changes_tick(struct daemon *daemon) {
@@ -446,7 +447,7 @@ static const char *validate_override_request(const struct daemon *daemon,
                                              const struct conf_override *new) {
     const struct conf_override *found = conf_override_find(&daemon->changes.now, new);
     if (!new->over) {
-        return conf_override_problem(daemon->configs.committed.conf, new);
+        return conf_check_override(daemon->configs.committed.conf, new);
     }
     return found == NULL || found->over
                ? "there is no override of this section; 'slotshare override list' shows them"
@@ -470,9 +471,9 @@ static const char *validate_drain_request(const struct daemon *daemon, const str
 
 static const char *validate_member_removal(const struct daemon *daemon, const char *name) {
     const struct conf *conf = daemon_latest_config(daemon)->conf;
-    return conf_member_find(conf, name) == NULL  ? "there is no such member"
-           : !conf_others_take_slots(conf, name) ? "no other member takes slots"
-                                                 : NULL;
+    return conf_member_find(conf, name) == NULL         ? "there is no such member"
+           : !conf_has_other_sending_member(conf, name) ? "no other member takes slots"
+                                                        : NULL;
 }
 
 /* Complete a new entry: an operator either drains or resumes the node, or adds it to the members or
@@ -560,7 +561,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
         char of[CONF_SECTION_TEXT];
         daemon_audit_attribute(
             daemon,
-            &(struct attribution){"clear", all ? "" : conf_override_section(new.override, of),
+            &(struct attribution){"clear", all ? "" : conf_override_format_target(new.override, of),
                                   new.override->note});
     }
     if (all) {

@@ -288,7 +288,8 @@ static void age_assumptions(struct daemon *daemon) {
 
 /* Rule 58. After a crash, the bridge may have run for long after its last checkpoint. */
 static void report_silence(struct daemon *daemon) {
-    const uint64_t window = conf_rate_ms(conf_windows(daemon->configs.committed.conf).longest);
+    const uint64_t window =
+        conf_padded_window_ms(conf_longest_rate_windows(daemon->configs.committed.conf).longest);
     if (daemon->checkpoint.loaded_final &&
         1000 * (uint64_t)downtime_seconds(daemon) > window + daemon_gone_ms(daemon)) {
         core_was_silent(daemon->core);

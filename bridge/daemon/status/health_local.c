@@ -81,7 +81,8 @@ static void add_pending(struct daemon *daemon, struct problem_list *out) {
             (struct problem_facts){.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
         problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
     } else if (lasts) {
-        conf_difference(configs->committed.conf, configs->pending.conf, changes, sizeof changes);
+        conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
+                                  sizeof changes);
         (void)snprintf(cost, sizeof cost, "%s; the %s of both limits applies; it waits for %.200s",
                        changes, daemon->status.raises ? "higher" : "lower",
                        *who != '\0' ? who : "the coordinator");

@@ -21,7 +21,7 @@ static struct short_text time_in(uint64_t ms) {
 /* All members know these parts, so the entries are of the cluster. */
 static void add_quarantined(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
-    const uint64_t window = conf_rate_ms(conf_windows(committed).longest);
+    const uint64_t window = conf_padded_window_ms(conf_longest_rate_windows(committed).longest);
     struct core_notes notes;
     char cost[PROBLEM_PART_MAX];
     core_notes(daemon->core, daemon->now, &notes);
@@ -41,7 +41,7 @@ static void add_quarantined(const struct daemon *daemon, struct problem_list *ou
                            "it has not handed over what it had sent, so that is unknown until %s; "
                            "a limit with a shorter window is free earlier",
                            time_in(window - ages->uncounted).text);
-        } else if (ages->changed > SETTLE_MS + conf_rate_ms(CONF_SECONDS_STORED) &&
+        } else if (ages->changed > SETTLE_MS + conf_padded_window_ms(CONF_SECONDS_STORED) &&
                    daemon->hand_over.incomplete) {
             (void)snprintf(cost, sizeof cost,
                            "%s cannot report all that it has sent, so that lasts until %s at most",
@@ -139,7 +139,7 @@ void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
                     "mail under quotas is held back, because their usage cannot be stored");
     }
     add_volatile_state(daemon, out);
-    add_assumed_usage(daemon, conf_rate_ms(ruleset_longest_window(&rules)), out);
+    add_assumed_usage(daemon, conf_padded_window_ms(ruleset_longest_window(&rules)), out);
     if (daemon->conf->clustered) {
         add_quarantined(daemon, out);
     }

@@ -116,7 +116,7 @@ static void list_overrides(struct daemon *daemon) {
                 .throttle = throttle,
                 .author = throttle ? override->lowered.node : override->last.author,
                 .without_effect = committed != NULL && !throttle
-                                      ? conf_override_problem(committed, override)
+                                      ? conf_check_override(committed, override)
                                       : NULL};
         }
     }

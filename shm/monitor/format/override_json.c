@@ -19,11 +19,11 @@ json_t *override_json(const struct conf_override *override) {
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     memcpy(counter, override->counter, sizeof counter);
     if (counter[0] == '\0' && conf_is_back_off(override)) {
-        name_of_section(override->scope, override->binding, override->name, override->option,
-                        counter);
+        counter_name_of_section(override->scope, override->binding, override->name,
+                                override->option, counter);
     }
     return json_pack("{s:o, s:s, s:i, s:I, s:o*, s:o*, s:o*, s:o*}", "of",
-                     text_json(conf_override_section(override, section)), "scope",
+                     text_json(conf_override_format_target(override, section)), "scope",
                      slotshare_scope_name(override->scope), "limit", (int) override->limit, "until",
                      (json_int_t) override->until, "user",
                      text_json_if_nonempty(override->note.user), "reason",

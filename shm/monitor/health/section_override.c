@@ -11,7 +11,8 @@ void problem_add_override(struct problem_list *out, const struct conf_override *
     char counter[SLOTSHARE_COUNTER_MAX + 1];
     char number[16] = "lifted";
     char cost[PROBLEM_PART_MAX];
-    name_of_section(override->scope, override->binding, override->name, override->option, counter);
+    counter_name_of_section(override->scope, override->binding, override->name, override->option,
+                            counter);
     if (override->limit >= 0) {
         (void)snprintf(number, sizeof number, "%d", override->limit);
     }

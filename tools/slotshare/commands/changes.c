@@ -28,7 +28,7 @@ void sign_change(const struct ask *ask, const char *kind, const struct conf_over
     /* A single host need not have a bridge. */
     json_decref(bridge_try(
         ask->path, json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
-                             text_json(of != NULL ? conf_override_section(of, section) : ""),
+                             text_json(of != NULL ? conf_override_format_target(of, section) : ""),
                              "user", text_json(user_name()), "reason",
                              text_json(ask->reason != NULL ? ask->reason : ""))));
 }

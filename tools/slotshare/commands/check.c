@@ -42,10 +42,10 @@ static void print_limit_counts(const struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         count[conf->limit[i].scope]++;
         hours += conf->limit[i].hours != 0;
-        observed += conf_observes(&conf->limit[i]);
-        recipients += conf_is_recipients(conf->limit[i].option);
-        messages +=
-            conf_is_message(conf->limit[i].option) && !conf_is_recipients(conf->limit[i].option);
+        observed += conf_is_observe_only(&conf->limit[i]);
+        recipients += conf_counts_recipients(conf->limit[i].option);
+        messages += conf_counts_messages(conf->limit[i].option) &&
+                    !conf_counts_recipients(conf->limit[i].option);
     }
     printf("%zu limit%s", conf->limits, conf->limits == 1 ? "" : "s");
     if (count[SLOTSHARE_SCOPE_LIMIT] < conf->limits) {
@@ -93,8 +93,8 @@ static void warn_of_host(const struct conf *conf) {
                 "warning: %s: members on other hosts must reach this node, %s, but in /etc/hosts "
                 "here it is %s. So the bridge %s. Correct /etc/hosts, or set listen in [node]\n",
                 conf->file, name, address,
-                value_url_tls(conf_own_url(conf)) ? "listens on all addresses of this host"
-                                                  : "does not start");
+                value_url_uses_tls(conf_own_url(conf)) ? "listens on all addresses of this host"
+                                                       : "does not start");
     }
 }
 

@@ -201,7 +201,7 @@ static int declare_member_dead(const struct ask *ask, const char *name) {
 static int change_cluster_membership(const struct settings *settings, char **operand, bool adding) {
     struct conf_changes new = {.nodes = 1};
     struct conf_node *node = new.node;
-    const char *problem = adding ? value_url(operand[2], node->url) : NULL;
+    const char *problem = adding ? value_parse_url(operand[2], node->url) : NULL;
     node->listed = !adding             ? CONF_LISTED_REMOVED
                    : settings->witness ? CONF_LISTED_WITNESS
                                        : CONF_LISTED_MEMBER;

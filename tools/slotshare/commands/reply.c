@@ -71,8 +71,8 @@ static int run_reply(const struct command *self, int argc, char **argv) {
     struct reply_rule rule;
     const int first = command_begin(self, argc, argv, &settings);
     if (settings.list) {
-        for (size_t i = 0; reply_built_in(i, &rule) != REPLY_UNKNOWN; i++) {
-            printf("%s = %s ; %s\n", reply_option[reply_built_in(i, &rule)], rule.text,
+        for (size_t i = 0; reply_get_built_in_rule(i, &rule) != REPLY_UNKNOWN; i++) {
+            printf("%s = %s ; %s\n", reply_option[reply_get_built_in_rule(i, &rule)], rule.text,
                    rule.source);
         }
         return command_flush(self->program, EX_OK);

@@ -56,7 +56,7 @@ static void print_waiting_processes(const struct found *found, int columns) {
 
 static void print_limit_usage(const struct found *found, const struct slotshare_limit *limit,
                               int columns) {
-    const char *unit = name_option[name_find_option(limit->option)].unit;
+    const char *unit = name_option[find_limit_option_by_name(limit->option)].unit;
     char used[32] = "";
     char what[96];
     char text[LINE_BYTES];

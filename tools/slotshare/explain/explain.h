@@ -49,7 +49,7 @@ static inline json_t *found_quota(const struct found *found, const struct slotsh
 
 /** Return whether the limit is of this node alone. It has no shares. */
 static inline bool limit_is_of_node(const struct slotshare_limit *limit) {
-    return conf_is_local(name_find_option(limit->option));
+    return conf_is_per_node(find_limit_option_by_name(limit->option));
 }
 
 /** Return the limit whose scope wins; NULL: there is none. All others are of a [limit], or of

@@ -37,7 +37,7 @@ static void print_scope_step(const struct slotshare_step *step, bool wins) {
 static bool scope_counts_connection(const struct found *found, enum slotshare_scope scope) {
     for (uint32_t i = 0; i < found->why.count; i++) {
         const struct slotshare_limit *limit = &found->why.counter[i];
-        if (limit->scope == scope && name_find_option(limit->option) == CONF_OPEN) {
+        if (limit->scope == scope && find_limit_option_by_name(limit->option) == CONF_OPEN) {
             return true;
         }
     }
