@@ -19,7 +19,7 @@ static const char *format_utc_time(int64_t seconds, char out[TIME_TEXT]) {
                : "?";
 }
 
-void hours_write_closed(uint32_t opens_at, int32_t utc_offset_min, char *out) {
+void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out) {
     enum { DAY = 24 * 60, WEEK = 7 * DAY };
     static const char *const since_1970[] = {"Thursday", "Friday",  "Saturday", "Sunday",
                                              "Monday",   "Tuesday", "Wednesday"};
@@ -35,14 +35,14 @@ void hours_write_closed(uint32_t opens_at, int32_t utc_offset_min, char *out) {
                    abs(utc_offset_min) % 60);
 }
 
-void describe_cause(const struct slotshare_detail *detail, const char *until,
-                    char out[DESCRIBE_CAUSE_TEXT]) {
+void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
+                                char out[DESCRIBE_CAUSE_TEXT]) {
     char utc[TIME_TEXT];
     char waits[MEMBER_SHOWN + 40] = "";
     const bool lowered = detail->cause == SLOTSHARE_CAUSE_REPLY;
     out[0] = '\0';
     if (detail->cause == SLOTSHARE_CAUSE_HOURS) {
-        hours_write_closed((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, out);
+        describe_closed_until((uint32_t)(detail->until / 60), detail->utc_offset_s / 60, out);
     }
     if (!lowered && detail->cause != SLOTSHARE_CAUSE_OVERRIDE) {
         return;
@@ -63,9 +63,9 @@ const char *describe_cause_name(enum slotshare_cause cause) {
     return (size_t)cause < sizeof names / sizeof *names ? names[cause] : "other";
 }
 
-void describe_source(const struct slotshare_detail *detail, char *out, size_t size) {
+void describe_limit_source(const struct slotshare_detail *detail, char *out, size_t size) {
     char where[sizeof detail->file + 16];
-    describe_cause(detail, NULL, out);
+    describe_why_limit_differs(detail, NULL, out);
     size_t used = strlen(out);
     if (used > 0) { /* a cause leaves room for this */
         used = (size_t)(stpcpy(out + used, detail->line != 0 ? ", then " : ", then none") - out);

@@ -10,18 +10,18 @@ enum { DESCRIBE_CAUSE_TEXT = 256, HOURS_TEXT = 64 };
 /** Write "closed until Monday, 09:00 (UTC+01:00)". opens_at, utc_offset_min: as in struct
  * conf_limit
  * @param out  HOURS_TEXT bytes; "" if opens is 0 */
-void hours_write_closed(uint32_t opens_at, int32_t utc_offset_min, char *out);
+void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out);
 
 /**
  * Write why a limit differs from the configuration's: "override until 07:38", "lowered until 07:38
  * by reply "421 ..."" or "closed until Monday, 09:00 (UTC+01:00)"; "" if it does not.
  * @param until  the end of an override or back-off as text; NULL: write it in ISO 8601
  */
-void describe_cause(const struct slotshare_detail *detail, const char *until,
-                    char out[DESCRIBE_CAUSE_TEXT]);
+void describe_why_limit_differs(const struct slotshare_detail *detail, const char *until,
+                                char out[DESCRIBE_CAUSE_TEXT]);
 
 /** Return the word for a cause in JSON: "none", "file", "override", "reply" or "hours". */
 const char *describe_cause_name(enum slotshare_cause cause);
 
 /** Write slotshare_limit.source: that cause, and "FILE:LINE". size: at least DESCRIBE_CAUSE_TEXT */
-void describe_source(const struct slotshare_detail *detail, char *out, size_t size);
+void describe_limit_source(const struct slotshare_detail *detail, char *out, size_t size);

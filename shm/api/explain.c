@@ -119,16 +119,16 @@ static int explain_limit(struct question *question, const struct ruleset_match *
                                     .limit = caps_effective_limit(&setup)};
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
     const struct ruleset set = segment_rules_at(segment, question->rules);
-    ruleset_section(&set, match, out->section);
+    ruleset_format_section_header(&set, match, out->section);
     readonly_detail(segment, match, &setup, &detail);
-    describe_source(&detail, out->source, sizeof out->source);
+    describe_limit_source(&detail, out->source, sizeof out->source);
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_initial(&setup);
     decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
     decisive->of_node = conf_is_per_node(match->option);
     decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = find_is_too_small(segment, match, recipients);
-    hours_write_closed(setup.opens_at, setup.utc_offset_min, decisive->closed);
+    describe_closed_until(setup.opens_at, setup.utc_offset_min, decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
         cap = readonly_cap(view, counter, match->counter, &setup);
@@ -506,14 +506,14 @@ int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection
     struct readonly_view view;
     readonly_open(handle, &view);
     const struct ruleset rules = segment_rules(&view.segment, NULL);
-    int result = ruleset_trace(&rules, connection, found);
+    int result = ruleset_trace_scope_lookup(&rules, connection, found);
     for (int i = 0; result == SLOTSHARE_OK && i < SLOTSHARE_STEPS; i++) {
         struct slotshare_detail detail = {.cause = found[i].until != 0 ? SLOTSHARE_CAUSE_OVERRIDE
                                                                        : SLOTSHARE_CAUSE_FILE,
                                           .until = (int64_t)found[i].until};
-        ruleset_locate(&rules, found[i].line, &detail);
+        ruleset_find_file_and_line(&rules, found[i].line, &detail);
         step[i] = found[i].shown;
-        describe_source(&detail, step[i].source, sizeof step[i].source);
+        describe_limit_source(&detail, step[i].source, sizeof step[i].source);
     }
     readonly_close(&view);
     return result;

@@ -59,7 +59,7 @@ static void find_unconfirmed_members(const struct segment *segment, struct slots
     const struct ruleset pending = caps_pending_rules(segment);
     struct ruleset_member member;
     out->flags |= SLOTSHARE_DETAIL_UNCONFIRMED;
-    for (uint32_t i = 0; ruleset_member(&pending, i, &member); i++) {
+    for (uint32_t i = 0; ruleset_member_at(&pending, i, &member); i++) {
         if (member.absent && out->unconfirmed++ == 0) {
             /* The bridge can replace this set meanwhile, so limit the length. */
             *stpncpy(out->unconfirmed_by, member.name, sizeof out->unconfirmed_by - 1) = '\0';
@@ -76,7 +76,7 @@ void readonly_detail(const struct segment *segment, const struct ruleset_match *
     now.until = setup->until;
     now.base = match->overridden ? match->base : match->limit;
     now.overridden = setup->until != 0;
-    ruleset_detail(&rules, &now, out);
+    ruleset_get_limit_details(&rules, &now, out);
     out->limit = caps_effective_limit(setup);
     out->base_limit = now.base;
     if (out->cause == SLOTSHARE_CAUSE_OVERRIDE && setup->reply[0] != '\0') {

@@ -338,7 +338,7 @@ void back_off_add_report(const struct segment *segment, uint32_t index, const ch
                           .node = 1,
                           .in_use = report->in_use};
     back_off_sanitize_reply(note.reply, report->reply);
-    if (ruleset_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
+    if (ruleset_resolve_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
         back_off_score_limit_to_throttle(&rules, &match, true) > 0) {
         record_reply_and_throttle(segment, &match, index, node, &note);
     }

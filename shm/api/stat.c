@@ -106,7 +106,7 @@ static void fill_cluster_stat(const struct segment *segment, const struct rulese
     }
     out->drained = caps_node_is_drained(segment);
     struct ruleset_member coordinator; /* -1: there is none */
-    if (ruleset_member(rules, (uint32_t)READ(segment->header->coordinator), &coordinator)) {
+    if (ruleset_member_at(rules, (uint32_t)READ(segment->header->coordinator), &coordinator)) {
         copy_text(out->coordinator, sizeof out->coordinator, coordinator.name);
     }
 }
@@ -162,7 +162,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0';
     readonly_detail(segment, &match, &setup, detail);
-    describe_source(detail, out->source, sizeof out->source);
+    describe_limit_source(detail, out->source, sizeof out->source);
     out->limit = caps_effective_limit(&setup);
     out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_limit(cap_reserve(cap));
@@ -316,7 +316,7 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
     struct ruleset rules = segment_rules(segment, NULL);
     struct ruleset_member found;
     uint64_t now = clock_boot();
-    for (uint32_t i = 0; ruleset_member(&rules, i, &found); i++) {
+    for (uint32_t i = 0; ruleset_member_at(&rules, i, &found); i++) {
         struct slotshare_member_stat member = {.drained = found.drained};
         copy_text(member.name, sizeof member.name, found.name);
         copy_text(member.url, sizeof member.url, found.url);

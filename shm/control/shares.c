@@ -32,7 +32,7 @@ int control_find(struct control *control, const char *name, bool local, uint32_t
     const struct segment *segment = &control->handle->segment;
     struct ruleset_match match;
     const struct ruleset rules = segment_rules(segment, NULL);
-    int result = ruleset_counter(&rules, name, &match);
+    int result = ruleset_resolve_counter(&rules, name, &match);
     if (result != SLOTSHARE_OK) {
         return result;
     }

@@ -27,7 +27,7 @@ static struct ruleset ceiling_rule_set(const struct segment *segment) {
  * counter, there is no limit yet. */
 static int match_in_active_rules(const struct ruleset *now, const struct ruleset_match *found,
                                  struct ruleset_match *out) {
-    int result = ruleset_counter(now, found->counter, out);
+    int result = ruleset_resolve_counter(now, found->counter, out);
     if (result == SLOTSHARE_ENAME) {
         *out = *found;
         out->scope = SLOTSHARE_SCOPE_NONE;
@@ -51,7 +51,7 @@ static void add_pending_counters(const struct ruleset *now, const struct ruleset
     for (uint32_t i = 0; i < found.count; i++) {
         if (found.match[i].limit >= 0 &&
             match_in_active_rules(now, &found.match[i], &match) == SLOTSHARE_OK) {
-            ruleset_add(matches, &match);
+            ruleset_add_unique_match(matches, &match);
         }
     }
 }
@@ -86,11 +86,11 @@ int caps_resolve(const struct segment *segment, const struct slotshare_connectio
 int caps_resolve_counter(const struct segment *segment, const char *name,
                          struct ruleset_match *match, uint64_t *rules) {
     const struct ruleset now = segment_rules(segment, rules);
-    int result = ruleset_counter(&now, name, match);
+    int result = ruleset_resolve_counter(&now, name, match);
     for (int i = 0; result == SLOTSHARE_ENAME && i < 2; i++) {
         struct ruleset set = i == 0 ? caps_pending_rules(segment) : ceiling_rule_set(segment);
         struct ruleset_match found;
-        if (ruleset_counter(&set, name, &found) == SLOTSHARE_OK) {
+        if (ruleset_resolve_counter(&set, name, &found) == SLOTSHARE_OK) {
             result = match_in_active_rules(&now, &found, match);
         }
     }
@@ -162,7 +162,7 @@ static int compute_node_limit(const struct segment *segment, const struct rulese
 static bool compute_node_limit_by_name(const struct segment *segment, const struct ruleset *rules,
                                        const char *name, struct ruleset_match *match,
                                        struct computed *out) {
-    return ruleset_counter(rules, name, match) == SLOTSHARE_OK &&
+    return ruleset_resolve_counter(rules, name, match) == SLOTSHARE_OK &&
            compute_node_limit(segment, rules, match, out) == SLOTSHARE_OK;
 }
 
@@ -277,7 +277,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
     setup->keeps = setup->changes && change_keeps_rate_shares(&now, &next);
     if (setup->changes) { /* divide it among the members that are not absent */
         const uint32_t members = next.members.count;
-        ruleset_leave_out_absent(&pending, &next.members);
+        ruleset_exclude_absent_members(&pending, &next.members);
         setup->absent = next.members.count < members;
         compute_base_share_and_reserve(&pending, &later, &next);
     }
@@ -539,7 +539,7 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
 /* Return true if connections may need other counters under this set than under the one in force. */
 static bool changes_counter_set(const struct segment *segment, struct ruleset set) {
     struct ruleset now = segment_rules(segment, NULL);
-    return set.size > 0 && !ruleset_same_counters(&now, &set);
+    return set.size > 0 && !rulesets_have_same_counters(&now, &set);
 }
 
 void caps_publish_pending(const struct segment *segment, uint32_t me, const void *rules,

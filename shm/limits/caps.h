@@ -183,6 +183,6 @@ bool caps_node_is_drained(const struct segment *segment);
 int caps_resolve(const struct segment *segment, const struct slotshare_connection *connection,
                  bool message, struct ruleset_matches *matches, uint64_t *rules);
 
-/** As ruleset_counter(), but for all counters that caps_resolve() finds. */
+/** As ruleset_resolve_counter(), but for all counters that caps_resolve() finds. */
 int caps_resolve_counter(const struct segment *segment, const char *name,
                          struct ruleset_match *match, uint64_t *rules);

@@ -26,7 +26,7 @@ static json_t *detail_json(slotshare *handle, const struct slotshare_limit *limi
     char cause[DESCRIBE_CAUSE_TEXT];
     (void)slotshare_explain_detail(handle, limit->counter, NULL, &detail, sizeof detail);
     (void)snprintf(of, sizeof of, "%s%s", limit->section, option->text);
-    describe_cause(&detail, NULL, cause);
+    describe_why_limit_differs(&detail, NULL, cause);
     const struct slotshare_connection names = {detail.section.binding, detail.section.domain,
                                                detail.section.host};
     return json_pack("{s:o, s:o, s:s, s:b, s:s, s:o, s:I, s:o, s:o, s:i}", "section_names",

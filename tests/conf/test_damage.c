@@ -47,14 +47,14 @@ static void read_all(const struct ruleset *rules) {
                 assert_in_range(match->limit + 1, 0, CONF_LIMIT_MAX + 1);
                 assert_in_range(match->scope, 0, SLOTSHARE_SCOPE_LIMIT);
                 assert_int_equal(strnlen(match->counter, sizeof match->counter), match->length);
-                (void)ruleset_counter(rules, match->counter, &again);
+                (void)ruleset_resolve_counter(rules, match->counter, &again);
             }
         }
-        (void)ruleset_trace(rules, &connections[i], step);
+        (void)ruleset_trace_scope_lookup(rules, &connections[i], step);
     }
     const unsigned char *base = rules->base;
     struct ruleset_member member = {.name = "", .url = ""};
-    (void)ruleset_member(rules, 1, &member);
+    (void)ruleset_member_at(rules, 1, &member);
     const char *const strings[] = {ruleset_summary(rules).file, ruleset_summary(rules).node,
                                    member.name, member.url};
     for (size_t i = 0; i < sizeof strings / sizeof *strings; i++) {
@@ -165,7 +165,7 @@ TEST(no_block_at_all) {
     read_all(&none);
     assert_false(ruleset_check(&none));
     assert_int_equal(ruleset_resolve(&none, &connections[0], false, &match), SLOTSHARE_EDAMAGED);
-    assert_int_equal(ruleset_counter(&none, "global", &match.match[0]), SLOTSHARE_EDAMAGED);
+    assert_int_equal(ruleset_resolve_counter(&none, "global", &match.match[0]), SLOTSHARE_EDAMAGED);
     assert_int_equal(ruleset_members(&none, &members, &self), SLOTSHARE_EDAMAGED);
     assert_int_equal(self, 0);
     /* not aligned */

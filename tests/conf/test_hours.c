@@ -142,7 +142,7 @@ TEST(a_limit_is_closed_outside_its_hours) {
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         (void)snprintf(section, sizeof section, SECTION "%s", rows[i].hours);
         const struct conf_limit *limit = at_minute(section, rows[i].minute)->limit;
-        hours_write_closed(limit->opens_at, limit->utc_offset_min, closed);
+        describe_closed_until(limit->opens_at, limit->utc_offset_min, closed);
         assert_string_equal(closed + (*closed != '\0' ? strlen("closed until ") : 0),
                             rows[i].closed != NULL ? rows[i].closed : "");
         assert_int_equal(limit->limit, rows[i].closed != NULL ? 0 : 20);

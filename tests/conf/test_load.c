@@ -340,10 +340,10 @@ TEST(a_rule_set_tells_what_it_was_made_of) {
     assert_int_equal(strncmp(ruleset_summary(&rules).file, "/tmp/", 5), 0);
     assert_true(ruleset_summary(&rules).clustered);
     struct ruleset_member member;
-    assert_true(ruleset_member(&rules, 3, &member));
+    assert_true(ruleset_member_at(&rules, 3, &member));
     assert_string_equal(member.name, "d");
     assert_string_equal(member.url, "tcp://10.0.0.4:7946");
-    assert_false(ruleset_member(&rules, 4, &member));
+    assert_false(ruleset_member_at(&rules, 4, &member));
     assert_int_equal(ruleset_members(&rules, &members, &self), SLOTSHARE_OK);
     assert_int_equal(members.count, 3);
     assert_int_equal(members.reserve_percent, 25);
@@ -359,7 +359,7 @@ TEST(a_rule_set_tells_what_it_was_made_of) {
 
     rules = support_rules("");
     assert_false(ruleset_summary(&rules).clustered);
-    assert_false(ruleset_member(&rules, 0, &member));
+    assert_false(ruleset_member_at(&rules, 0, &member));
     assert_int_equal(ruleset_members(&rules, &members, &self), SLOTSHARE_OK);
     assert_int_equal(members.count, 0);
     assert_int_equal(self, 0);

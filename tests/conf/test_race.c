@@ -39,9 +39,9 @@ static void read_once(const struct ruleset *rules, const struct slotshare_connec
         const struct ruleset_match match = all.match[0];
         assert_in_range(match.limit + 1, 0, CONF_LIMIT_MAX + 1);
         assert_int_equal(strnlen(match.counter, sizeof match.counter), match.length);
-        (void)ruleset_counter(rules, match.counter, &again);
+        (void)ruleset_resolve_counter(rules, match.counter, &again);
     }
-    (void)ruleset_trace(rules, connection, step);
+    (void)ruleset_trace_scope_lookup(rules, connection, step);
     if (ruleset_members(rules, &members, &self) == SLOTSHARE_OK) {
         assert_in_range(members.count, 0, CONF_MEMBERS_MAX);
     }

@@ -189,7 +189,7 @@ TEST(bad_names_are_refused) {
         struct ruleset_matches match;
         struct ruleset_step step[6];
         assert_int_equal(ruleset_resolve(&rules, &bad[i], false, &match), SLOTSHARE_ENAME);
-        assert_int_equal(ruleset_trace(&rules, &bad[i], step), SLOTSHARE_ENAME);
+        assert_int_equal(ruleset_trace_scope_lookup(&rules, &bad[i], step), SLOTSHARE_ENAME);
     }
 }
 
@@ -198,7 +198,7 @@ TEST(trace_shows_every_scope) {
                                          "[host \"h\"]\n" MAX "2\n[domain \"d\"]\n");
     const struct slotshare_connection connection = {"b", "", "h"};
     struct ruleset_step step[6];
-    assert_int_equal(ruleset_trace(&rules, &connection, step), SLOTSHARE_OK);
+    assert_int_equal(ruleset_trace_scope_lookup(&rules, &connection, step), SLOTSHARE_OK);
     const struct ruleset_step expected[6] = {
         {{SLOTSHARE_SCOPE_BINDING_HOST, true, false, -1, "", false}, 0, 0},
         {{SLOTSHARE_SCOPE_HOST, true, true, 2, "", false}, 6, 0},
@@ -230,10 +230,10 @@ TEST(observed_as_the_section_says) {
     assert_false(support_resolve(&all, "", "", "c").observed); /* nothing to observe */
     const struct slotshare_connection to_b = {"", "", "b"};
     struct ruleset_step step[6];
-    assert_int_equal(ruleset_trace(&all, &to_b, step), SLOTSHARE_OK);
+    assert_int_equal(ruleset_trace_scope_lookup(&all, &to_b, step), SLOTSHARE_OK);
     assert_true(step[1].shown.observed);
     struct ruleset_match match;
-    assert_int_equal(ruleset_counter(&all, "host:b", &match), SLOTSHARE_OK);
+    assert_int_equal(ruleset_resolve_counter(&all, "host:b", &match), SLOTSHARE_OK);
     assert_true(match.observed);
 }
 
@@ -257,7 +257,7 @@ TEST(a_counter_name_finds_its_limit) {
             const struct ruleset_match match =
                 support_resolve(&rules, binding[i % 3], domain[i / 3 % 3], host[i / 9]);
             struct ruleset_match again;
-            assert_int_equal(ruleset_counter(&rules, match.counter, &again), SLOTSHARE_OK);
+            assert_int_equal(ruleset_resolve_counter(&rules, match.counter, &again), SLOTSHARE_OK);
             assert_int_equal(again.limit, match.limit);
             assert_int_equal(again.scope, match.scope);
             assert_int_equal(again.line, match.line);
@@ -292,7 +292,7 @@ TEST(names_that_no_counter_has_are_refused) {
     };
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
         struct ruleset_match match;
-        assert_int_equal(ruleset_counter(&rules, bad[i], &match), SLOTSHARE_ENAME);
+        assert_int_equal(ruleset_resolve_counter(&rules, bad[i], &match), SLOTSHARE_ENAME);
     }
 }
 
@@ -341,7 +341,7 @@ TEST(longest_names_are_kept_whole) {
         assert_int_equal(match.limit, 7 + i);
         assert_int_equal(match.length, 8 + 128 + 1 + 7 + 255);
         struct ruleset_match again;
-        assert_int_equal(ruleset_counter(&rules, match.counter, &again), SLOTSHARE_OK);
+        assert_int_equal(ruleset_resolve_counter(&rules, match.counter, &again), SLOTSHARE_OK);
         assert_int_equal(again.limit, 7 + i);
     }
 }

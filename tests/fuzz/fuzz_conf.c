@@ -32,12 +32,12 @@ static bool find(const struct ruleset *rules, const struct conf_limit *limit,
     const struct slotshare_connection to = conf_limit_names(limit);
     struct ruleset_step steps[6];
     struct ruleset_matches all;
-    must(ruleset_trace(rules, &to, steps) == SLOTSHARE_OK, "a limit cannot be traced");
+    must(ruleset_trace_scope_lookup(rules, &to, steps) == SLOTSHARE_OK, "a limit cannot be traced");
     if (limit->scope == SLOTSHARE_SCOPE_LIMIT) {
         char name[SLOTSHARE_COUNTER_MAX + 1];
         (void)snprintf(name, sizeof name, "limit:%s%s", limit->binding,
                        limit->option == CONF_NODE_OPEN ? ",node" : "");
-        return ruleset_counter(rules, name, out) == SLOTSHARE_OK;
+        return ruleset_resolve_counter(rules, name, out) == SLOTSHARE_OK;
     }
     must(ruleset_resolve(rules, &to, false, &all) == SLOTSHARE_OK, "a limit cannot be resolved");
     for (uint32_t i = 0; i < all.count; i++) {
@@ -55,7 +55,8 @@ static void resolve(const struct ruleset *rules, const struct conf_limit *limit)
     must(find(rules, limit, &match) && match.scope == limit->scope && match.limit == limit->limit &&
              match.line == limit->line,
          "a limit is not found under its names");
-    must(ruleset_counter(rules, match.counter, &again) == SLOTSHARE_OK && again.line == match.line,
+    must(ruleset_resolve_counter(rules, match.counter, &again) == SLOTSHARE_OK &&
+             again.line == match.line,
          "a counter is not found by its name");
 }
 

@@ -165,7 +165,8 @@ bool capacity_allocate(const struct segment *segment, void *from, void *to) {
 
 /* ---- rule sets ------------------------------------------------------------------------------- */
 
-int ruleset_counter(const struct ruleset *rules, const char *name, struct ruleset_match *out) {
+int ruleset_resolve_counter(const struct ruleset *rules, const char *name,
+                            struct ruleset_match *out) {
     if (rules->size == 0) {
         return SLOTSHARE_ENAME;
     }
@@ -190,7 +191,7 @@ int ruleset_resolve(const struct ruleset *rules, const struct slotshare_connecti
     (void)connection, (void)message;
     first = first != NULL ? first : out;
     out->count = 1;
-    return out == first ? ruleset_counter(rules, NAME(0), &out->match[0]) : SLOTSHARE_ENAME;
+    return out == first ? ruleset_resolve_counter(rules, NAME(0), &out->match[0]) : SLOTSHARE_ENAME;
 }
 
 struct ruleset_summary ruleset_summary(const struct ruleset *rules) {
@@ -198,12 +199,12 @@ struct ruleset_summary ruleset_summary(const struct ruleset *rules) {
     return (struct ruleset_summary){.digest = 1};
 }
 
-bool ruleset_same_counters(const struct ruleset *one, const struct ruleset *other) {
+bool rulesets_have_same_counters(const struct ruleset *one, const struct ruleset *other) {
     (void)one, (void)other;
     return true;
 }
 
-void ruleset_leave_out_absent(const struct ruleset *rules, struct share_holders *members) {
+void ruleset_exclude_absent_members(const struct ruleset *rules, struct share_holders *members) {
     (void)rules, (void)members;
 }
 

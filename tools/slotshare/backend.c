@@ -158,10 +158,10 @@ static void explain_matched_limits(const struct ruleset *rules,
         limit->seconds = match->seconds;
         limit->observed = match->observed;
         memcpy(limit->counter, match->counter, (size_t)match->length + 1);
-        ruleset_section(rules, match, limit->section);
+        ruleset_format_section_header(rules, match, limit->section);
         struct slotshare_detail detail;
-        ruleset_detail(rules, match, &detail);
-        describe_source(&detail, limit->source, sizeof limit->source);
+        ruleset_get_limit_details(rules, match, &detail);
+        describe_limit_source(&detail, limit->source, sizeof limit->source);
     }
 }
 
@@ -196,7 +196,7 @@ int limits_explain(const struct limits *limits, const struct slotshare_connectio
                                                         limits->recipients, out);
     }
     memset(out, 0, sizeof *out);
-    int result = *counter != '\0' ? ruleset_counter(rules, counter, &matches.match[0])
+    int result = *counter != '\0' ? ruleset_resolve_counter(rules, counter, &matches.match[0])
                                   : ruleset_resolve(rules, connection, false, &matches);
     if (result == SLOTSHARE_OK) {
         explain_matched_limits(rules, &matches, out);
@@ -214,8 +214,8 @@ void limits_detail(const struct limits *limits, const char *counter, const char 
     *out = (struct slotshare_detail){0};
     if (limits->source.handle != NULL) {
         (void)slotshare_explain_detail(limits->source.handle, counter, binding, out, sizeof *out);
-    } else if (ruleset_counter(&limits->rules, counter, &match) == SLOTSHARE_OK) {
-        ruleset_detail(&limits->rules, &match, out);
+    } else if (ruleset_resolve_counter(&limits->rules, counter, &match) == SLOTSHARE_OK) {
+        ruleset_get_limit_details(&limits->rules, &match, out);
     }
 }
 

@@ -169,7 +169,7 @@ static void list_usage_by_node(struct daemon *daemon, const char *counter, json_
     struct ruleset_match match = {.limit = -1};
     if (counter != NULL && daemon->serving) {
         const struct ruleset rules = control_rules(daemon->control);
-        const bool known = ruleset_counter(&rules, counter, &match) == SLOTSHARE_OK;
+        const bool known = ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK;
         match = known ? match : (struct ruleset_match){.limit = -1};
     }
     status_refresh(daemon);

@@ -139,7 +139,8 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         return NULL;
     }
     const struct ruleset rules = control_rules(daemon->control);
-    if (ruleset_counter(&rules, counter, &all.match) != SLOTSHARE_OK || all.match.seconds == 0) {
+    if (ruleset_resolve_counter(&rules, counter, &all.match) != SLOTSHARE_OK ||
+        all.match.seconds == 0) {
         return NULL;
     }
     all.reasons = json_array();
@@ -182,7 +183,8 @@ static void rank(const char *name, const struct member_usage *usage, void *arg) 
     while (at > 0 && ranking->row[at - 1].in_use < usage->in_use) {
         at--;
     }
-    if (at == CANDIDATES || ruleset_counter(&ranking->rules, name, &match) != SLOTSHARE_OK ||
+    if (at == CANDIDATES ||
+        ruleset_resolve_counter(&ranking->rules, name, &match) != SLOTSHARE_OK ||
         match.seconds <= CONF_SECONDS_STORED) {
         return;
     }

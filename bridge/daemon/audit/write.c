@@ -173,7 +173,7 @@ static int32_t find_overridden_limit(const struct conf *conf, struct ruleset rul
     const struct conf_limit *found = section_find(conf, conf->limits, &like);
     format_counter_name(of, counter);
     return found != NULL ? found->limit
-           : rules.size > 0 && ruleset_counter(&rules, counter, &match) == SLOTSHARE_OK
+           : rules.size > 0 && ruleset_resolve_counter(&rules, counter, &match) == SLOTSHARE_OK
                ? match.limit
                : LIMIT_UNKNOWN;
 }
@@ -461,7 +461,8 @@ static void record_override_set(struct daemon *daemon, const struct conf_overrid
     struct ruleset_match match;
     if (old != NULL && old->ms > daemon->now) {
         set_json_field(entry, "from", json_integer(old->limit));
-    } else if (ruleset_counter(&rules, field_text(entry, "counter"), &match) == SLOTSHARE_OK &&
+    } else if (ruleset_resolve_counter(&rules, field_text(entry, "counter"), &match) ==
+                   SLOTSHARE_OK &&
                match.base >= 0) {
         set_json_field(entry, "from", json_integer(match.base));
     }

@@ -64,7 +64,7 @@ static int compare_by_hash(const void *a, const void *b) {
 static struct core_limit look_up_limit(const struct ruleset *rules, const char *name,
                                        struct core_limit otherwise) {
     struct ruleset_match match;
-    if (rules->size == 0 || ruleset_counter(rules, name, &match) != SLOTSHARE_OK) {
+    if (rules->size == 0 || ruleset_resolve_counter(rules, name, &match) != SLOTSHARE_OK) {
         return otherwise;
     }
     /* The core has no unlimited counters, so use the largest limit. */
@@ -190,9 +190,10 @@ static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now,
     struct ruleset_match match;
     const struct ruleset rules = control_rules(keys->control);
     const struct ruleset pending = control_pending(keys->control);
-    entry->removed =
-        entry->name != NULL && ruleset_counter(&rules, entry->name, &match) == SLOTSHARE_ENAME &&
-        (pending.size == 0 || ruleset_counter(&pending, entry->name, &match) == SLOTSHARE_ENAME);
+    entry->removed = entry->name != NULL &&
+                     ruleset_resolve_counter(&rules, entry->name, &match) == SLOTSHARE_ENAME &&
+                     (pending.size == 0 ||
+                      ruleset_resolve_counter(&pending, entry->name, &match) == SLOTSHARE_ENAME);
     if (entry->removed) {
         core_counter_end(keys->core, now, key);
     }

@@ -79,9 +79,10 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
     if (!log_rate_ok(&daemon->warn_rate, daemon->now, 1000)) {
         return;
     }
-    const bool known = name != NULL && ruleset_counter(&rules, name, &match) == SLOTSHARE_OK;
+    const bool known =
+        name != NULL && ruleset_resolve_counter(&rules, name, &match) == SLOTSHARE_OK;
     if (known && match.line != 0) {
-        ruleset_where(&rules, match.line, where, sizeof where);
+        ruleset_format_file_and_line(&rules, match.line, where, sizeof where);
     }
     (void)snprintf(option, sizeof option, "cluster_max_outbound_connections, %s", where);
     log_event(daemon->log, LOG_LEVEL_WARNING, "limits_differ", "member",

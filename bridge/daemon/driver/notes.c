@@ -136,7 +136,7 @@ static uint32_t read_bounds(struct daemon *daemon, char *text, uint32_t *key, ui
         }
         const uint64_t number = strtoull(line, &name, 10);
         if (count == daemon->keys_max || number == 0 || number > UINT32_MAX || *name++ != ' ' ||
-            ruleset_counter(&rules, name, &match) != SLOTSHARE_OK ||
+            ruleset_resolve_counter(&rules, name, &match) != SLOTSHARE_OK ||
             !counter_ids_find(daemon->keys, daemon->now, name, -1, &key[count])) {
             return UINT32_MAX;
         }

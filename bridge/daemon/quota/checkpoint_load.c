@@ -61,7 +61,7 @@ static void note_usage_known(struct daemon *daemon, uint64_t known) {
  * need no bridge until it is there. */
 static void note_no_quotas(struct daemon *daemon) {
     const struct ruleset rules = control_rules(daemon->control);
-    if (ruleset_stored_window(&rules) == 0) {
+    if (ruleset_shortest_quota_window(&rules) == 0) {
         control_rates_stored(daemon->control, 0, 1);
     }
 }
