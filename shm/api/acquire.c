@@ -15,13 +15,13 @@
 /* Takes are counted next to the counter's word. If other threads take from the same counter, even
  * that store would cost as much as the take itself. So the thread keeps its count until the clock's
  * next tick. */
-static void defer_acquire_statistic(slotshare *handle, struct thread *self, uint32_t index,
+static void batch_acquire_statistic(slotshare *handle, struct thread *self, uint32_t index,
                                     uint64_t tick) {
     if (self->taken_from == index + 1 && self->counted_tick == tick) {
         self->uncounted++;
         return;
     }
-    handle_count_takes(handle, self);
+    handle_flush_acquire_statistic(handle, self);
     increment_statistic(&handle->segment.counters[index].takes);
     self->taken_from = index + 1;
     self->counted_tick = tick;
@@ -33,10 +33,10 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
                                                        int timeout_ms, int fd) {
     struct thread *self;
     if (counters->count > SLOTSHARE_LIMITS_MAX || counters->rates >= counters->count ||
-        slots_of(counters) > SLOTSHARE_COUNTERS_MAX) {
+        count_connection_limits(counters) > SLOTSHARE_COUNTERS_MAX) {
         return SLOTSHARE_EINVAL;
     }
-    int result = handle_thread(handle, &self);
+    int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -50,7 +50,7 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
     if (timeout_ms != 0) {
         return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
     }
-    wait_announce_retry(entry_of(handle, counters, waiter.refused), &self->pass);
+    wait_announce_retry(counter_entry_at(handle, counters, waiter.refused), &self->pass);
     return result;
 }
 
@@ -59,7 +59,7 @@ __attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
  * loaded limits at the end of an override, they are visible with the next end. */
 static inline bool would_be_refused_again(const slotshare *handle, const struct thread *self,
                                           const slotshare_counters *counters) {
-    return clock_tick() == self->session_tick && !reload_is_due(&handle->segment) &&
+    return clock_tick() == self->session_tick && !segment_has_expired_override(&handle->segment) &&
            limits_are_current(handle, counters);
 }
 
@@ -71,13 +71,13 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         return SLOTSHARE_EINVAL;
     }
     struct thread *self;
-    if (UNLIKELY(!handle_cached_thread(handle, &self) || self->stashed == 0 ||
+    if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == 0 ||
                  counters->count != 1 || !limits_are_current(handle, counters) ||
-                 (wait_yields(entry_of(handle, counters, 0)) |
-                  priority_word(entry_of(handle, counters, 0))))) {
+                 (wait_yields(counter_entry_at(handle, counters, 0)) |
+                  priority_word(counter_entry_at(handle, counters, 0))))) {
         return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
     }
-    struct counter *entry = entry_of(handle, counters, 0);
+    struct counter *entry = counter_entry_at(handle, counters, 0);
     struct acquire_result taken;
     /* before the take, because another CPU can have the cache line after it */
     uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
@@ -91,7 +91,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         *slot = (slotshare_slot){.record = record, .tag = taken.tag};
         atomic_store_explicit(&handle->segment.slots[record].since, tick, memory_order_relaxed);
         if (LIKELY(taken.cover == COVER_RESERVE ||
-                   (taken.cover == COVER_LENT && session_valid(handle, self, tick)))) {
+                   (taken.cover == COVER_LENT && session_is_valid(handle, self, tick)))) {
             if (UNLIKELY(word_count(taken.before) >= peak)) {
                 atomic_store_explicit(&entry->peak, word_count(taken.before) + 1,
                                       memory_order_relaxed);
@@ -99,12 +99,12 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
             if (word_owner(taken.before) == self->owner) {
                 increment_statistic(&entry->takes);
             } else {
-                defer_acquire_statistic(handle, self, counters->counter[0].index, tick);
+                batch_acquire_statistic(handle, self, counters->counter[0].index, tick);
             }
             return LIKELY(limits_are_current(handle, counters)) ? SLOTSHARE_OK
-                                                                : take_undo(handle, *slot);
+                                                                : undo_stale_acquire(handle, *slot);
         }
-        (void)take_undo(handle, *slot);
+        (void)undo_stale_acquire(handle, *slot);
     } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
                would_be_refused_again(handle, self, counters)) {
         static const struct waiter once;
@@ -116,18 +116,19 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
 
 /* ---- by name --------------------------------------------------------------------------------- */
 
-/* recipients: as in find_connection(). hot: in the same pages as the functions that it calls */
-__attribute__((hot)) static int acquire_named(slotshare *handle,
-                                              const struct slotshare_connection *connection,
-                                              uint32_t recipients, slotshare_slot *slot,
-                                              int timeout_ms, int fd) {
+/* recipients: as in find_counters_of_connection(). hot: in the same pages as the functions that it
+ * calls */
+__attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
+                                                    const struct slotshare_connection *connection,
+                                                    uint32_t recipients, slotshare_slot *slot,
+                                                    int timeout_ms, int fd) {
     if (slot == NULL) {
         return SLOTSHARE_EINVAL;
     }
     uint64_t deadline = timeout_ms > 0 ? clock_boot() + (uint64_t)timeout_ms : 0;
     slotshare_counters counters;
     for (int i = 0; i < TAKE_TRIES; i++) {
-        int result = find_connection(handle, connection, recipients, &counters);
+        int result = find_counters_of_connection(handle, connection, recipients, &counters);
         if (result != SLOTSHARE_OK) {
             return result;
         }
@@ -148,21 +149,21 @@ __attribute__((hot)) static int acquire_named(slotshare *handle,
 int slotshare_acquire_for(slotshare *handle, const struct slotshare_connection *connection,
                           unsigned recipients, slotshare_slot *slot, int timeout_ms, int fd) {
     return rate_count_is_valid(recipients)
-               ? acquire_named(handle, connection, recipients, slot, timeout_ms, fd)
+               ? resolve_and_acquire(handle, connection, recipients, slot, timeout_ms, fd)
                : SLOTSHARE_EINVAL;
 }
 
 int slotshare_acquire_until(slotshare *handle, const struct slotshare_connection *connection,
                             slotshare_slot *slot, int timeout_ms, int fd) {
-    return acquire_named(handle, connection, 0, slot, timeout_ms, fd);
+    return resolve_and_acquire(handle, connection, 0, slot, timeout_ms, fd);
 }
 
 int slotshare_acquire_wait(slotshare *handle, const struct slotshare_connection *connection,
                            slotshare_slot *slot, int timeout_ms) {
-    return acquire_named(handle, connection, 0, slot, timeout_ms, -1);
+    return resolve_and_acquire(handle, connection, 0, slot, timeout_ms, -1);
 }
 
 int slotshare_acquire(slotshare *handle, const struct slotshare_connection *connection,
                       slotshare_slot *slot) {
-    return acquire_named(handle, connection, 0, slot, 0, -1);
+    return resolve_and_acquire(handle, connection, 0, slot, 0, -1);
 }

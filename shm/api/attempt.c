@@ -36,13 +36,14 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
  * woken for a slot, it passes that on. */
 static bool must_yield_to_priority(const slotshare *handle, const slotshare_counters *counters,
                                    struct waiter *waiter, uint32_t at) {
-    struct counter *entry = entry_of(handle, counters, at);
+    struct counter *entry = counter_entry_at(handle, counters, at);
     if (priority_word(entry) == 0 || at < waiter->acquired.count ||
         !priority_must_yield(priority_turn(entry),
                              waiter_has_priority(handle, counters, waiter, at))) {
         return false;
     }
-    if (waiter->woken && at == waiter->at && at < slots_of(counters) && wait_is_claimed(entry)) {
+    if (waiter->woken && at == waiter->at && at < count_connection_limits(counters) &&
+        wait_is_claimed(entry)) {
         wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
     }
     waiter->woken = false;
@@ -53,7 +54,7 @@ static bool must_yield_to_priority(const slotshare *handle, const slotshare_coun
 static void record_caller_served(const slotshare *handle, const slotshare_counters *counters,
                                  struct waiter *waiter) {
     for (uint32_t i = 0; i < counters->count; i++) {
-        struct counter *entry = entry_of(handle, counters, i);
+        struct counter *entry = counter_entry_at(handle, counters, i);
         if (waiter->claim->counter == entry &&
             waiter->claim->count <= rate_cost_of_message(handle, counters, i, waiter->recipients)) {
             rate_claim_end(waiter->claim);
@@ -74,8 +75,8 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
 
 /* Is the free slot of this counter claimed for another caller? A limit that is only observed has no
  * waiters, so an old claim does not matter there. */
-static bool slot_is_claimed(const slotshare *handle, struct thread *self,
-                            const struct waiter *waiter, struct counter *entry) {
+static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thread *self,
+                                            const struct waiter *waiter, struct counter *entry) {
     /* relaxed: affects only the order of callers, not how many slots they take */
     return !waiter->woken && wait_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
@@ -84,24 +85,26 @@ static bool slot_is_claimed(const slotshare *handle, struct thread *self,
 }
 
 /* Try under the limits that are in the segment. */
-static int try_under_current_limits(slotshare *handle, struct thread *self,
-                                    const slotshare_counters *counters, struct waiter *waiter,
-                                    slotshare_slot *out) {
+static int try_acquire_under_current_limits(slotshare *handle, struct thread *self,
+                                            const slotshare_counters *counters,
+                                            struct waiter *waiter, slotshare_slot *out) {
     int result = result_for_stale_counters(handle, counters);
     if (result != SLOTSHARE_OK) {
         return result;
     }
     for (uint32_t i = 0; i < counters->count; i++) {
         if (must_yield_to_priority(handle, counters, waiter, i) ||
-            (i < slots_of(counters)
+            (i < count_connection_limits(counters)
                  ? i >= waiter->acquired.count &&
-                       slot_is_claimed(handle, self, waiter, entry_of(handle, counters, i))
-                 : ms_until_claim_admits(handle, self, counters, waiter, i) > 0)) {
+                       free_slot_is_reserved_for_other(handle, self, waiter,
+                                                       counter_entry_at(handle, counters, i))
+                 : ms_to_yield_to_large_message(handle, self, counters, waiter, i) > 0)) {
             waiter->refused = i;
             return SLOTSHARE_FULL;
         }
     }
-    if (!ensure_slot_records(handle, self, slots_of(counters) - waiter->acquired.count)) {
+    if (!ensure_slot_records(handle, self,
+                             count_connection_limits(counters) - waiter->acquired.count)) {
         return SLOTSHARE_ESLOTS;
     }
     result = acquire_all_counters(handle, self, counters, waiter, out);
@@ -112,12 +115,12 @@ static int try_under_current_limits(slotshare *handle, struct thread *self,
 
 static bool limit_is_closed(const slotshare *handle, const slotshare_counters *counters,
                             uint32_t at, uint32_t recipients) {
-    const struct counter *entry = entry_of(handle, counters, at);
+    const struct counter *entry = counter_entry_at(handle, counters, at);
     /* relaxed: only avoids the search in the rule sets */
     const uint64_t cap = atomic_load_explicit(&entry->cap, memory_order_relaxed);
     return counter_enforced_share(entry, cap) <
                rate_cost_of_message(handle, counters, at, recipients) &&
-           classify_shortage(handle, counters, at, recipients) == SHORT_CLOSED;
+           classify_why_counter_is_full(handle, counters, at, recipients) == SHORT_CLOSED;
 }
 
 /* Return how long a rate limit holds the caller back. A share that is free comes at once. */
@@ -126,7 +129,8 @@ static uint64_t expected_rate_delay(const slotshare *handle, const struct thread
                                     uint32_t at) {
     const uint64_t pause = ms_until_waiter_admitted(handle, self, counters, waiter, at);
     return pause > REAP_EVERY_MS && segment_is_clustered(&handle->segment) &&
-                   classify_shortage(handle, counters, at, waiter->recipients) == SHORT_OF_SHARE
+                   classify_why_counter_is_full(handle, counters, at, waiter->recipients) ==
+                       SHORT_OF_SHARE
                ? 1
                : pause;
 }
@@ -141,7 +145,7 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
     uint32_t found = counters->count;
     uint64_t longest = 0;
     if (counters->rates > 0) {
-        take_read_clock(self, clock_tick());
+        refresh_cached_boot_time(self, clock_tick());
     }
     for (uint32_t i = waiter->acquired.count; i < counters->count; i++) {
         if (limit_is_closed(handle, counters, i, waiter->recipients)) {
@@ -152,13 +156,13 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
         !counter_admits_now(handle, self, counters, waiter->at, waiter->recipients)) {
         return waiter->at;
     }
-    for (uint32_t i = slots_of(counters); i < counters->count; i++) {
+    for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
         const uint64_t pause = expected_rate_delay(handle, self, counters, waiter, i);
         found = pause > longest ? i : found;
         longest = pause > longest ? pause : longest;
     }
-    for (uint32_t i = waiter->acquired.count; found == counters->count && i < slots_of(counters);
-         i++) {
+    for (uint32_t i = waiter->acquired.count;
+         found == counters->count && i < count_connection_limits(counters); i++) {
         found = counter_admits_now(handle, self, counters, i, waiter->recipients) ? found : i;
     }
     return found < counters->count ? found : waiter->refused;
@@ -168,18 +172,18 @@ static uint32_t find_blocking_counter(const slotshare *handle, struct thread *se
 static void register_priority_demand(const slotshare *handle, const struct thread *self,
                                      const slotshare_counters *counters, uint32_t at,
                                      uint32_t recipients, bool listed) {
-    if (at < slots_of(counters) || recipients <= 1 ||
+    if (at < count_connection_limits(counters) || recipients <= 1 ||
         counter_admits_now(handle, self, counters, at, recipients) ||
         !counter_admits_now(handle, self, counters, at, 1)) {
-        priority_note_refused(entry_of(handle, counters, at), listed);
+        priority_note_refused(counter_entry_at(handle, counters, at), listed);
     } else {
-        priority_withdraw(entry_of(handle, counters, at), listed, false);
+        priority_withdraw(counter_entry_at(handle, counters, at), listed, false);
     }
 }
 
-void waiter_note_priority(const slotshare *handle, const struct thread *self,
-                          const slotshare_counters *counters, const struct waiter *waiter,
-                          bool listed) {
+void waiter_register_priority(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, const struct waiter *waiter,
+                              bool listed) {
     register_priority_demand(handle, self, counters, waiter->at, waiter->recipients, listed);
 }
 
@@ -198,11 +202,12 @@ static bool is_blocked_by_other_limit(const slotshare *handle, const struct thre
 
 /* Return a number that changes when a connection of this node is replaced in a limit that has no
  * slot for the caller. 0: there is no such limit. */
-static uint64_t slot_turnover_count(const slotshare *handle, const struct thread *self,
-                                    const slotshare_counters *counters) {
+static uint64_t count_slot_turnover_of_full_limits(const slotshare *handle,
+                                                   const struct thread *self,
+                                                   const slotshare_counters *counters) {
     uint64_t sum = 0;
-    for (uint32_t i = 0; i < slots_of(counters); i++) {
-        const struct counter *entry = entry_of(handle, counters, i);
+    for (uint32_t i = 0; i < count_connection_limits(counters); i++) {
+        const struct counter *entry = counter_entry_at(handle, counters, i);
         if (!counter_admits_now(handle, self, counters, i, 1) &&
             counter_in_use(&handle->segment, entry) > 0) {
             /* relaxed: affects only the order of callers */
@@ -220,12 +225,13 @@ static uint64_t rate_window_ms(const slotshare *handle, const slotshare_counters
 
 /* Follow a large message that a rate limit has refused. A thread that only tries can do so for
  * many messages in turn, and follows the largest one. */
-static void note_large_message(const slotshare *handle, const struct thread *self,
-                               const slotshare_counters *counters, const struct waiter *waiter) {
+static void track_refused_large_message(const slotshare *handle, const struct thread *self,
+                                        const slotshare_counters *counters,
+                                        const struct waiter *waiter) {
     const uint32_t at = waiter->refused;
     const uint32_t weight = rate_cost_of_message(handle, counters, at, waiter->recipients);
     struct rate_claim *claim = waiter->claim;
-    struct counter *entry = entry_of(handle, counters, at);
+    struct counter *entry = counter_entry_at(handle, counters, at);
     const bool follows_other = !waiter->patient && claim->counter != NULL &&
                                self->known < claim->expires &&
                                (!rate_claim_includes(claim, entry) || claim->count > weight);
@@ -234,12 +240,12 @@ static void note_large_message(const slotshare *handle, const struct thread *sel
     }
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
     rate_claim_refused(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
-                       slot_turnover_count(handle, self, counters));
+                       count_slot_turnover_of_full_limits(handle, self, counters));
     /* Its other rate limits must have room at the same moment, which takes up to their window. */
-    for (uint32_t i = slots_of(counters); i < counters->count; i++) {
+    for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
         if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
             pause <= rate_window_ms(handle, counters, i) + RATE_CLAIM_MS) {
-            rate_claim_extra_counter(claim, entry_of(handle, counters, i));
+            rate_claim_extra_counter(claim, counter_entry_at(handle, counters, i));
         }
     }
 }
@@ -257,11 +263,11 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
     if (counters->count > 1) {
         waiter->refused = find_blocking_counter(handle, self, counters, waiter);
     }
-    note_large_message(handle, self, counters, waiter);
+    track_refused_large_message(handle, self, counters, waiter);
     record_demand(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
-               : priority_word(entry_of(handle, counters, waiter->refused)) != 0) {
+               : priority_word(counter_entry_at(handle, counters, waiter->refused)) != 0) {
         register_priority_demand(handle, self, counters, waiter->refused, waiter->recipients,
                                  listed);
     }
@@ -272,13 +278,14 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
     const uint64_t tick = clock_tick();
     int result;
     if (tick != self->session_tick) {
-        take_read_clock(self, tick); /* this host may have regained its whole reserve */
+        refresh_cached_boot_time(self, tick); /* this host may have regained its whole reserve */
     }
     do {
         waiter->refused = 0;
-        result = try_under_current_limits(handle, self, counters, waiter, out);
+        result = try_acquire_under_current_limits(handle, self, counters, waiter, out);
         /* Remove overrides that have ended. */
-    } while (result == SLOTSHARE_FULL && reload_is_due(&handle->segment) && reload_expire(handle));
+    } while (result == SLOTSHARE_FULL && segment_has_expired_override(&handle->segment) &&
+             reload_remove_expired_overrides(handle));
     if (result == SLOTSHARE_FULL) {
         record_blocking_counter(handle, self, counters, waiter);
     } else if (result == SLOTSHARE_OK) {
@@ -291,6 +298,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
         release_acquired_slots(handle, self, &waiter->acquired, 0);
     }
-    return result == SLOTSHARE_OK && !limits_are_current(handle, counters) ? take_undo(handle, *out)
-                                                                           : result;
+    return result == SLOTSHARE_OK && !limits_are_current(handle, counters)
+               ? undo_stale_acquire(handle, *out)
+               : result;
 }

@@ -23,6 +23,6 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
 uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters);
 
 /** Announce that the waiter wants the next slot of the counter that it waits on (priority.h). */
-void waiter_note_priority(const slotshare *handle, const struct thread *self,
-                          const slotshare_counters *counters, const struct waiter *waiter,
-                          bool listed);
+void waiter_register_priority(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, const struct waiter *waiter,
+                              bool listed);

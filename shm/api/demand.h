@@ -12,8 +12,9 @@ enum shortage {
 };
 
 /** Return that for counter number `at`, which has no room. recipients: as in struct waiter */
-enum shortage classify_shortage(const slotshare *handle, const slotshare_counters *counters,
-                                uint32_t at, uint32_t recipients);
+enum shortage classify_why_counter_is_full(const slotshare *handle,
+                                           const slotshare_counters *counters, uint32_t at,
+                                           uint32_t recipients);
 
 /** Ask the bridge for a larger share of a counter. */
 void request_larger_share(const struct segment *segment, uint32_t index);

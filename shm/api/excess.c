@@ -119,14 +119,14 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
 
 /* Check counters that count the connection only since a change of the limits.
  * @return as slot_is_excess() */
-static int carried_over_is_excess(slotshare *handle, const struct slot *record,
-                                  uint64_t *deadline) {
+static int check_excess_after_limit_change(slotshare *handle, const struct slot *record,
+                                           uint64_t *deadline) {
     uint32_t index;
     if (!recount_is_excess(record, &index)) {
         return SLOTSHARE_OK;
     }
     /* Connections may have ended since the last pass. */
-    (void)handle_reap(handle, REAP_EVERY_MS);
+    (void)handle_reap_dead_processes(handle, REAP_EVERY_MS);
     const struct counter *counter = counter_at(&handle->segment, index);
     if (!recount_is_excess(record, &index) || counter == NULL) {
         return SLOTSHARE_OK;
@@ -142,15 +142,17 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
     const struct segment *segment = &handle->segment;
     struct thread *self;
     struct excess_known unknown = {0};
-    struct excess_known *known = handle_cached_thread(handle, &self) ? &self->excess : &unknown;
+    struct excess_known *known =
+        handle_get_cached_thread_state(handle, &self) ? &self->excess : &unknown;
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     uint64_t deadline = UINT64_MAX;
-    if (reload_is_due(segment)) { /* otherwise, all that is lent would be in excess */
-        (void)reload_expire(handle);
+    if (segment_has_expired_override(
+            segment)) { /* otherwise, all that is lent would be in excess */
+        (void)reload_remove_expired_overrides(handle);
     }
-    int result = slot_find_all(segment, slot, record);
+    int result = slot_find_all_of_connection(segment, slot, record);
     if (result == SLOTSHARE_OK) {
-        result = carried_over_is_excess(handle, &segment->slots[record[0]], &deadline);
+        result = check_excess_after_limit_change(handle, &segment->slots[record[0]], &deadline);
     }
     /* One exceeded counter is enough. Return the earliest deadline. */
     for (uint32_t i = 0; result >= 0 && i <= slot_more(slot.tag); i++) {

@@ -22,7 +22,7 @@ enum { RECLAIM_MS = 1000 };
 
 /* Can this process take a slot of this chunk? If there is no room, chunks of dead processes are
  * reclaimed. */
-static bool is_chunk_free(const struct segment *segment, uint32_t chunk) {
+static bool slot_chunk_is_available(const struct segment *segment, uint32_t chunk) {
     const uint64_t state = READ(segment->chunks[chunk]);
     const uint32_t leader = owner_leader(state);
     if (state == 0 || leader >= owner_count(segment)) {
@@ -37,7 +37,7 @@ static bool is_chunk_free(const struct segment *segment, uint32_t chunk) {
 }
 
 /* Can the next new name have this entry? An idle counter is retired when there is no room. */
-static bool is_entry_free(const struct segment *segment, uint32_t index) {
+static bool counter_entry_is_available(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return !counter_is_live(counter) || (counter_in_use(segment, counter) == 0 &&
                                          READ(counter->pinned) == 0 && !counter_has_grant(counter));
@@ -46,15 +46,15 @@ static bool is_entry_free(const struct segment *segment, uint32_t index) {
 /* Is there a slot record for a connection, and an entry for this counter? Reads a table only if it
  * cannot grow. @return NULL: yes; the option of [node] whose table is full */
 static const char *find_full_table(const struct segment *segment, bool counted) {
-    const bool grows = readonly_grow_errno(segment) == 0;
+    const bool grows = readonly_table_growth_errno(segment) == 0;
     bool slot = grows && chunk_count(segment) < segment->chunk_max;
     bool entry = counted || (grows && counter_count(segment) < segment->counter_max) ||
                  readonly_counters_used(segment) < counter_count(segment);
     for (uint32_t i = 0; !slot && i < chunk_count(segment); i++) {
-        slot = is_chunk_free(segment, i);
+        slot = slot_chunk_is_available(segment, i);
     }
     for (uint32_t i = 0; !entry && i < counter_count(segment); i++) {
-        entry = is_entry_free(segment, i);
+        entry = counter_entry_is_available(segment, i);
     }
     return !slot ? "slots" : !entry ? "counters_max" : NULL;
 }
@@ -87,8 +87,8 @@ static bool yields_to_priority(const struct segment *segment, const struct rules
 }
 
 /* Return how long a message must leave the room of a rate limit to another one: rate_claim.h. */
-static uint64_t delay_for_claimed_capacity(const struct segment *segment, uint32_t index,
-                                           uint32_t count) {
+static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
+                                              uint32_t count) {
     const uint32_t claimed = rate_claimed(&segment->counters[index]);
     uint32_t in_use;
     if (claimed == 0 || claimed == count) {
@@ -120,14 +120,14 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
     const struct ruleset set = segment_rules_at(segment, question->rules);
     ruleset_format_section_header(&set, match, out->section);
-    readonly_detail(segment, match, &setup, &detail);
+    readonly_get_limit_details(segment, match, &setup, &detail);
     describe_limit_source(&detail, out->source, sizeof out->source);
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_initial(&setup);
     decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
     decisive->of_node = conf_is_per_node(match->option);
     decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
-    decisive->too_small = find_is_too_small(segment, match, recipients);
+    decisive->too_small = recipients_can_never_fit_limit(segment, match, recipients);
     describe_closed_until(setup.opens_at, setup.utc_offset_min, decisive->closed);
     if (result == SLOTSHARE_OK) {
         const struct counter *counter = &segment->counters[index];
@@ -140,7 +140,8 @@ static int explain_limit(struct question *question, const struct ruleset_match *
                 rate_demand(counter) < decisive->count) {
                 out->retry_ms = 0; /* the bridge stores so many only when a message asks for them */
             }
-            const uint64_t claim_ms = delay_for_claimed_capacity(segment, index, decisive->count);
+            const uint64_t claim_ms =
+                delay_behind_large_message_ms(segment, index, decisive->count);
             out->retry_ms = claim_ms > out->retry_ms ? claim_ms : out->retry_ms;
         } else {
             out->in_use = counter_in_use(segment, counter);
@@ -329,7 +330,7 @@ static void finish_explanation(const struct readonly_view *view, const struct de
     if (decisive->full == NULL || !decisive->room) {
         return;
     }
-    if (readonly_grow_errno(&view->segment) == 0) {
+    if (readonly_table_growth_errno(&view->segment) == 0) {
         (void)snprintf(out->reason, sizeof out->reason,
                        "the tables of the segment are full: raise %s in [node], which "
                        "takes effect at the next boot",
@@ -369,7 +370,7 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     }
     question.binding = connection->binding != NULL ? connection->binding : "";
     if (!handle->segment.read_only) { /* a caller that is told "full" may never try to acquire */
-        (void)handle_reap(handle, RECLAIM_MS);
+        (void)handle_reap_dead_processes(handle, RECLAIM_MS);
     }
     readonly_open(handle, &question.view);
     begin_explanation(&question.view, out);
@@ -436,7 +437,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
         return result;
     }
     const struct ruleset set = segment_rules_at(segment, rules);
-    readonly_detail(segment, &match, &setup, out);
+    readonly_get_limit_details(segment, &match, &setup, out);
     if (*binding != '\0' && ruleset_binding_has_priority(&set, counter, binding)) {
         out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;
     }
@@ -481,7 +482,7 @@ int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
     if (handle == NULL || out == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    int result = handle_thread(handle, &self);
+    int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }

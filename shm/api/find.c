@@ -52,11 +52,11 @@ enum {
  * it visits, because otherwise nearly every insertion would pay for a sweep. That is so if most
  * counters are of rate limits, which stay in use for their whole window. */
 static bool evict_or_grow_counters(slotshare *handle, const struct thread *self, uint32_t count) {
-    const uint32_t freed = capacity_retire(handle, self->owner, SWEEP_FULL);
+    const uint32_t freed = capacity_evict_idle_counters(handle, self->owner, SWEEP_FULL);
     const uint32_t visited = count < SWEEP_FULL ? count : SWEEP_FULL;
     const bool grown =
         freed <= visited / SWEEP_YIELD && capacity_add_counters(&handle->segment, count);
-    return freed > 0 || grown || handle_reap(handle, REAP_EVERY_MS) > 0;
+    return freed > 0 || grown || handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
 /* Insert a new name. If the table is full, make room by retiring counters. */
@@ -65,8 +65,8 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
     const struct segment *segment = &handle->segment;
     int result = SLOTSHARE_ECOUNTERS;
     /* Often enough to visit the whole table before its last eighth is filled. */
-    if (self->inserted++ % SWEEP_EVERY == 0 && capacity_is_short(segment)) {
-        (void)capacity_retire(handle, self->owner, SWEEP_VISITS);
+    if (self->inserted++ % SWEEP_EVERY == 0 && capacity_is_nearly_exhausted(segment)) {
+        (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
     }
     capacity_errno = 0;
     for (int tries = 0; tries < MAKE_ROOM_TRIES; tries++) {
@@ -81,8 +81,9 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
     return result;
 }
 
-int find_counter_of(slotshare *handle, struct thread *self, const struct ruleset_match *match,
-                    uint32_t *index, uint32_t *generation) {
+int find_or_create_counter(slotshare *handle, struct thread *self,
+                           const struct ruleset_match *match, uint32_t *index,
+                           uint32_t *generation) {
     const struct segment *segment = &handle->segment;
     int result = counter_find(segment, match->counter, match->length, index, generation);
     if (result == SLOTSHARE_FULL) {
@@ -100,7 +101,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
                                               const struct slotshare_connection *connection,
                                               bool message, slotshare_counters *counters) {
     struct thread *self;
-    int result = handle_thread(handle, &self);
+    int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -125,8 +126,9 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     counters->count = result == SLOTSHARE_OK ? matches.count : 0;
     counters->rates = 0;
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < counters->count; i++) {
-        result = find_counter_of(handle, self, &matches.match[i], &counters->counter[i].index,
-                                 &counters->counter[i].generation);
+        result =
+            find_or_create_counter(handle, self, &matches.match[i], &counters->counter[i].index,
+                                   &counters->counter[i].generation);
         counters->rates =
             (uint16_t)(counters->rates + (conf_is_rate_limit(matches.match[i].option) ? 1 : 0));
     }
@@ -139,8 +141,8 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     return result;
 }
 
-bool find_is_too_small(const struct segment *segment, const struct ruleset_match *match,
-                       uint32_t recipients) {
+bool recipients_can_never_fit_limit(const struct segment *segment,
+                                    const struct ruleset_match *match, uint32_t recipients) {
     struct counter_setup setup;
     return rate_is_too_small(match, recipients) &&
            !(caps_setup_by_name(segment, match->counter, &setup) &&
@@ -156,10 +158,10 @@ static int check_recipients_fit_limits(slotshare *handle,
     int result = caps_resolve(&handle->segment, connection, true, &matches, NULL);
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
         uint32_t index;
-        if (find_is_too_small(&handle->segment, &matches.match[i], recipients) &&
-            (result = handle_thread(handle, &self)) == SLOTSHARE_OK &&
-            (result = find_counter_of(handle, self, &matches.match[i], &index,
-                                      &self->full_generation)) == SLOTSHARE_OK) {
+        if (recipients_can_never_fit_limit(&handle->segment, &matches.match[i], recipients) &&
+            (result = handle_get_thread_state(handle, &self)) == SLOTSHARE_OK &&
+            (result = find_or_create_counter(handle, self, &matches.match[i], &index,
+                                             &self->full_generation)) == SLOTSHARE_OK) {
             self->full = index + 1;
             self->full_recipients = recipients;
             increment_statistic(&handle->segment.counters[index].refusals);
@@ -177,9 +179,10 @@ int find_message_counters(slotshare *handle, const struct slotshare_connection *
                : result;
 }
 
-__attribute__((hot)) int find_connection(slotshare *handle,
-                                         const struct slotshare_connection *connection,
-                                         uint32_t recipients, slotshare_counters *counters) {
+__attribute__((hot)) int find_counters_of_connection(slotshare *handle,
+                                                     const struct slotshare_connection *connection,
+                                                     uint32_t recipients,
+                                                     slotshare_counters *counters) {
     slotshare_counters message;
     if (handle == NULL || connection == NULL || counters == NULL) {
         return SLOTSHARE_EINVAL;
@@ -200,5 +203,5 @@ __attribute__((hot)) int find_connection(slotshare *handle,
 
 int slotshare_counters_find(slotshare *handle, const struct slotshare_connection *connection,
                             slotshare_counters *counters) {
-    return find_connection(handle, connection, 0, counters);
+    return find_counters_of_connection(handle, connection, 0, counters);
 }

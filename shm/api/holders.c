@@ -30,7 +30,7 @@ static bool next_open_connection(const struct segment *segment, uint32_t *next,
             .record = (*next)++, .tag = atomic_load_explicit(&slot->word, memory_order_relaxed)};
         if (slot_state(out->slot.tag) != SLOT_HELD ||
             atomic_load_explicit(&slot->limits_gen, memory_order_relaxed) == LIMITS_GEN_NONE ||
-            slot_find_all(segment, out->slot, record) != SLOTSHARE_OK) {
+            slot_find_all_of_connection(segment, out->slot, record) != SLOTSHARE_OK) {
             continue;
         }
         out->count = 1 + slot_more(out->slot.tag);

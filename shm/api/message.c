@@ -26,7 +26,7 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     slotshare_slot none = {0};
     struct waiter waiter = {.recipients = recipients};
     struct thread *self;
-    int result = handle_thread(handle, &self);
+    int result = handle_get_thread_state(handle, &self);
     if (result == SLOTSHARE_OK) {
         result = find_message_counters(handle, connection, recipients, &counters);
     }

@@ -10,4 +10,4 @@
  * @param fd    a new description of that file
  * @return SLOTSHARE_OK; otherwise as slotshare_take_over(), and nothing has changed.
  */
-int handle_take_over_leader(slotshare *handle, uint32_t leader, int kept, int fd);
+int handle_adopt_exited_process(slotshare *handle, uint32_t leader, int kept, int fd);

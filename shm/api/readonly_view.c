@@ -10,11 +10,13 @@
 
 void readonly_open(slotshare *handle, struct readonly_view *out) {
     size_t size;
-    if (!handle->segment.read_only && reload_is_due(&handle->segment)) {
-        (void)reload_expire(handle); /* once, instead of a preview at each call */
+    if (!handle->segment.read_only && segment_has_expired_override(&handle->segment)) {
+        (void)reload_remove_expired_overrides(handle); /* once, instead of a preview at each call */
     }
     out->segment = handle->segment;
-    out->rules = reload_is_due(&handle->segment) ? reload_preview(handle, &size) : NULL;
+    out->rules = segment_has_expired_override(&handle->segment)
+                     ? reload_preview_without_expired(handle, &size)
+                     : NULL;
     if (out->rules != NULL) {
         out->segment.rules[0] = out->segment.rules[1] = out->rules;
         out->segment.rules_bytes = (uint32_t)size;
@@ -67,8 +69,8 @@ static void find_unconfirmed_members(const struct segment *segment, struct slots
     }
 }
 
-void readonly_detail(const struct segment *segment, const struct ruleset_match *match,
-                     const struct counter_setup *setup, struct slotshare_detail *out) {
+void readonly_get_limit_details(const struct segment *segment, const struct ruleset_match *match,
+                                const struct counter_setup *setup, struct slotshare_detail *out) {
     const struct ruleset rules = segment_rules_at(segment, setup->rules);
     struct ruleset_match now = *match;
     now.opens_at = setup->opens_at;
@@ -95,7 +97,7 @@ uint32_t readonly_counters_used(const struct segment *segment) {
     return used > INT32_MAX ? 0 : used < count ? used : count;
 }
 
-int readonly_grow_errno(const struct segment *segment) {
+int readonly_table_growth_errno(const struct segment *segment) {
     struct statvfs disk;
     const int why = (int)READ(segment->header->grow_errno);
     return why == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : why;

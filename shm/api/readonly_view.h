@@ -41,8 +41,8 @@ int readonly_share(const struct readonly_view *view, uint64_t cap,
 int readonly_cluster_in_use(const struct counter *counter, int here);
 
 /** Collect the facts about a limit, apart from those that depend on the caller's binding. */
-void readonly_detail(const struct segment *segment, const struct ruleset_match *match,
-                     const struct counter_setup *setup, struct slotshare_detail *out);
+void readonly_get_limit_details(const struct segment *segment, const struct ruleset_match *match,
+                                const struct counter_setup *setup, struct slotshare_detail *out);
 
 /** Return the number of counters. It is stored beside the entries, because reading a million
  * entries takes milliseconds. */
@@ -50,4 +50,4 @@ uint32_t readonly_counters_used(const struct segment *segment);
 
 /** Return why a table could not grow when that was last necessary: an errno. If there is room on
  * the disk meanwhile, the next attempt will succeed, so it is 0. */
-int readonly_grow_errno(const struct segment *segment);
+int readonly_table_growth_errno(const struct segment *segment);

@@ -20,7 +20,7 @@ static bool owns_slot_record(const slotshare *handle, uint64_t record) {
 static int find_linked_slots(const slotshare *handle, slotshare_slot slot,
                              struct acquired_slots *others) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
-    int result = slot_find_all(&handle->segment, slot, record);
+    int result = slot_find_all_of_connection(&handle->segment, slot, record);
     for (uint32_t i = 1; result == SLOTSHARE_OK && i <= slot_more(slot.tag); i++) {
         others->record[others->count] = record[i];
         others->tag[others->count++] =
@@ -34,7 +34,7 @@ static int find_linked_slots(const slotshare *handle, slotshare_slot slot,
 
 __attribute__((noinline)) static int release_slow_path(slotshare *handle, slotshare_slot slot) {
     struct thread *self;
-    int result = handle_thread(handle, &self);
+    int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -49,7 +49,7 @@ __attribute__((noinline)) static int release_slow_path(slotshare *handle, slotsh
             slot_release(&handle->segment, self->owner, (uint32_t)slot.record, slot.tag, &counter);
     }
     if (result == SLOTSHARE_OK) {
-        handle_slot_free(handle, self, (uint32_t)slot.record);
+        handle_free_slot_record(handle, self, (uint32_t)slot.record);
         wait_wake_one(&handle->segment, counter);
         release_acquired_slots(handle, self, &others, 0);
     }
@@ -63,7 +63,7 @@ HOT int slotshare_release(slotshare *handle, slotshare_slot slot) {
     struct thread *self;
     /* A slot that is HELD by this thread's record belongs to this process, because all slots of a
      * record are released before another process gets it. */
-    if (UNLIKELY(!handle_cached_thread(handle, &self) || self->stashed == STASH ||
+    if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == STASH ||
                  (uint32_t)slot.tag != self->held || slot.record >= slot_count(&handle->segment))) {
         return release_slow_path(handle, slot);
     }

@@ -25,8 +25,8 @@
 
 /* ---- publishing ------------------------------------------------------------------------------ */
 
-int reload_compile(const struct segment *segment, const struct conf *conf, void **rules,
-                   size_t *size, const struct error_text *error) {
+int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
+                         size_t *size, const struct error_text *error) {
     if (ruleset_compile(conf, rules, size) != 0) {
         error_set(error, "%s: no memory to compile the limits", conf->file);
         errno = ENOMEM;
@@ -43,11 +43,11 @@ int reload_compile(const struct segment *segment, const struct conf *conf, void 
     return SLOTSHARE_OK;
 }
 
-int reload_publish(const struct segment *segment, uint32_t me, const struct conf *conf,
-                   const struct error_text *error) {
+int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
+                                 const struct conf *conf, const struct error_text *error) {
     void *rules = NULL;
     size_t size = 0;
-    const int result = reload_compile(segment, conf, &rules, &size, error);
+    const int result = reload_compile_rules(segment, conf, &rules, &size, error);
     if (result == SLOTSHARE_OK) {
         caps_withdraw_pending(segment);
         caps_publish_pending(segment, me, rules, size);
@@ -70,7 +70,7 @@ struct change {
     struct conf_override override; /* to set or clear; without a scope: all */
     bool drained;
     struct conf *file;                   /* to put in force instead; free it with conf_free() */
-    bool ends_ceiling;                   /* of reload_set_ceiling() */
+    bool ends_ceiling;                   /* of reload_set_ceiling_rules() */
     bool no_limits;                      /* it may have none */
     const struct error_text *difference; /* what it changes */
     unsigned differences;
@@ -142,7 +142,8 @@ static int edit_active_config(struct change *change) {
 static int compile_previewed_change(struct change *change, void **rules, size_t *size) {
     int result = edit_active_config(change);
     if (result == SLOTSHARE_OK) {
-        result = reload_compile(&change->handle->segment, change->conf, rules, size, change->error);
+        result = reload_compile_rules(&change->handle->segment, change->conf, rules, size,
+                                      change->error);
     }
     conf_free(change->conf);
     return result;
@@ -163,7 +164,7 @@ static int activate_rule_set(const struct segment *segment, uint32_t me, const s
     if (end < before) {
         set_session_end(segment, end);
     }
-    const int result = reload_publish(segment, me, conf, error);
+    const int result = reload_publish_pending_rules(segment, me, conf, error);
     if (result == SLOTSHARE_OK) {
         caps_commit(segment);
     }
@@ -199,7 +200,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
     slotshare *handle = change->handle;
     const struct segment *segment = &handle->segment;
     struct thread *self;
-    int result = handle_thread(handle, &self);
+    int result = handle_get_thread_state(handle, &self);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -222,15 +223,15 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
     if (result == SLOTSHARE_OK) {
         struct throttle_entry found;
         for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
-            (void)back_off_review(segment, &found);
+            (void)back_off_correct_throttle(segment, &found);
         }
         wait_wake_everybody(segment);
     }
     return result;
 }
 
-int reload_set_ceiling(slotshare *handle, uint32_t me, const void *rules, size_t size,
-                       const struct error_text *error) {
+int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, size_t size,
+                             const struct error_text *error) {
     enum { WAIT_MS = 1000 };
     struct segment *segment = &handle->segment;
     if (!lock_limits_for_change(handle, WAIT_MS)) {
@@ -254,16 +255,16 @@ enum {
 
 /* Another process may have done it just before. */
 static int expire_overrides(struct change *change) {
-    return reload_is_due(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
+    return segment_has_expired_override(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
 }
 
-COLD bool reload_expire(slotshare *handle) {
+COLD bool reload_remove_expired_overrides(slotshare *handle) {
     struct change change = {.handle = handle, .edit = expire_overrides, .error = &nowhere};
     return change_single_host_limits(&change, SOON_MS) == SLOTSHARE_OK ||
-           !reload_is_due(&handle->segment);
+           !segment_has_expired_override(&handle->segment);
 }
 
-void *reload_preview(slotshare *handle, size_t *size) {
+void *reload_preview_without_expired(slotshare *handle, size_t *size) {
     struct change change = {.handle = handle, .error = &nowhere};
     void *rules = NULL;
     if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
@@ -323,7 +324,7 @@ static int set_drained(struct change *change) {
     return SLOTSHARE_OK;
 }
 
-static int change_by_operator(struct change *change) {
+static int apply_operator_change(struct change *change) {
     if (change->handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
@@ -340,7 +341,7 @@ static int change_section_override(struct change *change, const struct slotshare
     const char *problem = "";
     const int result = conf_override_set_section(&change->override, section, &problem);
     error_set(change->error, "%s", problem);
-    return result == SLOTSHARE_OK ? change_by_operator(change) : result;
+    return result == SLOTSHARE_OK ? apply_operator_change(change) : result;
 }
 
 int slotshare_override_set(slotshare *handle, const struct slotshare_section *section, int limit,
@@ -368,8 +369,8 @@ int slotshare_override_clear(slotshare *handle, const struct slotshare_section *
     if (handle == NULL || counter) {
         return override_counter_clear(handle, section, &ended, &error);
     }
-    const int result =
-        section != NULL ? change_section_override(&change, section) : change_by_operator(&change);
+    const int result = section != NULL ? change_section_override(&change, section)
+                                       : apply_operator_change(&change);
     /* The names of a section mean its counters only if the section has no override itself. */
     const bool of_counters = section == NULL
                                  ? result == SLOTSHARE_OK
@@ -384,7 +385,7 @@ int slotshare_drain(slotshare *handle, int drain, char *text, size_t size) {
     const struct error_text error = {.text = text, .size = size};
     struct change change = {
         .handle = handle, .edit = set_drained, .error = &error, .drained = drain != 0};
-    return change_by_operator(&change);
+    return apply_operator_change(&change);
 }
 
 int slotshare_sign(slotshare *handle, const char *user, const char *reason) {

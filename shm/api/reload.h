@@ -24,37 +24,37 @@
  * @param rules  free() it in any case
  * @return SLOTSHARE_OK; SLOTSHARE_ECONFIG: it is too large; SLOTSHARE_ESYSTEM.
  */
-int reload_compile(const struct segment *segment, const struct conf *conf, void **rules,
-                   size_t *size, const struct error_text *error);
+int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
+                         size_t *size, const struct error_text *error);
 
 /**
  * Compile a configuration and publish it as pending, instead of one that is pending already. Refuse
  * one that is too large.
  * @return SLOTSHARE_OK, SLOTSHARE_ECONFIG, SLOTSHARE_ESYSTEM.
  */
-int reload_publish(const struct segment *segment, uint32_t me, const struct conf *conf,
-                   const struct error_text *error);
+int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
+                                 const struct conf *conf, const struct error_text *error);
 
 /** On a single host, call caps_set_ceiling_rules() while no other process changes the limits. The
  * ceiling lasts until the next call, or until a file is loaded.
  * @return SLOTSHARE_OK, SLOTSHARE_ESYSTEM. */
-int reload_set_ceiling(slotshare *handle, uint32_t me, const void *rules, size_t size,
-                       const struct error_text *error);
+int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, size_t size,
+                             const struct error_text *error);
 
 /** On a single host, return whether the rule set still contains an override that has expired.
  * Without overrides this costs one load. */
-static inline bool reload_is_due(const struct segment *segment) {
+static inline bool segment_has_expired_override(const struct segment *segment) {
     /* acquire: limits without it are visible with the new end */
     uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
     return end != UINT64_MAX && !segment_is_clustered(segment) && clock_boot() >= end;
 }
 
-/** When reload_is_due(): remove overrides that have ended, or wait until another thread or process
- * has removed them.
+/** When segment_has_expired_override(): remove overrides that have ended, or wait until another
+ * thread or process has removed them.
  * @return true: they are removed, try again; false: it failed, or took too long. */
-bool reload_expire(slotshare *handle);
+bool reload_remove_expired_overrides(slotshare *handle);
 
-/** When reload_is_due(): return the rule set without these overrides, and its size. Free it with
- * free().
+/** When segment_has_expired_override(): return the rule set without these overrides, and its size.
+ * Free it with free().
  * @return NULL: out of memory, or the limits are changing now. */
-void *reload_preview(slotshare *handle, size_t *size);
+void *reload_preview_without_expired(slotshare *handle, size_t *size);

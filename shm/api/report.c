@@ -29,15 +29,15 @@ enum {
 /* ---- deciding ---- */
 
 /* Return how many connections the counter has on all hosts, as far as this one knows. */
-static uint32_t count_open(const struct segment *segment, uint32_t index) {
+static uint32_t count_open_connections(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return (uint32_t)readonly_cluster_in_use(counter, counter_in_use(segment, counter));
 }
 
 /* Return whether enough connections of this counter were refused since then.
  * @param open  of the counter now; it becomes the most that were open */
-static bool enough_refusals(const struct segment *segment, uint64_t counter, uint64_t since,
-                            uint32_t *open) {
+static bool has_enough_refusals_to_throttle(const struct segment *segment, uint64_t counter,
+                                            uint64_t since, uint32_t *open) {
     uint64_t tag[REFUSED];
     uint32_t tags = 0;
     for (uint32_t i = 0; i < REPORTS; i++) {
@@ -60,7 +60,7 @@ static bool enough_refusals(const struct segment *segment, uint64_t counter, uin
 }
 
 /* Return since when replies count after this throttle. */
-static uint64_t replies_count_since(const struct conf_override *found, bool observed) {
+static uint64_t end_of_throttle_hold_down(const struct conf_override *found, bool observed) {
     const uint64_t step =
         found->over ? throttle_tombstone_ms(found) : back_off_recovery_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
@@ -73,7 +73,7 @@ static uint64_t replies_count_since(const struct conf_override *found, bool obse
 }
 
 /* Return whether the reply in a row of the ring can still lead to a throttle. */
-static bool report_is_live(const struct segment *segment, uint32_t row, uint64_t now) {
+static bool reply_can_still_throttle(const struct segment *segment, uint32_t row, uint64_t now) {
     struct report note;
     struct conf_override throttle;
     if (atomic_copy_load_row(&note, segment->reports[row].word, sizeof note) == 0 ||
@@ -81,28 +81,29 @@ static bool report_is_live(const struct segment *segment, uint32_t row, uint64_t
         return false;
     }
     const uint32_t index = (uint32_t)note.counter - 1;
-    return counter_at(segment, index) != NULL && counter_key(segment, index) == note.counter &&
+    return counter_at(segment, index) != NULL &&
+           counter_unique_id(segment, index) == note.counter &&
            (!throttle_read(segment, index, &throttle) ||
-            note.at > replies_count_since(&throttle, false));
+            note.at > end_of_throttle_hold_down(&throttle, false));
 }
 
 uint32_t back_off_count_live_reports(const struct segment *segment) {
     const uint64_t now = clock_boot();
     uint32_t count = 0;
     for (uint32_t row = 0; row < REPORTS; row++) {
-        count += report_is_live(segment, row, now);
+        count += reply_can_still_throttle(segment, row, now);
     }
     return count;
 }
 
 /* Take the number of a new report. Its row is the next one that is not live, or else the next. */
-static uint64_t claim_report_number(const struct segment *segment, uint64_t now) {
+static uint64_t claim_row_in_reply_ring(const struct segment *segment, uint64_t now) {
     uint64_t number = 0;
     for (uint32_t i = 0; i <= REPORTS; i++) {
         /* relaxed: any number that no other report has. Two processes write the same row only if
          * REPORTS numbers came in between. At worst, a connection counts for another counter. */
         number = atomic_fetch_add_explicit(&segment->header->reports, 1, memory_order_relaxed) + 1;
-        if (!report_is_live(segment, (uint32_t)(number % REPORTS), now)) {
+        if (!reply_can_still_throttle(segment, (uint32_t)(number % REPORTS), now)) {
             break;
         }
     }
@@ -128,21 +129,22 @@ static void record_reply_and_throttle(const struct segment *segment,
     const bool known = throttle_read(segment, index, &next);
     const bool again = known && !next.over;
     const uint64_t now = clock_boot();
-    const uint64_t pause_end = known ? replies_count_since(&next, match->observed) : 0;
+    const uint64_t pause_end = known ? end_of_throttle_hold_down(&next, match->observed) : 0;
     /* A closed limit says nothing about what was open before it closed. */
     if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
         (again && !conf_is_back_off(&next)) || note->at < pause_end) {
         caps_apply_throttle(segment, index); /* if its process has died before it did so */
         return;
     }
-    uint32_t open = count_open(segment, index);
+    uint32_t open = count_open_connections(segment, index);
     open = note->in_use = note->in_use > open ? note->in_use : open;
-    note->counter = counter_key(segment, index);
-    const uint64_t number = claim_report_number(segment, now);
+    note->counter = counter_unique_id(segment, index);
+    const uint64_t number = claim_row_in_reply_ring(segment, now);
     atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
     doorbell_ring(segment->header);
-    if (!enough_refusals(segment, note->counter,
-                         now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end, &open)) {
+    if (!has_enough_refusals_to_throttle(segment, note->counter,
+                                         now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end,
+                                         &open)) {
         return;
     }
     if (!again) {
@@ -164,7 +166,7 @@ static void record_reply_and_throttle(const struct segment *segment,
     (void)back_off_apply(segment, index, &next, false);
 }
 
-bool back_off_review(const struct segment *segment, const struct throttle_entry *found) {
+bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found) {
     struct conf_override next = found->override;
     struct ruleset_match match;
     uint64_t rules;
@@ -182,7 +184,8 @@ bool back_off_review(const struct segment *segment, const struct throttle_entry 
     if (!recent) {
         return false;
     }
-    const uint32_t open = cap_lower(count_open(segment, found->index), cap_number(match.limit));
+    const uint32_t open =
+        cap_lower(count_open_connections(segment, found->index), cap_number(match.limit));
     next.limit = (int32_t)((uint64_t)open * next.lowered.by.percent / 100);
     return next.limit > found->override.limit &&
            back_off_apply(segment, found->index, &next, false);
@@ -195,8 +198,9 @@ bool back_off_review(const struct segment *segment, const struct throttle_entry 
  * best.
  * @param limited  set if one has a limit
  * @return its rank; 0: none fits */
-static unsigned find_best_limit(const struct ruleset *rules, const struct ruleset_matches *matches,
-                                bool fast, bool *limited, const struct ruleset_match **best) {
+static unsigned choose_limit_to_throttle(const struct ruleset *rules,
+                                         const struct ruleset_matches *matches, bool fast,
+                                         bool *limited, const struct ruleset_match **best) {
     unsigned most = 0;
     for (uint32_t i = 0; i < matches->count; i++) {
         const struct ruleset_match *match = &matches->match[i];
@@ -233,7 +237,8 @@ static int throttle_for_reply(const struct segment *segment,
             return result;
         }
         rules = segment_rules_at(segment, generation);
-        rank[message] = find_best_limit(&rules, &matches[message], fast, &limited, &best[message]);
+        rank[message] =
+            choose_limit_to_throttle(&rules, &matches[message], fast, &limited, &best[message]);
     }
     for (int i = 0; i < 2; i++) {
         struct report copy = *note;
@@ -272,7 +277,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
         return result;
     }
     if (means == REPLY_BLOCKED) {
-        blocked_add(segment, connection, reply);
+        record_blocking_receiver(segment, connection, reply);
     }
     return fast                      ? SLOTSHARE_REPLY_TOO_FAST
            : means == REPLY_TOO_MANY ? SLOTSHARE_REPLY_TOO_MANY
@@ -303,8 +308,8 @@ int slotshare_report_closed(slotshare *handle, const struct slotshare_connection
 
 /* ---- in a cluster ---- */
 
-void back_off_each_report(const struct segment *segment, uint64_t *seen, back_off_visitor visit,
-                          void *arg) {
+void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
+                                back_off_visitor visit, void *arg) {
     /* relaxed: a report that is still being written is lost, like a message */
     const uint64_t last = atomic_load_explicit(&segment->header->reports, memory_order_relaxed);
     const uint64_t now = clock_boot();
@@ -316,7 +321,7 @@ void back_off_each_report(const struct segment *segment, uint64_t *seen, back_of
         note.reply[CONF_REPLY_MAX] = '\0';
         if (number > *seen && number <= last && note.node == 0 &&
             counter_at(segment, index) != NULL && counter_name(segment, index, name) > 0 &&
-            counter_key(segment, index) == note.counter && name_is_shared_counter(name)) {
+            counter_unique_id(segment, index) == note.counter && name_is_shared_counter(name)) {
             visit(&(struct back_off_report){.counter = name,
                                             .in_use = cap_lower(note.in_use, CONF_LIMIT_MAX),
                                             .connection = note.tag,

@@ -25,7 +25,7 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
  * this one knew.
  * @return whether it has changed
  */
-bool back_off_review(const struct segment *segment, const struct throttle_entry *found);
+bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found);
 
 /** Return how many replies in the ring can still lead to a throttle. New replies replace the others
  * first. */
@@ -33,8 +33,8 @@ uint32_t back_off_count_live_reports(const struct segment *segment);
 
 /** Visit the reports of workers after number *seen, and advance *seen. */
 typedef void (*back_off_visitor)(const struct back_off_report *report, void *arg);
-void back_off_each_report(const struct segment *segment, uint64_t *seen, back_off_visitor visit,
-                          void *arg);
+void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
+                                back_off_visitor visit, void *arg);
 
 /** Add a report that a bridge has read or received, and lower its counter if there are enough.
  * @param index  of its counter

@@ -13,8 +13,8 @@
 
 enum { FORGET_MS = 24 * 60 * 60 * 1000 };
 
-void blocked_add(const struct segment *segment, const struct slotshare_connection *connection,
-                 const char *reply) {
+void record_blocking_receiver(const struct segment *segment,
+                              const struct slotshare_connection *connection, const char *reply) {
     struct blocked_words *rows = segment_blocked(segment);
     struct blocked_words *place = NULL;
     struct blocked row = {0};

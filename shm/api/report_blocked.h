@@ -9,5 +9,5 @@
 
 /** Record a blocking reply with the names of its connection. The table keeps the most recent
  * receivers. */
-void blocked_add(const struct segment *segment, const struct slotshare_connection *connection,
-                 const char *reply);
+void record_blocking_receiver(const struct segment *segment,
+                              const struct slotshare_connection *connection, const char *reply);

@@ -161,13 +161,13 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     uint64_t cap = readonly_cap(view, counter, out->name, &setup);
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0';
-    readonly_detail(segment, &match, &setup, detail);
+    readonly_get_limit_details(segment, &match, &setup, detail);
     describe_limit_source(detail, out->source, sizeof out->source);
     out->limit = caps_effective_limit(&setup);
     out->share = readonly_share(view, cap, &setup);
     out->reserve = cap_limit(cap_reserve(cap));
     out->in_use = counter_in_use(segment, counter);
-    out->earlier = (int)counter_carried_over(counter);
+    out->earlier = (int)counter_carried_over_connections(counter);
     out->peak = counter_is_rate(segment, counter) ? 0 : (int)(READ(counter->peak) & 0xfffff);
     out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
     out->contended = READ(counter->contended) != 0;
@@ -347,8 +347,8 @@ int slotshare_trouble(slotshare *handle, char *text, size_t size) {
     }
     const struct segment *segment = &handle->segment;
     const struct error_text out = {.text = text, .size = size};
-    const int why =
-        segment_awaits_replacement(segment) ? SLOTSHARE_EBUSY : readonly_grow_errno(segment);
+    const int why = segment_awaits_replacement(segment) ? SLOTSHARE_EBUSY
+                                                        : readonly_table_growth_errno(segment);
     error_set(&out, "%s", "");
     if (why == SLOTSHARE_EBUSY) {
         error_set(

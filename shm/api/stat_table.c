@@ -13,7 +13,7 @@
 #include "shm/limits/caps.h"
 
 /* A process keeps its chunks until it exits, so their free places are of no use to others. */
-static uint32_t count_slot_places(const struct segment *segment) {
+static uint32_t count_allocated_slot_records(const struct segment *segment) {
     uint32_t chunks = 0;
     for (uint32_t i = 0; i < chunk_count(segment); i++) {
         chunks += READ(segment->chunks[i]) != 0;
@@ -29,7 +29,7 @@ static uint32_t count_worker_records(const struct segment *segment) {
     return used;
 }
 
-static uint32_t count_overrides_in(const struct ruleset rules) {
+static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     const uint64_t now = (uint64_t)time(NULL);
     struct compiled compiled;
     uint32_t used = 0;
@@ -45,8 +45,8 @@ static uint32_t count_overrides_in(const struct ruleset rules) {
 
 /* While a member is down, new overrides are only in the pending rule set. */
 static uint32_t count_overrides(const struct segment *segment) {
-    const uint32_t active = count_overrides_in(segment_rules(segment, NULL));
-    const uint32_t pending = count_overrides_in(caps_pending_rules(segment));
+    const uint32_t active = count_overrides_in_rule_set(segment_rules(segment, NULL));
+    const uint32_t pending = count_overrides_in_rule_set(caps_pending_rules(segment));
     return active > pending ? active : pending;
 }
 
@@ -60,7 +60,7 @@ static uint32_t count_throttles(const struct segment *segment) {
     return used;
 }
 
-static int set_figures(uint32_t *used, uint32_t *max, uint32_t in_use, uint32_t bound) {
+static int set_used_and_max(uint32_t *used, uint32_t *max, uint32_t in_use, uint32_t bound) {
     *used = in_use;
     *max = bound;
     return SLOTSHARE_OK;
@@ -74,19 +74,19 @@ int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t
     const struct segment *segment = &handle->segment;
     switch (table) {
     case SLOTSHARE_TABLE_COUNTERS:
-        return set_figures(used, max, readonly_counters_used(segment), segment->counter_max);
+        return set_used_and_max(used, max, readonly_counters_used(segment), segment->counter_max);
     case SLOTSHARE_TABLE_SLOTS:
-        return set_figures(used, max, count_slot_places(segment),
-                           segment->chunk_max * SLOTS_PER_CHUNK);
+        return set_used_and_max(used, max, count_allocated_slot_records(segment),
+                                segment->chunk_max * SLOTS_PER_CHUNK);
     case SLOTSHARE_TABLE_OWNERS:
-        return set_figures(used, max, count_worker_records(segment),
-                           segment->owner_max - 1 - OWNERS_BRIDGE);
+        return set_used_and_max(used, max, count_worker_records(segment),
+                                segment->owner_max - 1 - OWNERS_BRIDGE);
     case SLOTSHARE_TABLE_OVERRIDES:
-        return set_figures(used, max, count_overrides(segment), CONF_OVERRIDES_MAX);
+        return set_used_and_max(used, max, count_overrides(segment), CONF_OVERRIDES_MAX);
     case SLOTSHARE_TABLE_THROTTLES:
-        return set_figures(used, max, count_throttles(segment), THROTTLES_MAX);
+        return set_used_and_max(used, max, count_throttles(segment), THROTTLES_MAX);
     case SLOTSHARE_TABLE_REPLIES:
-        return set_figures(used, max, back_off_count_live_reports(segment), REPORTS);
+        return set_used_and_max(used, max, back_off_count_live_reports(segment), REPORTS);
     }
     return SLOTSHARE_EINVAL;
 }

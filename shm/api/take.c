@@ -9,7 +9,7 @@
 #include "shm/table/rate_window.h"
 #include "shm/wait/wait.h"
 
-COLD void take_read_clock(struct thread *self, uint64_t tick) {
+COLD void refresh_cached_boot_time(struct thread *self, uint64_t tick) {
     self->known = clock_boot();
     self->session_tick = tick;
 }
@@ -19,7 +19,7 @@ uint32_t rate_cost_of_message(const slotshare *handle, const slotshare_counters 
                               uint32_t at, uint32_t recipients) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct name_parts parts;
-    if (recipients <= 1 || at < slots_of(counters)) {
+    if (recipients <= 1 || at < count_connection_limits(counters)) {
         return 1;
     }
     const bool known = counter_name(&handle->segment, counters->counter[at].index, name) > 0 &&
@@ -30,13 +30,14 @@ uint32_t rate_cost_of_message(const slotshare *handle, const slotshare_counters 
 bool reap_dead_if_due(slotshare *handle) {
     /* relaxed: only avoids a call */
     uint64_t last = atomic_load_explicit(&handle->segment.header->reaped, memory_order_relaxed);
-    return clock_coarse() - last >= REAP_EVERY_MS && handle_reap(handle, REAP_EVERY_MS) > 0;
+    return clock_coarse() - last >= REAP_EVERY_MS &&
+           handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
 /* After a take above a limit that is only observed: count it. Look for dead processes first, as
  * before a refusal, because their slots do not count. If there were some, assume that one of them
  * was in the way. */
-COLD static void count_would_refuse(slotshare *handle, uint32_t index) {
+COLD static void count_unenforced_refusal(slotshare *handle, uint32_t index) {
     const struct segment *segment = &handle->segment;
     struct counter *counter = &segment->counters[index];
     if (reap_dead_if_due(handle)) {
@@ -61,7 +62,7 @@ void release_acquired_slots(slotshare *handle, struct thread *self, struct acqui
             wait_wake_one(&handle->segment, counter); /* a caller may have been refused meanwhile */
         }
         if (result != SLOTSHARE_ESTALE) { /* in a damaged segment, another owner can have it */
-            handle_slot_free(handle, self, acquired->record[i]);
+            handle_free_slot_record(handle, self, acquired->record[i]);
         }
     }
 }
@@ -77,13 +78,14 @@ static bool acquire_stays_valid(const slotshare *handle, struct thread *self,
         atomic_thread_fence(memory_order_seq_cst);
     }
     if ((*cover != COVER_LENT && *cover != COVER_REGAINED) ||
-        session_valid(handle, self, tick) == (*cover == COVER_LENT)) {
+        session_is_valid(handle, self, tick) == (*cover == COVER_LENT)) {
         return true;
     }
     /* acquire: as in slot_try_acquire(). The cap can be newer than the take. If it refuses, the
      * slot can always be released. If it only observes, the slot can always be kept. */
     *cover = COVER_NOTHING;
-    return atomic_load_explicit(&entry_of(handle, counters, at)->cap, memory_order_acquire) &
+    return atomic_load_explicit(&counter_entry_at(handle, counters, at)->cap,
+                                memory_order_acquire) &
            CAP_OBSERVE;
 }
 
@@ -108,15 +110,15 @@ static void link_slots_of_connection(const struct segment *segment,
 static void count_acquires(slotshare *handle, const slotshare_counters *counters,
                            const struct acquired_slots *acquired) {
     for (uint32_t i = 0; i < counters->count; i++) {
-        struct counter *entry = entry_of(handle, counters, i);
+        struct counter *entry = counter_entry_at(handle, counters, i);
         uint32_t count = word_count(atomic_load_explicit(&entry->word, memory_order_relaxed));
-        if (i < slots_of(counters) &&
+        if (i < count_connection_limits(counters) &&
             count > atomic_load_explicit(&entry->peak, memory_order_relaxed)) {
             atomic_store_explicit(&entry->peak, count, memory_order_relaxed);
         }
         increment_statistic(&entry->takes);
         if (UNLIKELY(acquired->cover[i] == COVER_NOTHING)) {
-            count_would_refuse(handle, counters->counter[i].index);
+            count_unenforced_refusal(handle, counters->counter[i].index);
         }
     }
 }
@@ -130,15 +132,15 @@ uint64_t ms_until_rate_admits(const slotshare *handle, const struct thread *self
 
 bool counter_admits_now(const slotshare *handle, const struct thread *self,
                         const slotshare_counters *counters, uint32_t at, uint32_t recipients) {
-    return at < slots_of(counters)
+    return at < count_connection_limits(counters)
                ? slot_is_available(&handle->segment, counters->counter[at].index,
                                    counters->counter[at].generation, self->known)
                : ms_until_rate_admits(handle, self, counters, at, recipients) == 0;
 }
 
-uint64_t ms_until_claim_admits(const slotshare *handle, const struct thread *self,
-                               const slotshare_counters *counters, const struct waiter *waiter,
-                               uint32_t at) {
+uint64_t ms_to_yield_to_large_message(const slotshare *handle, const struct thread *self,
+                                      const slotshare_counters *counters,
+                                      const struct waiter *waiter, uint32_t at) {
     const struct segment *segment = &handle->segment;
     const uint32_t index = counters->counter[at].index;
     const uint32_t claimed = rate_claim_of_others(&segment->counters[index], waiter->claim);
@@ -156,7 +158,7 @@ uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *
                                   const slotshare_counters *counters, const struct waiter *waiter,
                                   uint32_t at) {
     const uint64_t room = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
-    const uint64_t claim = ms_until_claim_admits(handle, self, counters, waiter, at);
+    const uint64_t claim = ms_to_yield_to_large_message(handle, self, counters, waiter, at);
     return room > claim ? room : claim;
 }
 
@@ -167,7 +169,7 @@ static int acquire_from_one_counter(const struct segment *segment, struct thread
                                     struct rate_event *start) {
     const uint32_t index = counters->counter[at].index;
     const uint32_t generation = counters->counter[at].generation;
-    if (at >= slots_of(counters)) {
+    if (at >= count_connection_limits(counters)) {
         const int result =
             rate_try_acquire(segment, self->owner, index, generation, weight, now, start);
         acquired->cover[at] = start->cover;
@@ -175,7 +177,7 @@ static int acquire_from_one_counter(const struct segment *segment, struct thread
     }
     uint32_t record = self->stash[self->stashed - 1];
     struct acquire_result taken;
-    if (at + 1 == slots_of(counters)) {
+    if (at + 1 == count_connection_limits(counters)) {
         recount_store_names(segment, counters, record);
     } else {
         atomic_store_explicit(&segment->slots[record].limits_gen, LIMITS_GEN_NONE,
@@ -198,11 +200,11 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
     const struct segment *segment = &handle->segment;
     struct acquired_slots *acquired = &waiter->acquired;
     struct rate_event start[SLOTSHARE_LIMITS_MAX];
-    const uint32_t slots = slots_of(counters);
+    const uint32_t slots = count_connection_limits(counters);
     const bool keeps = waiter->keeps > 0;
     const uint32_t first = acquired->count;
     if (counters->rates > 0) {
-        take_read_clock(self, clock_tick());
+        refresh_cached_boot_time(self, clock_tick());
     }
     const uint64_t asked = self->known;
     /* Check all counters first, so that a refused caller rarely takes slots that others need. */
@@ -238,7 +240,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
         for (uint32_t i = slots; i < taken; i++) {
             rate_write_timestamp(segment, counters->counter[i].index, &start[i], now);
             if (start[i].count > 1) {
-                rate_set_demand(entry_of(handle, counters, i), 0);
+                rate_set_demand(counter_entry_at(handle, counters, i), 0);
             }
         }
         if (slots > 0) {
@@ -272,7 +274,7 @@ int result_for_stale_counters(const slotshare *handle, const slotshare_counters 
     return limits_are_current(handle, counters) ? SLOTSHARE_OK : SLOTSHARE_ESTALE;
 }
 
-COLD int take_undo(slotshare *handle, slotshare_slot slot) {
+COLD int undo_stale_acquire(slotshare *handle, slotshare_slot slot) {
     int result = slotshare_release(handle, slot);
     return result == SLOTSHARE_OK ? SLOTSHARE_ESTALE : result;
 }
@@ -280,14 +282,14 @@ COLD int take_undo(slotshare *handle, slotshare_slot slot) {
 bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count) {
     for (bool reaped = false; self->stashed < count;) {
         const uint32_t chunks = chunk_count(&handle->segment);
-        const uint32_t slot = handle_slot_slow(handle, self);
+        const uint32_t slot = handle_alloc_slot_record_slow(handle, self);
         if (slot != UINT32_MAX) {
-            handle_slot_free(handle, self, slot);
+            handle_free_slot_record(handle, self, slot);
         } else if (!reaped) {
             capacity_errno = 0;
-            (void)handle_reap(handle, 0);
+            (void)handle_reap_dead_processes(handle, 0);
             reaped = true;
-        } else if (!capacity_add_chunks(&handle->segment, chunks)) {
+        } else if (!capacity_add_slot_chunks(&handle->segment, chunks)) {
             return false;
         }
     }

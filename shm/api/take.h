@@ -47,7 +47,7 @@ struct waiter {
 };
 
 /** Return how many of the counters are connection limits. The rest, at the end, are rate limits. */
-static inline uint32_t slots_of(const slotshare_counters *counters) {
+static inline uint32_t count_connection_limits(const slotshare_counters *counters) {
     return counters->count - counters->rates;
 }
 
@@ -59,22 +59,22 @@ static inline void increment_statistic(_Atomic uint64_t *statistic) {
 }
 
 /** Return the entry of counter number `at`. */
-static inline struct counter *entry_of(const slotshare *handle, const slotshare_counters *counters,
-                                       uint32_t at) {
+static inline struct counter *counter_entry_at(const slotshare *handle,
+                                               const slotshare_counters *counters, uint32_t at) {
     return &handle->segment.counters[counters->counter[at].index];
 }
 
 /** Read CLOCK_BOOTTIME into self->known, at this tick of the coarse clock. */
-COLD void take_read_clock(struct thread *self, uint64_t tick);
+COLD void refresh_cached_boot_time(struct thread *self, uint64_t tick);
 
 /** Is this host's session valid? Call it after the take, see slot_try_acquire(). It reads
  * CLOCK_BOOTTIME only when the coarse clock, which is five times cheaper, has changed. So it
  * notices within a tick that the host was suspended. */
-static inline bool session_valid(const slotshare *handle, struct thread *self, uint64_t tick) {
+static inline bool session_is_valid(const slotshare *handle, struct thread *self, uint64_t tick) {
     /* acquire: as in slot_try_acquire() */
     uint64_t end = atomic_load_explicit(&handle->segment.header->session_end, memory_order_acquire);
     if (UNLIKELY(tick != self->session_tick)) {
-        take_read_clock(self, tick);
+        refresh_cached_boot_time(self, tick);
     }
     return self->known < end;
 }
@@ -110,9 +110,9 @@ bool counter_admits_now(const slotshare *handle, const struct thread *self,
 
 /** Return the milliseconds for which the caller must leave the room of a rate limit to a message
  * that has claimed it. A claim above this node's share blocks nobody. */
-uint64_t ms_until_claim_admits(const slotshare *handle, const struct thread *self,
-                               const slotshare_counters *counters, const struct waiter *waiter,
-                               uint32_t at);
+uint64_t ms_to_yield_to_large_message(const slotshare *handle, const struct thread *self,
+                                      const slotshare_counters *counters,
+                                      const struct waiter *waiter, uint32_t at);
 
 /** Return the milliseconds until rate limit number `at` admits the caller. */
 uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *self,
@@ -139,4 +139,4 @@ int result_for_stale_counters(const slotshare *handle, const slotshare_counters 
 
 /** Undo a take, because the limits have changed since the check of the limits generation, and other
  * counters may count this connection now. */
-COLD int take_undo(slotshare *handle, slotshare_slot slot);
+COLD int undo_stale_acquire(slotshare *handle, slotshare_slot slot);

@@ -4,9 +4,9 @@
  * descriptor from slotshare_keep_fd() has kept counted meanwhile.
  *
  * No slot is released or acquired. The new process gives up its own owner record and adopts that of
- * the predecessor (handle_take_over_leader()). So counts and slot identifiers do not change, and
- * the descriptor goes on keeping the slots. If the new process dies halfway, the next one starts
- * over.
+ * the predecessor (handle_adopt_exited_process()). So counts and slot identifiers do not change,
+ * and the descriptor goes on keeping the slots. If the new process dies halfway, the next one
+ * starts over.
  */
 #include <errno.h>
 #include <stdlib.h>
@@ -68,7 +68,8 @@ static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, boo
                                uint32_t records) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     if (slot.record >= records || !owns_slot_record(handle, (uint32_t)slot.record) ||
-        slot_find_all(&handle->segment, slot, record) != SLOTSHARE_OK || is_wanted[record[0]]) {
+        slot_find_all_of_connection(&handle->segment, slot, record) != SLOTSHARE_OK ||
+        is_wanted[record[0]]) {
         return false;
     }
     for (uint32_t i = 0; i <= slot_more(slot.tag); i++) {
@@ -92,12 +93,12 @@ static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uin
         if (slot_release(segment, handle->leader, i, word, &counter) == SLOTSHARE_OK) {
             wait_wake_one(segment, counter);
         }
-        handle_slot_free_shared(handle, i);
+        handle_push_shared_free_slot(handle, i);
     }
 }
 
 /* lock: from peek_lock_descriptor() */
-static int take_over_leader(slotshare *handle, uint32_t leader, int lock) {
+static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int lock) {
     if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
         process_has_slots(handle)) {
         return SLOTSHARE_EINVAL;
@@ -106,8 +107,9 @@ static int take_over_leader(slotshare *handle, uint32_t leader, int lock) {
     if (own < 0) {
         return errno == ESTALE ? SLOTSHARE_EGONE : SLOTSHARE_ESYSTEM;
     }
-    const int result = is_same_file(own, lock) ? handle_take_over_leader(handle, leader, lock, own)
-                                               : SLOTSHARE_ESTALE;
+    const int result = is_same_file(own, lock)
+                           ? handle_adopt_exited_process(handle, leader, lock, own)
+                           : SLOTSHARE_ESTALE;
     const int why = errno;
     (void)close(own);
     errno = why;
@@ -120,7 +122,7 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     if (handle == NULL || fd < 0 || (slots == NULL && count > 0)) {
         return SLOTSHARE_EINVAL;
     }
-    int result = handle_thread(handle, &self); /* a claim needs an owner record */
+    int result = handle_get_thread_state(handle, &self); /* a claim needs an owner record */
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -131,7 +133,7 @@ int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t
     }
     const int lock = peek_lock_descriptor(fd, &leader);
     pthread_mutex_lock(&handle->mutex);
-    result = lock >= 0 ? take_over_leader(handle, leader, lock) : SLOTSHARE_EINVAL;
+    result = lock >= 0 ? adopt_slots_of_predecessor(handle, leader, lock) : SLOTSHARE_EINVAL;
     const int why = errno;
     if (result == SLOTSHARE_OK) {
         for (size_t i = 0; i < count; i++) {

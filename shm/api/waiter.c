@@ -19,16 +19,17 @@ enum {
 /* End the wait at this counter. */
 static void stop_waiting_at_counter(slotshare *handle, const slotshare_counters *counters,
                                     struct waiter *waiter) {
-    struct counter *entry = entry_of(handle, counters, waiter->at);
-    if (waiter->at < slots_of(counters)) { /* no release wakes the waiters of a rate limit */
+    struct counter *entry = counter_entry_at(handle, counters, waiter->at);
+    if (waiter->at <
+        count_connection_limits(counters)) { /* no release wakes the waiters of a rate limit */
         wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
     }
     waiter->turn = (struct wait_turn){0};
     waiter->slept = false;
 }
 
-void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                  struct waiter *waiter) {
+void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                         struct waiter *waiter) {
     stop_waiting_at_counter(handle, counters, waiter);
     release_acquired_slots(handle, self, &waiter->acquired, 0);
     if (waiter->patient && counters->rates > 0) {
@@ -42,7 +43,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
                                      const slotshare_counters *counters, struct waiter *waiter) {
     const struct segment *segment = &handle->segment;
     const uint32_t from = counters->counter[waiter->at].index;
-    struct counter *entry = entry_of(handle, counters, waiter->at);
+    struct counter *entry = counter_entry_at(handle, counters, waiter->at);
     const enum priority_turn turn = priority_turn(entry);
     const bool claims = waiter->claim->counter == entry && waiter->claim->word != 0;
     waiter->in_vain += waiter->slept;
@@ -53,9 +54,9 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
         waiter->keeps_until = clock_boot() + ((uint64_t)KEEP_MS << waiter->lapsed);
     }
     const bool keeps_rate =
-        waiter->keeps_until != 0 && waiter->at >= slots_of(counters) &&
-        waiter->refused < slots_of(counters) &&
-        classify_shortage(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
+        waiter->keeps_until != 0 && waiter->at >= count_connection_limits(counters) &&
+        waiter->refused < count_connection_limits(counters) &&
+        classify_why_counter_is_full(handle, counters, waiter->refused, 1) != SHORT_CLOSED &&
         (claims ||
          should_keep_rate_while_waiting(segment, counters->counter[waiter->refused].index, from));
     if (claims && !keeps_rate) {
@@ -88,19 +89,19 @@ static void update_slots_kept_by_waiter(slotshare *handle, struct thread *self,
     }
     if (waiter->keeps_rate != 0) {
         const uint32_t rate = waiter->keeps_rate - 1;
-        rate_claim_immediately(waiter->claim, entry_of(handle, counters, rate),
+        rate_claim_immediately(waiter->claim, counter_entry_at(handle, counters, rate),
                                rate_cost_of_message(handle, counters, rate, waiter->recipients));
     }
     const bool keeps = waiter->keeps_until != 0 && waiter->at > 0 &&
-                       waiter->at < slots_of(counters) &&
+                       waiter->at < count_connection_limits(counters) &&
                        should_keep_slot_while_waiting(&handle->segment, counters, waiter->at,
                                                       waiter->acquired.count);
     waiter->keeps = keeps ? waiter->at : 0;
     release_acquired_slots(handle, self, &waiter->acquired, waiter->keeps);
 }
 
-int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-               struct waiter *waiter, slotshare_slot *out, bool *moved) {
+int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                       struct waiter *waiter, slotshare_slot *out, bool *moved) {
     *moved = false;
     int result = try_acquire_all(handle, self, counters, waiter, out);
     if (result != SLOTSHARE_FULL) {
@@ -114,10 +115,10 @@ int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters 
     return result;
 }
 
-uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
-                      const slotshare_counters *counters, const struct waiter *waiter) {
+uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
+                             const slotshare_counters *counters, const struct waiter *waiter) {
     const uint64_t comes =
-        waiter->at < slots_of(counters)
+        waiter->at < count_connection_limits(counters)
             ? REAP_EVERY_MS
             : ms_until_waiter_admitted(handle, self, counters, waiter, waiter->at);
     return comes == 0 ? 1 : comes < REAP_EVERY_MS ? comes : REAP_EVERY_MS;
@@ -144,14 +145,14 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     const uint64_t since = clock_boot();
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);
     for (;;) {
-        struct counter *entry = entry_of(handle, counters, waiter->at);
+        struct counter *entry = counter_entry_at(handle, counters, waiter->at);
         atomic_store_explicit(&owner->waiting, counters->counter[waiter->at].index + 1,
                               memory_order_relaxed);
         uint32_t value = wait_register(entry, WAIT_SLEEPERS);
         bool woken = waiter->woken && waiter->slept; /* at this counter */
         waiter->seen = woken ? waiter->seen : value;
         bool moved;
-        result = waiter_try(handle, self, counters, waiter, out, &moved);
+        result = waiter_try_acquire(handle, self, counters, waiter, out, &moved);
         uint64_t left = ms_until(deadline);
         if (result != SLOTSHARE_FULL || left == 0 || wait_is_cancelled(handle, fd, since)) {
             break;
@@ -162,7 +163,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
         if (counters->count > 1 && clustered) {
             request_needed_shares(handle, counters, waiter, waiter->at);
         }
-        const uint64_t pause = waiter_pause(handle, self, counters, waiter);
+        const uint64_t pause = waiter_max_sleep_ms(handle, self, counters, waiter);
         self->pass.binding =
             binding +
             (waiter_has_priority(handle, counters, waiter, waiter->at) ? FAIRNESS_PRIORITY : 0);
@@ -173,8 +174,8 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     }
     atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
     if (result == SLOTSHARE_OK) {
-        wait_record_served(entry_of(handle, counters, waiter->at), &self->pass);
+        wait_record_served(counter_entry_at(handle, counters, waiter->at), &self->pass);
     }
-    waiter_leave(handle, self, counters, waiter);
+    waiter_stop_waiting(handle, self, counters, waiter);
     return result;
 }

@@ -28,17 +28,17 @@ static inline uint64_t ms_until(uint64_t deadline) {
  *               waited. Then announce the wait there (wait.h), and try again before sleeping
  * @return as slotshare_counters_acquire()
  */
-int waiter_try(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-               struct waiter *waiter, slotshare_slot *out, bool *moved);
+int waiter_try_acquire(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                       struct waiter *waiter, slotshare_slot *out, bool *moved);
 
 /** Return how long a refused waiter may sleep. That is at most REAP_EVERY_MS, because waiters also
  * look for dead processes, and less if a rate limit admits it earlier, which causes no wake-up. */
-uint64_t waiter_pause(const slotshare *handle, const struct thread *self,
-                      const slotshare_counters *counters, const struct waiter *waiter);
+uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
+                             const slotshare_counters *counters, const struct waiter *waiter);
 
 /** End the wait, and release what the waiter has reserved. */
-void waiter_leave(slotshare *handle, struct thread *self, const slotshare_counters *counters,
-                  struct waiter *waiter);
+void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                         struct waiter *waiter);
 
 /** Wait after a refused attempt, for at most timeout_ms or until fd is readable.
  * @return as slotshare_counters_acquire() */

@@ -45,7 +45,7 @@ void control_ceiling_hold(struct control *control, uint32_t index) {
                                     ? cap_share(found.cap)
                                     : segment_sessionless_share(segment, found.cap, clock_boot());
         set_local_throttle_ceiling(segment, index,
-                                   cap_lower(usable, throttle_ceiling(segment, index)));
+                                   cap_lower(usable, throttle_get_ceiling(segment, index)));
     }
 }
 
@@ -76,7 +76,7 @@ void control_ceiling_grant(struct control *control, uint32_t index, int32_t shar
 uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     const uint32_t seconds = (uint32_t)rate_span(segment, index);
-    return seconds != 0 && throttle_ceiling(segment, index) != UINT32_MAX
+    return seconds != 0 && throttle_get_ceiling(segment, index) != UINT32_MAX
                ? conf_padded_window_ms(seconds)
                : 0;
 }
@@ -90,7 +90,7 @@ void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_o
     const int64_t left = found.throttle.limit - of_others;
     if (left >= cap_share(found.cap)) {
         control_ceiling_lift(control, index);
-    } else if (left > throttle_ceiling(segment, index)) {
+    } else if (left > throttle_get_ceiling(segment, index)) {
         set_local_throttle_ceiling(segment, index, (uint32_t)left);
     }
 }

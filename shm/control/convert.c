@@ -56,7 +56,7 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
     struct header *header = segment->header;
     caps_commit(segment); /* of a process that died in a change */
     copy_runtime_changes(segment, changes);
-    const int result = reload_publish(segment, handle->leader, conf, error);
+    const int result = reload_publish_pending_rules(segment, handle->leader, conf, error);
     if (result != SLOTSHARE_OK) {
         return result;
     }

@@ -43,7 +43,8 @@ static bool has_changed(const struct control *control, uint32_t index) {
 uint32_t control_some_stored(struct control *control, uint32_t from, uint32_t most, bool changed,
                              control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
-    for (uint32_t i = from; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = from; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX;
+         i++) {
         if (most-- == 0) {
             return i;
         }
@@ -61,7 +62,8 @@ void control_each_stored(struct control *control, control_rate_visitor visit, vo
 
 void control_each_refused(struct control *control, control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->wanted, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->wanted, i)) != UINT32_MAX;
+         i++) {
         if (!segment_is_clustered(segment)) { /* in a cluster, control_each_wanted() does this */
             /* relaxed: only a hint, which a caller sets again with each try */
             atomic_fetch_and_explicit(&segment->wanted[i / 64], ~(UINT64_C(1) << i % 64),

@@ -92,7 +92,7 @@ bool control_pin(struct control *control, uint32_t index, const char *name) {
     if (counter == NULL) {
         return false;
     }
-    counter_set_add(segment->known, index);
+    counter_bitmap_add(segment->known, index);
     /* seq_cst: before the touch, so that a process that retires it finds another word: capacity.c
      */
     atomic_store_explicit(&counter->pinned, 1, memory_order_seq_cst);
@@ -312,7 +312,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
     caps_revalidate(segment, index);
     uint64_t before = atomic_load_explicit(&counter->cap, memory_order_relaxed);
     uint64_t after;
-    counter_set_add(segment->known, index);
+    counter_bitmap_add(segment->known, index);
     /* release, and then the touch: slot.h, rule 7. The grant comes last, so that it is confirmed
      * only when it is in force. No other process changes the cap of a revalidated counter.
      * A grant that raises a cap beyond the pending base share comes first, because it explains that
@@ -397,9 +397,9 @@ static void list_counters_in_use(struct control *control) {
             record_counter_in_use(control, index, now > since ? now - since : 1);
         }
     }
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->carried_over, i)) != UINT32_MAX;
+    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->carried_over, i)) != UINT32_MAX;
          i++) {
-        if (counter_carried_over(&segment->counters[i]) > 0) {
+        if (counter_carried_over_connections(&segment->counters[i]) > 0) {
             record_counter_in_use(control, i, 0);
         }
     }
@@ -427,7 +427,7 @@ static void visit_counter_set(struct control *control, const _Atomic uint64_t *s
                               wanted_entry wanted, control_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
     uint32_t i = 0;
-    while ((i = counter_set_next(segment, set, i)) != UINT32_MAX &&
+    while ((i = counter_bitmap_next(segment, set, i)) != UINT32_MAX &&
            !visit_counter_if(control, i, wanted, visit, arg)) {
         i++;
     }
@@ -457,7 +457,7 @@ static bool rates_fit(struct control *control, uint32_t limits_gen, bool *more) 
     }
     for (; control->fits.pass < 2; control->fits.pass++, control->fits.next = 0) {
         for (uint32_t i = control->fits.next;
-             (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
+             (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
             if (control->sample[i].fits == limits_gen) {
                 continue;
             }
@@ -526,7 +526,8 @@ uint32_t control_rates_over_reserve(struct control *control, uint32_t from, cont
                                     void *arg) {
     const struct segment *segment = &control->handle->segment;
     uint32_t left = CONTROL_SLICE;
-    for (uint32_t i = from; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = from; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX;
+         i++) {
         if (left-- == 0) {
             return i;
         }
@@ -546,7 +547,7 @@ void control_each_unfit(struct control *control, control_visitor visit, void *ar
 static void list_busy_counters(struct control *control) {
     const struct segment *segment = &control->handle->segment;
     list_counters_in_use(control);
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->known, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
         if (READ(segment->counters[i].contended) && control->sample[i].walk != control->walk) {
             record_counter_in_use(control, i, 0);
         }
@@ -567,7 +568,7 @@ static void list_busy_rates(struct control *control) {
     struct busy_rates *rates = &control->busy_rates;
     uint32_t left = CONTROL_SLICE;
     uint32_t i = rates->next;
-    for (; (i = counter_set_next(segment, segment->rated, i)) != UINT32_MAX && left-- > 0; i++) {
+    for (; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX && left-- > 0; i++) {
         const uint32_t in_use = (uint32_t)counter_in_use(segment, &segment->counters[i]);
         rates->half += 2 * in_use >> rates->shift > 0;
         rates->used += in_use > 0 && !READ(segment->counters[i].contended);

@@ -231,7 +231,7 @@ static void find_throttle_ceiling(const struct segment *segment, const struct ru
     setup->lowered = cap_lower((uint32_t)lowered.limit, cap_number(match->limit)) + 1;
     setup->until = lowered.until;
     memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
-    const uint32_t most = cap_lower(setup->lowered - 1, throttle_ceiling(segment, index)) + 1;
+    const uint32_t most = cap_lower(setup->lowered - 1, throttle_get_ceiling(segment, index)) + 1;
     setup->ceiling = setup->ceiling != 0 ? cap_lower(setup->ceiling, most) : most;
 }
 
@@ -612,7 +612,7 @@ int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
 }
 
 void caps_revalidate_known(const struct segment *segment) {
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->known, i)) != UINT32_MAX; i++) {
+    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
         caps_revalidate(segment, i);
     }
 }

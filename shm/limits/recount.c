@@ -134,7 +134,8 @@ static bool connection_holds_counter(const struct segment *segment, uint32_t slo
     const struct slot *slots = segment->slots;
     const uint64_t word = atomic_load_explicit(&slots[slot].word, memory_order_acquire);
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
-    bool found = slot_find_all(segment, (slotshare_slot){slot, word}, record) != SLOTSHARE_OK;
+    bool found =
+        slot_find_all_of_connection(segment, (slotshare_slot){slot, word}, record) != SLOTSHARE_OK;
     for (uint32_t i = 0; !found && i <= slot_more(word); i++) {
         found = atomic_load_explicit(&slots[record[i]].counter, memory_order_relaxed) == counter;
     }
@@ -195,7 +196,7 @@ static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_
         miss->since = atomic_load_explicit(&record->since, memory_order_relaxed);
         miss->counter = needs->counter[i];
         miss->slot = slot;
-        counter_set_add(segment->carried_over, miss->counter); /* it stays in the set */
+        counter_bitmap_add(segment->carried_over, miss->counter); /* it stays in the set */
     }
     /* Compare-and-swap, because the record can have another connection now, under the current
      * limits generation. */
@@ -297,7 +298,7 @@ static bool update_carried_over_counts(const struct pass *pass) {
     const struct segment *segment = pass->segment;
     bool fewer = false;
     size_t at = 0;
-    for (uint32_t i = 0; (i = counter_set_next(segment, segment->carried_over, i)) != UINT32_MAX;
+    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->carried_over, i)) != UINT32_MAX;
          i++) {
         const size_t first = at;
         while (at < pass->misses && pass->miss[at].counter == i) {

@@ -39,7 +39,7 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
     }
     enum entry_kind next = ENTRY_PART; /* in a damaged chain: it is never used again */
     if (counter_unlink(segment, index)) {
-        counter_free_parts(segment, index);
+        counter_free_name_entries(segment, index);
         next = ENTRY_FREE;
     }
     atomic_store_explicit(&counter->use, use_make(0, next), memory_order_release);
@@ -52,14 +52,15 @@ static bool counter_is_idle(const struct segment *segment, struct counter *count
     uint32_t sum = (uint32_t)(takes + refusals);
     bool same = atomic_exchange_explicit(&counter->swept, sum, memory_order_relaxed) == sum;
     /* seq_cst: the bridge pins the counter and then replaces its word. Here the word is read first.
-     * If this does not see the pin, the word has changed when slot_replace() compares it. */
+     * If this does not see the pin, the word has changed when slot_compare_and_swap_count()
+     * compares it. */
     return same && counter_in_use(segment, counter) == 0 &&
            atomic_load_explicit(&counter->pinned, memory_order_seq_cst) == 0 &&
            !counter_has_grant(counter) &&
            !throttle_exists(segment, (uint32_t)(counter - segment->counters));
 }
 
-static bool retire_idle_counter(const struct segment *segment, uint32_t me, uint32_t index) {
+static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     /* seq_cst: the word before `pinned`. If the bridge pins the counter later, it replaces the
      * word. */
@@ -71,7 +72,7 @@ static bool retire_idle_counter(const struct segment *segment, uint32_t me, uint
     if (!turned && counter_is_idle(segment, counter) &&
         (counter_is_rate(segment, counter) ? rate_is_idle(segment, me, index)
                                            : word_count(word) == 0)) {
-        turned = slot_replace(segment, me, counter, word, COUNT_RETIRED) != 0;
+        turned = slot_compare_and_swap_count(segment, me, counter, word, COUNT_RETIRED) != 0;
     }
     if (turned) {
         finish_counter_removal(segment, index);
@@ -79,7 +80,7 @@ static bool retire_idle_counter(const struct segment *segment, uint32_t me, uint
     return turned;
 }
 
-uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits) {
+uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits) {
     const struct segment *segment = &handle->segment;
     if (pthread_mutex_trylock(&handle->mutex) != 0) {
         return 0;
@@ -92,7 +93,7 @@ uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits) {
         count = count ? count : 1; /* damaged: avoid a division by 0 */
         uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;
         for (uint32_t i = 0; i < visits; i++) {
-            retired += retire_idle_counter(segment, me, (at + i) % count);
+            retired += evict_idle_counter(segment, me, (at + i) % count);
         }
         atomic_store_explicit(&segment->header->sweep, (at + visits) % count, memory_order_relaxed);
         liveness_unlock(&segment->header->resizing);
@@ -101,7 +102,7 @@ uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits) {
     return retired;
 }
 
-bool capacity_is_short(const struct segment *segment) {
+bool capacity_is_nearly_exhausted(const struct segment *segment) {
     uint32_t used = atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
     uint32_t count = counter_count(segment);
     /* This number can be off by a few after deaths, and even below 0. */
@@ -133,7 +134,7 @@ static int touch_pages(char *start, const char *end, uintptr_t page) {
 }
 
 /* Allocate by the mapping, because the process may be unable to open the file. */
-bool capacity_allocate(const struct segment *segment, void *from, void *to) {
+bool capacity_allocate_pages(const struct segment *segment, void *from, void *to) {
     const uintptr_t page = (uintptr_t)sysconf(_SC_PAGESIZE);
     char *start = (char *)from - (uintptr_t)from % page;
     int result;
@@ -167,7 +168,7 @@ static void raise_table_size(_Atomic uint32_t *now, uint32_t before, uint32_t ne
 bool capacity_add_counters(const struct segment *segment, uint32_t before) {
     uint32_t next = next_table_size(before, segment->counter_max);
     if (counter_count(segment) == before && next > before &&
-        capacity_allocate(segment, &segment->counters[before], &segment->counters[next])) {
+        capacity_allocate_pages(segment, &segment->counters[before], &segment->counters[next])) {
         raise_table_size(&segment->header->counters_now, before, next);
     }
     return counter_count(segment) > before;
@@ -176,20 +177,20 @@ bool capacity_add_counters(const struct segment *segment, uint32_t before) {
 bool capacity_add_owners(const struct segment *segment, uint32_t before) {
     uint32_t next = next_table_size(before, segment->owner_max);
     if (owner_count(segment) == before && next > before &&
-        capacity_allocate(segment, &segment->owners[before], &segment->owners[next])) {
+        capacity_allocate_pages(segment, &segment->owners[before], &segment->owners[next])) {
         raise_table_size(&segment->header->owners_now, before, next);
     }
     return owner_count(segment) > before;
 }
 
-bool capacity_add_chunks(const struct segment *segment, uint32_t before) {
+bool capacity_add_slot_chunks(const struct segment *segment, uint32_t before) {
     uint32_t next = next_table_size(before, segment->chunk_max);
     if (chunk_count(segment) == before && next > before &&
-        capacity_allocate(segment, &segment->chunks[before], &segment->chunks[next]) &&
-        capacity_allocate(segment, &segment->slots[(size_t)before * SLOTS_PER_CHUNK],
-                          &segment->slots[(size_t)next * SLOTS_PER_CHUNK]) &&
-        capacity_allocate(segment, &segment->names[(size_t)before * SLOTS_PER_CHUNK],
-                          &segment->names[(size_t)next * SLOTS_PER_CHUNK])) {
+        capacity_allocate_pages(segment, &segment->chunks[before], &segment->chunks[next]) &&
+        capacity_allocate_pages(segment, &segment->slots[(size_t)before * SLOTS_PER_CHUNK],
+                                &segment->slots[(size_t)next * SLOTS_PER_CHUNK]) &&
+        capacity_allocate_pages(segment, &segment->names[(size_t)before * SLOTS_PER_CHUNK],
+                                &segment->names[(size_t)next * SLOTS_PER_CHUNK])) {
         raise_table_size(&segment->header->chunks_now, before, next);
     }
     return chunk_count(segment) > before;

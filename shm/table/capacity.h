@@ -22,10 +22,10 @@
  * @param me  the caller's owner record
  * @return the number of entries that are free now.
  */
-uint32_t capacity_retire(slotshare *handle, uint32_t me, uint32_t visits);
+uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits);
 
 /** Return whether the table is so full that insertions should retire counters. */
-bool capacity_is_short(const struct segment *segment);
+bool capacity_is_nearly_exhausted(const struct segment *segment);
 
 /**
  * Double the table of counters, of owners, or of chunks with their slots, up to its largest size.
@@ -37,11 +37,11 @@ bool capacity_is_short(const struct segment *segment);
  */
 bool capacity_add_counters(const struct segment *segment, uint32_t before);
 bool capacity_add_owners(const struct segment *segment, uint32_t before);
-bool capacity_add_chunks(const struct segment *segment, uint32_t before);
+bool capacity_add_slot_chunks(const struct segment *segment, uint32_t before);
 
 /** Allocate disk space for a part of the mapping. @return false: there is no space or no memory;
  * header.problem and capacity_errno say which */
-bool capacity_allocate(const struct segment *segment, void *from, void *to);
+bool capacity_allocate_pages(const struct segment *segment, void *from, void *to);
 
 /** Why a table could not grow for this thread: an errno. 0: it has its largest size. Set it to 0
  * before you make room. */

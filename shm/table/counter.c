@@ -20,7 +20,7 @@ enum { CLAIM_TRIES = 4096, CLAIM_RUN = 8 };
 /* Return how far a search moves on after its entry number `tried`. Entries in use form long runs,
  * such as the whole first half of a table that has just grown. So the search of a table that is too
  * large to check whole leaps by the golden ratio, which spreads its probes evenly. */
-static uint32_t claim_stride(uint32_t count, uint32_t tried) {
+static uint32_t free_entry_probe_stride(uint32_t count, uint32_t tried) {
     const bool leaps = count > CLAIM_TRIES && tried % CLAIM_RUN == CLAIM_RUN - 1;
     return leaps ? (uint32_t)(count * UINT64_C(0x9e3779b9) >> 32) : 1;
 }
@@ -33,7 +33,7 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uin
     uint32_t count = counter_count(segment);
     uint32_t tries = count < CLAIM_TRIES ? count : CLAIM_TRIES;
     for (uint32_t i = 0; i < tries; i++) {
-        const uint32_t stride = claim_stride(count, i);
+        const uint32_t stride = free_entry_probe_stride(count, i);
         /* relaxed: only where to start the search */
         uint32_t index =
             atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % count;
@@ -69,7 +69,8 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);
-    } while (word_count(word) != count && slot_replace(segment, me, counter, word, count) == 0);
+    } while (word_count(word) != count &&
+             slot_compare_and_swap_count(segment, me, counter, word, count) == 0);
 }
 
 /* Make the generation even, because the entry is in the table. *generation: changed from the odd to
@@ -133,7 +134,7 @@ static _Atomic uint32_t *name_word_at(const struct segment *segment, struct coun
     _Atomic uint32_t *link = &counter->part;
     for (number -= NAME_INLINE;; number -= NAME_PART) {
         struct counter_part *part =
-            entry_part(segment, atomic_load_explicit(link, memory_order_relaxed));
+            name_continuation_entry(segment, atomic_load_explicit(link, memory_order_relaxed));
         if (part == NULL || number < NAME_PART) {
             return part != NULL ? &part->name[number] : NULL;
         }
@@ -270,7 +271,7 @@ static void fill_counter_entry(struct counter *counter, const struct words *name
 }
 
 /* relaxed: as fill_counter_entry() */
-static void set_rate_flag(const struct segment *segment, uint32_t index, bool rate) {
+static void mark_as_rate_limit(const struct segment *segment, uint32_t index, bool rate) {
     const uint64_t bit = UINT64_C(1) << index % 64;
     if (rate) {
         atomic_fetch_or_explicit(&segment->rated[index / 64], bit, memory_order_relaxed);
@@ -292,7 +293,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me, const
         release_claimed_entries(segment, me, false);
         return SLOTSHARE_ECOUNTERS;
     }
-    set_rate_flag(segment, index, rate);
+    mark_as_rate_limit(segment, index, rate);
     reset_claimed_entry(segment, me, counter, start);
     fill_counter_entry(counter, name);
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
@@ -307,7 +308,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me, const
         atomic_store_explicit(&segment->counters[part].cap,
                               (uint64_t)generation << 32 | (index + 1), memory_order_relaxed);
         atomic_store_explicit(link, part + 1, memory_order_relaxed);
-        link = &entry_part(segment, part + 1)->next;
+        link = &name_continuation_entry(segment, part + 1)->next;
     }
     atomic_store_explicit(link, NONE, memory_order_relaxed);
     for (uint32_t i = 0; i < name->count; i++) {
@@ -372,7 +373,7 @@ int counter_in_use(const struct segment *segment, const struct counter *counter)
         return (int)in_use;
     }
     uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
-    return count == COUNT_RETIRED ? 0 : (int)(count + counter_carried_over(counter));
+    return count == COUNT_RETIRED ? 0 : (int)(count + counter_carried_over_connections(counter));
 }
 
 int counter_name(const struct segment *segment, uint32_t index, char *out) {
@@ -398,7 +399,7 @@ int counter_name(const struct segment *segment, uint32_t index, char *out) {
     return generation_is_unchanged(counter, generation) && strlen(out) == length ? (int)length : -1;
 }
 
-void counter_mark_wanted(const struct segment *segment, uint32_t index) {
+void counter_request_larger_share(const struct segment *segment, uint32_t index) {
     _Atomic uint64_t *word = &segment->wanted[index / 64];
     _Atomic uint64_t *summary = &segment->wanted[segment->wanted_words + index / 4096];
     uint64_t bit = UINT64_C(1) << (index % 64);
@@ -413,8 +414,8 @@ void counter_mark_wanted(const struct segment *segment, uint32_t index) {
     }
 }
 
-uint32_t counter_set_next(const struct segment *segment, const _Atomic uint64_t *set,
-                          uint32_t from) {
+uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64_t *set,
+                             uint32_t from) {
     uint64_t mask = UINT64_MAX << (from % 64);
     for (uint32_t i = from; i < counter_count(segment); i = (i | 63) + 1, mask = UINT64_MAX) {
         uint64_t bits = atomic_load_explicit(&set[i / 64], memory_order_acquire) & mask;
@@ -483,7 +484,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
     return false; /* a loop: damaged */
 }
 
-void counter_free_parts(const struct segment *segment, uint32_t index) {
+void counter_free_name_entries(const struct segment *segment, uint32_t index) {
     struct counter *counter = &segment->counters[index];
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     /* The parts have the odd generation before the last even one. */
@@ -497,7 +498,8 @@ void counter_free_parts(const struct segment *segment, uint32_t index) {
             break; /* freed by a predecessor that died, and possibly used again */
         }
         parts[count++] = next;
-        next = atomic_load_explicit(&entry_part(segment, next)->next, memory_order_relaxed);
+        next = atomic_load_explicit(&name_continuation_entry(segment, next)->next,
+                                    memory_order_relaxed);
     }
     while (count-- > 0) { /* the last one first, so that the links to it stay until it is free */
         uint32_t use = use_make(0, ENTRY_PART);
@@ -509,7 +511,7 @@ void counter_free_parts(const struct segment *segment, uint32_t index) {
     }
 }
 
-void counter_recover(const struct segment *segment, uint32_t victim) {
+void counter_recover_interrupted_insert(const struct segment *segment, uint32_t victim) {
     const uint32_t claim =
         atomic_load_explicit(&segment->owners[victim].claims[0], memory_order_acquire);
     struct counter *counter = claim == NONE ? NULL : counter_at(segment, claim - 1);

@@ -43,7 +43,7 @@ int counter_name(const struct segment *segment, uint32_t index, char *out);
 
 /** Return {generation:32, index + 1:32}, which no later counter in this entry has. relaxed: the
  * caller has found the counter, or only compares this */
-static inline uint64_t counter_key(const struct segment *segment, uint32_t index) {
+static inline uint64_t counter_unique_id(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return (uint64_t)atomic_load_explicit(&counter->generation, memory_order_relaxed) << 32 |
            (index + 1);
@@ -75,7 +75,7 @@ static inline uint32_t counter_enforced_share(const struct counter *counter, uin
 
 /** Return how many connections it counts in addition to its slots (recount.h). acquire: as for the
  * cap (slot.h, rule 7) */
-static inline uint32_t counter_carried_over(const struct counter *counter) {
+static inline uint32_t counter_carried_over_connections(const struct counter *counter) {
     return carried_over_count(atomic_load_explicit(&counter->carried_over, memory_order_acquire));
 }
 
@@ -92,26 +92,27 @@ static inline bool counter_is_rate(const struct segment *segment, const struct c
 }
 
 /** Finish what a dead owner was inserting if it is in its chain. Otherwise free it. */
-void counter_recover(const struct segment *segment, uint32_t victim);
+void counter_recover_interrupted_insert(const struct segment *segment, uint32_t victim);
 
 /** Tell the bridge that this counter needs a larger share. */
-void counter_mark_wanted(const struct segment *segment, uint32_t index);
+void counter_request_larger_share(const struct segment *segment, uint32_t index);
 
 /** Sets of counters in the segment: add one; find the first from `from` on, UINT32_MAX: none.
  * seq_cst: ordered with the reason why it is in the set */
-static inline void counter_set_add(_Atomic uint64_t *set, uint32_t index) {
+static inline void counter_bitmap_add(_Atomic uint64_t *set, uint32_t index) {
     atomic_fetch_or_explicit(&set[index / 64], UINT64_C(1) << (index % 64), memory_order_seq_cst);
 }
-uint32_t counter_set_next(const struct segment *segment, const _Atomic uint64_t *set,
-                          uint32_t from);
+uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64_t *set,
+                             uint32_t from);
 
 /** Remove a retired entry from its chain. @return false: the chain is damaged. */
 bool counter_unlink(const struct segment *segment, uint32_t index);
 /** Free the entries that hold the rest of its name. */
-void counter_free_parts(const struct segment *segment, uint32_t index);
+void counter_free_name_entries(const struct segment *segment, uint32_t index);
 
 /** Return the entry that continues a long name, or NULL if out of range. link: index + 1. */
-static inline struct counter_part *entry_part(const struct segment *segment, uint32_t link) {
+static inline struct counter_part *name_continuation_entry(const struct segment *segment,
+                                                           uint32_t link) {
     struct counter *counter = link == NONE ? NULL : counter_at(segment, link - 1);
     return counter != NULL ? (struct counter_part *)(void *)((char *)counter + CACHE_LINE) : NULL;
 }

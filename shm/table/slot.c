@@ -52,7 +52,7 @@ static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
     }
 }
 
-static struct proof *evidence_entry_for(struct owner *self, uint64_t word) {
+static struct proof *recovery_proof_entry_for(struct owner *self, uint64_t word) {
     return &self->proof[word_owner(word) % PROOFS];
 }
 
@@ -75,7 +75,7 @@ static inline void save_recovery_proof(const struct segment *segment, uint32_t m
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
     }
-    struct proof *proof = evidence_entry_for(&segment->owners[me], word);
+    struct proof *proof = recovery_proof_entry_for(&segment->owners[me], word);
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
                  word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) != other)) {
         replace_recovery_proof(segment, proof, word, index);
@@ -128,7 +128,8 @@ bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t g
     return result_code_of_refusal(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
            share_has_free_slot(segment, counter, cap,
-                               word_count(word) + counter_carried_over(counter), known, &cover);
+                               word_count(word) + counter_carried_over_connections(counter), known,
+                               &cover);
 }
 
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
@@ -147,8 +148,9 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
         }
         uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
         uint32_t count = word_count(word);
-        if (!share_has_free_slot(segment, counter, cap, count + counter_carried_over(counter),
-                                 known, &out->cover)) {
+        if (!share_has_free_slot(segment, counter, cap,
+                                 count + counter_carried_over_connections(counter), known,
+                                 &out->cover)) {
             return result_code_of_refusal(word);
         }
         save_recovery_proof(segment, me, word, index);
@@ -168,8 +170,8 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
     }
 }
 
-int slot_find_all(const struct segment *segment, slotshare_slot slot,
-                  uint32_t record[SLOTSHARE_COUNTERS_MAX]) {
+int slot_find_all_of_connection(const struct segment *segment, slotshare_slot slot,
+                                uint32_t record[SLOTSHARE_COUNTERS_MAX]) {
     bool whole = slot_is_held(segment, slot);
     record[0] = (uint32_t)slot.record;
     for (uint32_t i = 0; whole && i < slot_more(slot.tag); i++) {
@@ -225,8 +227,8 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
     return finish_release(segment, me, seq, record, counter);
 }
 
-uint64_t slot_replace(const struct segment *segment, uint32_t me, struct counter *counter,
-                      uint64_t word, uint32_t count) {
+uint64_t slot_compare_and_swap_count(const struct segment *segment, uint32_t me,
+                                     struct counter *counter, uint64_t word, uint32_t count) {
     /* Nothing to recover: an IDLE announcement, only a fresh tag. */
     uint32_t seq = announce_operation(&segment->owners[me], 0, ANNOUNCE_IDLE);
     save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
@@ -242,7 +244,7 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);
-    } while (slot_replace(segment, me, counter, word, word_count(word)) == 0);
+    } while (slot_compare_and_swap_count(segment, me, counter, word, word_count(word)) == 0);
     return word_count(word);
 }
 
@@ -250,7 +252,7 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 static bool has_recovery_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
     uint64_t tag = word_make(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
-        if (atomic_load_explicit(&evidence_entry_for(&segment->owners[i], tag)->tag,
+        if (atomic_load_explicit(&recovery_proof_entry_for(&segment->owners[i], tag)->tag,
                                  memory_order_acquire) == tag) {
             return true;
         }

@@ -94,8 +94,8 @@ static inline bool slot_is_held(const struct segment *segment, slotshare_slot sl
  * Find all slots of a connection: first the one that identifies it, then slot_more() others.
  * @return SLOTSHARE_OK; SLOTSHARE_ESTALE: it was released; SLOTSHARE_EDAMAGED.
  */
-int slot_find_all(const struct segment *segment, slotshare_slot slot,
-                  uint32_t record[SLOTSHARE_COUNTERS_MAX]);
+int slot_find_all_of_connection(const struct segment *segment, slotshare_slot slot,
+                                uint32_t record[SLOTSHARE_COUNTERS_MAX]);
 
 /**
  * Release a slot, and lower the count of its counter by one.
@@ -118,8 +118,8 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
  * seq_cst.
  * @return the new word; 0: it had changed
  */
-uint64_t slot_replace(const struct segment *segment, uint32_t me, struct counter *counter,
-                      uint64_t word, uint32_t count);
+uint64_t slot_compare_and_swap_count(const struct segment *segment, uint32_t me,
+                                     struct counter *counter, uint64_t word, uint32_t count);
 
 /**
  * Finish the operation of a dead owner. Afterwards its announcement is IDLE, and its slot is HELD

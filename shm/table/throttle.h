@@ -58,7 +58,7 @@ void throttle_raise_to_fit_message(const struct segment *segment, uint32_t index
 
 /** Return how much of a throttled counter this node may use, whatever its share is: see
  * shm/control/ceiling.h. UINT32_MAX: all of it. */
-uint32_t throttle_ceiling(const struct segment *segment, uint32_t index);
+uint32_t throttle_get_ceiling(const struct segment *segment, uint32_t index);
 
 /** Set this node's ceiling of a counter, if it is throttled.
  * @return true: it has changed, so call caps_apply_throttle() */

@@ -212,7 +212,7 @@ static void wake_queues_and_bridge(const struct segment *segment, const struct c
         queues_wake(segment->header);
     }
     if (bits & WAIT_BRIDGE) {
-        counter_mark_wanted(segment, (uint32_t)(counter - segment->counters));
+        counter_request_larger_share(segment, (uint32_t)(counter - segment->counters));
         doorbell_ring(segment->header);
     }
 }

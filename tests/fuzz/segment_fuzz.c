@@ -169,7 +169,7 @@ static void look(slotshare *handle) {
 static void work(slotshare *handle) {
     slotshare_slot slot[HELD_MAX];
     size_t held = 0;
-    (void)handle_reap(handle, 0);
+    (void)handle_reap_dead_processes(handle, 0);
     for (unsigned i = 0; i < HELD_MAX; i++) {
         if (known(slotshare_acquire(handle, &connections[i % CONNECTIONS], &slot[held])) ==
             SLOTSHARE_OK) {

@@ -40,7 +40,7 @@ CHECK(inserter_dies) {
 /* ---- while counter 0 is retired -------------------------------------------------------------- */
 
 static void retire(uint32_t me) {
-    retired = capacity_retire(&process[me], me, 1) == 1;
+    retired = capacity_evict_idle_counters(&process[me], me, 1) == 1;
 }
 
 /* Put the second name into the same entry. */

@@ -158,7 +158,7 @@ pid_t getpid(void) {
     return 2; /* the same for all, so that they want the same owner record */
 }
 
-bool capacity_allocate(const struct segment *segment, void *from, void *to) {
+bool capacity_allocate_pages(const struct segment *segment, void *from, void *to) {
     (void)segment, (void)from, (void)to;
     return true;
 }

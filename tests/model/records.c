@@ -7,14 +7,14 @@ static uint32_t got[1 + PROCESSES], second;
 /* ---- the free list of a process -------------------------------------------------------------- */
 
 static void pop(uint32_t me) {
-    got[me] = handle_slot_slow(&process[1], world_thread(me));
+    got[me] = handle_alloc_slot_record_slow(&process[1], world_thread(me));
 }
 
 /* Bring the same record to the head again, with another one behind it. */
 static void pop_two_push_one(uint32_t me) {
-    const uint32_t first = handle_slot_slow(&process[1], world_thread(me));
+    const uint32_t first = handle_alloc_slot_record_slow(&process[1], world_thread(me));
     pop(me);
-    handle_slot_free_shared(&process[1], first);
+    handle_push_shared_free_slot(&process[1], first);
 }
 
 /* Two threads use a list of three records. Each record ends with one thread, or in the list. */
@@ -22,7 +22,7 @@ CHECK(free_list) {
     world_create(1, 0);
     (void)world_attach(1);
     for (uint32_t slot = 3; slot-- > 0;) {
-        handle_slot_free_shared(&process[1], slot);
+        handle_push_shared_free_slot(&process[1], slot);
     }
     world_run(pop, pop_two_push_one, NULL);
     pop(3);
@@ -38,7 +38,7 @@ static void detach(uint32_t me) {
 
 static void take_in_new_chunk(uint32_t me) {
     struct acquire_result taken;
-    got[me] = handle_slot_slow(&process[me], world_thread(me));
+    got[me] = handle_alloc_slot_record_slow(&process[me], world_thread(me));
     second = got[me] != UINT32_MAX &&
              slot_try_acquire(SEGMENT, me, 0, GENERATION, got[me], 0, &taken) == SLOTSHARE_OK;
 }
@@ -58,9 +58,9 @@ CHECK(chunk_reused) {
 
 static void attach(uint32_t me) {
     struct thread *self;
-    const int result = handle_thread(&process[me], &self);
+    const int result = handle_get_thread_state(&process[me], &self);
     assert(result == SLOTSHARE_OK);
-    got[me] = handle_slot_slow(&process[me], self);
+    got[me] = handle_alloc_slot_record_slow(&process[me], self);
 }
 
 /* Two processes attach at once, and get different owner records and chunks. */

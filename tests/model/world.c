@@ -160,7 +160,7 @@ void world_run_and_kill(actor victim, actor other) {
     const int first = start(1, victim), second = start(2, other);
     WRITE(killed, true);
     (void)__VERIFIER_thread_join(first);
-    (void)handle_reap_one(reaper, 1);
+    (void)handle_reap_process_if_dead(reaper, 1);
     (void)__VERIFIER_thread_join(second);
     assert(owner_kind(READ(owners[1].state)) == OWNER_FREE);
 }

@@ -29,7 +29,7 @@ static void override(slotshare *handle, int limit) {
 /* The next pass counts no connections that have ended. */
 static void release(slotshare *handle, slotshare_slot slot) {
     assert_int_equal(slotshare_release(handle, slot), SLOTSHARE_OK);
-    (void)handle_reap(handle, 0);
+    (void)handle_reap_dead_processes(handle, 0);
 }
 
 /* Wait until a pass has counted again. */

@@ -101,7 +101,7 @@ PLACE_TEST(each_name_once_whoever_dies,
            "[node]\nname = a\ncounters = 32768\nowners = 64\nslots = 2048\n") {
     slotshare *handle = place_open(place);
     children_kill(place, insert_for_ever, CHILDREN, KILLS, READY, 200);
-    (void)handle_reap(handle, 0);
+    (void)handle_reap_dead_processes(handle, 0);
     uint32_t entries = 0;
     for (uint32_t i = 0; i < NAMES; i++) { /* add the names that were not chosen */
         char name[256];
@@ -118,9 +118,9 @@ PLACE_TEST(each_name_once_whoever_dies,
     assert_int_equal(census->in_use, 0);
     free(census);
     /* the number in the header can be off after deaths, but not so much that it does harm */
-    assert_false(capacity_is_short(&handle->segment));
+    assert_false(capacity_is_nearly_exhausted(&handle->segment));
     atomic_store(&handle->segment.header->counters_used, UINT32_MAX); /* one below 0 */
-    assert_false(capacity_is_short(&handle->segment));
+    assert_false(capacity_is_nearly_exhausted(&handle->segment));
     /* dead processes have not kept entries */
     for (uint32_t i = 0; i < counter_count(&handle->segment); i++) {
         entries -= use_kind(atomic_load(&handle->segment.counters[i].use)) != ENTRY_FREE;

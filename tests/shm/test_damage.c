@@ -361,7 +361,7 @@ static void use_everything(slotshare *handle) {
         (void)slotshare_release(handle, slot[i]);
     }
     if (!handle->segment.read_only) {
-        (void)handle_reap(handle, 0);
+        (void)handle_reap_dead_processes(handle, 0);
     }
 }
 

@@ -87,7 +87,7 @@ static bool stays_full(slotshare *handle) {
         CHECK(take(handle, &slot) == SLOTSHARE_FULL);
         nap();
     }
-    CHECK(handle_reap(handle, 0) == 0);
+    CHECK(handle_reap_dead_processes(handle, 0) == 0);
     return true;
 }
 

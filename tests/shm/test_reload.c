@@ -497,7 +497,8 @@ PLACE_TEST(many_overrides, HOST(6)) {
                                       conf_latest_defaults_version(), &conf, &errors),
                      0);
     const struct error_text error = {place->error, sizeof place->error};
-    assert_int_equal(reload_publish(&handle->segment, handle->leader, conf, &error), SLOTSHARE_OK);
+    assert_int_equal(reload_publish_pending_rules(&handle->segment, handle->leader, conf, &error),
+                     SLOTSHARE_OK);
     caps_commit(&handle->segment);
     assert_int_equal(slotshare_explain(handle, &one, &why), SLOTSHARE_OK);
     assert_int_equal(why.counter[0].limit, 1);

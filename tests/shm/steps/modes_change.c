@@ -13,7 +13,7 @@
 /* Retire the idle counter, if no slot of it is in use. */
 static bool retire_idle(struct world *world) {
     atomic_store(&world->segment->header->sweep, world->idle.counter[0].index);
-    return capacity_retire(world->handle, world->me, 1) == 1;
+    return capacity_evict_idle_counters(world->handle, world->me, 1) == 1;
 }
 
 /* Put another name into the same entry, with a slot in use. */

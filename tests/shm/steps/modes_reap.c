@@ -144,7 +144,8 @@ static void paused_point(struct world *world, const struct op *op, unsigned i, i
         reaper_to(world, j);
     }
     traffic(world);
-    (void)handle_reap(world->handle, 0); /* can do nothing, because the other one has the claim */
+    (void)handle_reap_dead_processes(world->handle,
+                                     0); /* can do nothing, because the other one has the claim */
     if (actor_start(world, 2, op_find("take-first"))) {
         actor_finish(world, 2);
     }

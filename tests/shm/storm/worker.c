@@ -266,7 +266,7 @@ _Noreturn void reaper_main(struct storm *storm, struct process *me) {
     while (!storm->page->end) {
         me->resting = storm->page->rest;
         if (!storm->page->alone) {
-            (void)handle_reap(handle, 0);
+            (void)handle_reap_dead_processes(handle, 0);
         }
         storm_nap(storm_random(&random) % 200);
     }
