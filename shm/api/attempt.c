@@ -220,7 +220,7 @@ static uint64_t count_slot_turnover_of_full_limits(const slotshare *handle,
 static uint64_t rate_window_ms(const slotshare *handle, const slotshare_counters *counters,
                                uint32_t at) {
     return conf_padded_window_ms(
-        (uint32_t)rate_span(&handle->segment, counters->counter[at].index));
+        (uint32_t)rate_packed_window_length(&handle->segment, counters->counter[at].index));
 }
 
 /* Follow a large message that a rate limit has refused. A thread that only tries can do so for

@@ -75,9 +75,9 @@ void record_demand(const slotshare *handle, const slotshare_counters *counters,
     for (uint32_t i = count_connection_limits(counters); i <= waiter->refused; i++) {
         const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
         struct counter *entry = counter_entry_at(handle, counters, i);
-        if ((weight > 1 || rate_demand(entry) > 1) &&
+        if ((weight > 1 || rate_waiting_message_size(entry) > 1) &&
             rate_claim_of_others(entry, waiter->claim) == 0) {
-            rate_set_demand(entry, weight);
+            rate_set_waiting_message_size(entry, weight);
         }
     }
 }
@@ -93,7 +93,8 @@ void record_refusal(slotshare *handle, struct thread *self, const slotshare_coun
     }
     const uint32_t index = counters->counter[at].index;
     if (at >= count_connection_limits(counters) &&
-        rate_is_stored(&handle->segment, (uint32_t)rate_span(&handle->segment, index))) {
+        rate_is_checkpointed(&handle->segment,
+                             (uint32_t)rate_packed_window_length(&handle->segment, index))) {
         doorbell_ring(handle->segment.header); /* the bridge stores more events */
     }
 }

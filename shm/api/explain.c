@@ -94,8 +94,8 @@ static uint64_t delay_behind_large_message_ms(const struct segment *segment, uin
     if (claimed == 0 || claimed == count) {
         return 0;
     }
-    const uint64_t theirs = rate_peek(segment, index, claimed, clock_boot(), &in_use);
-    const uint64_t both = rate_peek(segment, index, claimed + count, clock_boot(), &in_use);
+    const uint64_t theirs = rate_peek_wait_ms(segment, index, claimed, clock_boot(), &in_use);
+    const uint64_t both = rate_peek_wait_ms(segment, index, claimed + count, clock_boot(), &in_use);
     return theirs == UINT64_MAX ? 0 : both < theirs + RATE_CLAIM_MS ? both : theirs + RATE_CLAIM_MS;
 }
 
@@ -134,10 +134,11 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         cap = readonly_cap(view, counter, match->counter, &setup);
         if (counter_is_rate(segment, counter)) {
             uint32_t in_use;
-            out->retry_ms = rate_peek(segment, index, decisive->count, clock_boot(), &in_use);
+            out->retry_ms =
+                rate_peek_wait_ms(segment, index, decisive->count, clock_boot(), &in_use);
             out->in_use = (int)in_use;
             if (out->retry_ms == RATE_STORING_MS && decisive->count > 1 &&
-                rate_demand(counter) < decisive->count) {
+                rate_waiting_message_size(counter) < decisive->count) {
                 out->retry_ms = 0; /* the bridge stores so many only when a message asks for them */
             }
             const uint64_t claim_ms =
@@ -447,7 +448,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
         out->flags |= SLOTSHARE_DETAIL_YIELDS;
     }
     if (match.seconds != 0 &&
-        (exists ? rate_peek(segment, index, 1, clock_boot(), &in_use)
+        (exists ? rate_peek_wait_ms(segment, index, 1, clock_boot(), &in_use)
                 : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot())) ==
             RATE_STORING_MS) {
         out->flags |= SLOTSHARE_DETAIL_NOT_STORED;

@@ -144,7 +144,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
 bool recipients_can_never_fit_limit(const struct segment *segment,
                                     const struct ruleset_match *match, uint32_t recipients) {
     struct counter_setup setup;
-    return rate_is_too_small(match, recipients) &&
+    return recipients_exceed_whole_limit(match, recipients) &&
            !(caps_setup_by_name(segment, match->counter, &setup) &&
              setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit);
 }

@@ -175,7 +175,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->refusals = READ(counter->refusals);
     out->observed = (cap & CAP_OBSERVE) != 0;
     out->would_refuse = READ(counter->would_refuse);
-    out->seconds = (uint32_t)rate_span(segment, index);
+    out->seconds = (uint32_t)rate_packed_window_length(segment, index);
     out->excess =
         (int)excess_for_cap(cap, readonly_ceiling(&setup), readonly_share_before_ceiling(view, cap),
                             (uint32_t)out->in_use);

@@ -240,7 +240,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
         for (uint32_t i = slots; i < taken; i++) {
             rate_write_timestamp(segment, counters->counter[i].index, &start[i], now);
             if (start[i].count > 1) {
-                rate_set_demand(counter_entry_at(handle, counters, i), 0);
+                rate_set_waiting_message_size(counter_entry_at(handle, counters, i), 0);
             }
         }
         if (slots > 0) {
@@ -252,7 +252,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
     }
     while (taken > slots) {
         taken--;
-        rate_undo(segment, self->owner, counters->counter[taken].index, &start[taken]);
+        rate_undo_acquire(segment, self->owner, counters->counter[taken].index, &start[taken]);
     }
     if (result == SLOTSHARE_OK ||
         result == SLOTSHARE_FULL) { /* try_acquire_all() undoes the rest */

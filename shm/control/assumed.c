@@ -2,7 +2,8 @@
 /* Usage that a host may have had, but has no record of: after a crash, or after it has lost its
  * state. The names of these counters are unknown, so each quota is raised to the assumed
  * amount whenever the bridge reads it. That is before other nodes can use it. Workers wait for
- * that, except that they count what is assumed for crashes themselves (rate_unlisted_allowance()).
+ * that, except that they count what is assumed for crashes themselves
+ * (rate_allowance_of_new_counter()).
  *
  * In the segment, assumed usage is like any other. The bridge keeps a note of it for monitoring. */
 #include "shm/control/sample.h"
@@ -20,7 +21,8 @@ static uint32_t generation_of(const struct control *control, uint32_t index) {
 }
 
 static int64_t window_of(const struct control *control, uint32_t index) {
-    return conf_padded_window_ms((uint32_t)rate_span(&control->handle->segment, index));
+    return conf_padded_window_ms(
+        (uint32_t)rate_packed_window_length(&control->handle->segment, index));
 }
 
 static void note_most(struct most_assumed *most, struct most_assumed next) {
@@ -132,10 +134,10 @@ static void raise_to(struct control *control, uint32_t index, uint32_t least, in
     const struct segment *segment = &control->handle->segment;
     const uint64_t age = (uint64_t)((int64_t)clock_boot() - since);
     struct rate_stored rate;
-    if (rate_read_stored(segment, index, &rate) && rate.in_use < least &&
+    if (rate_read_quota_usage(segment, index, &rate) && rate.in_use < least &&
         age < conf_padded_window_ms(rate.seconds)) {
         const uint32_t added =
-            rate_raise(segment, control->me, index, (struct rate_age){least, age});
+            rate_raise_usage_to(segment, control->me, index, (struct rate_age){least, age});
         assumed_note(control, index, &(struct control_assumption){added, cause, age});
     }
 }
@@ -157,10 +159,11 @@ static void apply_crashes(struct control *control, uint32_t index,
                           const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
     const struct sample *sample = &control->sample[index];
-    const uint32_t each = rate_unlisted_allowance((uint32_t)setup->unraised, setup->now.seconds);
+    const uint32_t each =
+        rate_allowance_of_new_counter((uint32_t)setup->unraised, setup->now.seconds);
     struct rate_stored rate;
     if (assumed->crashes == 0 || setup->unraised < 0 ||
-        !rate_read_stored(&control->handle->segment, index, &rate)) {
+        !rate_read_quota_usage(&control->handle->segment, index, &rate)) {
         return;
     }
     /* A worker has counted them if it was the first to use the counter. */
@@ -197,11 +200,11 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
     }
     for (uint32_t i = 0; i < theirs->crashes; i++) {
         const struct rate_age part = {
-            rate_unlisted_allowance((uint32_t)rate->unraised, rate->stored.seconds),
+            rate_allowance_of_new_counter((uint32_t)rate->unraised, rate->stored.seconds),
             (uint64_t)((int64_t)clock_boot() - theirs->crash[i].since)};
         if (part.count > 0 && part.ms < conf_padded_window_ms(rate->stored.seconds)) {
-            added =
-                rate_add(&control->handle->segment, control->me, rate->index, part.count, &part, 1);
+            added = rate_add_events(&control->handle->segment, control->me, rate->index, part.count,
+                                    &part, 1);
             assumed_note(
                 control, rate->index,
                 &(struct control_assumption){part.count, CONTROL_CAUSE_INHERITED, part.ms});

@@ -75,7 +75,7 @@ void control_ceiling_grant(struct control *control, uint32_t index, int32_t shar
 
 uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
-    const uint32_t seconds = (uint32_t)rate_span(segment, index);
+    const uint32_t seconds = (uint32_t)rate_packed_window_length(segment, index);
     return seconds != 0 && throttle_get_ceiling(segment, index) != UINT32_MAX
                ? conf_padded_window_ms(seconds)
                : 0;

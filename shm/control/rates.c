@@ -20,7 +20,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     (void)caps_setup_by_name(segment, control->name, &setup);
     control_apply_assumed(control, index, &setup);
     /* The name again, because the entry may have got another counter before this reading. */
-    if (!rate_read_stored(segment, index, &rate.stored) ||
+    if (!rate_read_quota_usage(segment, index, &rate.stored) ||
         counter_name(segment, index, control->name) < 0) {
         return 0;
     }
@@ -35,7 +35,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
 /* Return whether workers have used a rate limit since its last visit, or cannot use it. */
 static bool has_changed(const struct control *control, uint32_t index) {
     struct rate_stored rate;
-    return rate_read_stored(&control->handle->segment, index, &rate) &&
+    return rate_read_quota_usage(&control->handle->segment, index, &rate) &&
            (control->sample[index].visited != ((uint64_t)rate.generation << 32 | rate.next) ||
             rate.allowed == 0 || rate.allowed < rate.demand);
 }
@@ -80,7 +80,8 @@ void control_rate_usage(struct control *control, const struct control_rate *rate
                         struct control_usage *out) {
     out->name = rate->name;
     out->count = rate->stored.in_use;
-    out->ages = rate_read_ages(&control->handle->segment, rate->index, &rate->stored, out->age);
+    out->ages =
+        rate_read_event_ages(&control->handle->segment, rate->index, &rate->stored, out->age);
     out->assumptions = assumed_read(control, rate->index, out->count, out->assumed);
 }
 
@@ -88,13 +89,13 @@ void control_rate_usage(struct control *control, const struct control_rate *rate
 
 void control_rate_allow(struct control *control, const struct control_rate *rate, uint32_t count) {
     const struct segment *segment = &control->handle->segment;
-    rate_allow(segment, rate->index, &rate->stored, count);
+    rate_set_allowance(segment, rate->index, &rate->stored, count);
     wait_wake_all(segment, &segment->counters[rate->index]);
 }
 
 void control_rate_close(struct control *control, struct control_rate *rate, uint32_t keep) {
     const struct rate_stored before = rate->stored;
-    rate_close(&control->handle->segment, control->me, rate->index, &rate->stored);
+    rate_revoke_allowance(&control->handle->segment, control->me, rate->index, &rate->stored);
     const uint32_t made = rate->stored.next - before.next;
     if (keep > 0 && made < before.allowed && rate->stored.generation == before.generation) {
         control_rate_allow(control, rate, cap_lower(before.allowed - made, keep));
@@ -104,15 +105,15 @@ void control_rate_close(struct control *control, struct control_rate *rate, uint
 void control_allow_unlisted(struct control *control, struct rate_unlisted terms) {
     /* seq_cst: a worker that has seen the old value has created its counter before, so the next
      * visit finds that counter. */
-    atomic_store_explicit(&control->handle->segment.header->unlisted, rate_unlisted_word(terms),
-                          memory_order_seq_cst);
+    atomic_store_explicit(&control->handle->segment.header->unlisted,
+                          pack_new_counter_allowance(terms), memory_order_seq_cst);
     atomic_thread_fence(memory_order_seq_cst);
 }
 
 void control_rates_stored(struct control *control, uint64_t at, uint64_t known) {
     struct header *header = control->handle->segment.header;
     uint64_t unknown = 0;
-    if (known != 0) { /* release: after rate_add(); relaxed: the value is not used */
+    if (known != 0) { /* release: after rate_add_events(); relaxed: the value is not used */
         (void)atomic_compare_exchange_strong_explicit(&header->starts_known, &unknown, known,
                                                       memory_order_release, memory_order_relaxed);
     }
@@ -140,7 +141,7 @@ bool control_rate_restore(struct control *control, const struct control_usage *u
         return result != SLOTSHARE_ECOUNTERS;
     }
     /* The counter itself does not show an earlier call whose events have all expired. */
-    if (!rate_read_stored(segment, index, &rate) || rate.seconds <= age ||
+    if (!rate_read_quota_usage(segment, index, &rate) || rate.seconds <= age ||
         control->sample[index].restored == rate.generation) {
         return true;
     }
@@ -149,7 +150,7 @@ bool control_rate_restore(struct control *control, const struct control_usage *u
         assumed_note(control, index, &usage->assumed[i]);
     }
     if (rate.in_use == 0 && rate.allowed == 0) { /* otherwise this segment has counted them */
-        (void)rate_add(segment, control->me, index, usage->count, usage->age, usage->ages);
+        (void)rate_add_events(segment, control->me, index, usage->count, usage->age, usage->ages);
         assumed_note(control, index,
                      &(struct control_assumption){count_ageless(usage), CONTROL_CAUSE_BOOT, 0});
     }
@@ -162,7 +163,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
     const char *name = usage->name;
     struct counter_setup setup;
     int result = control_find(control, name, false, index);
-    if (result == SLOTSHARE_OK && rate_span(segment, *index) == 0) {
+    if (result == SLOTSHARE_OK && rate_packed_window_length(segment, *index) == 0) {
         return SLOTSHARE_ENAME;
     }
     if (result == SLOTSHARE_OK) {
@@ -173,9 +174,10 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
         }
         (void)caps_setup_by_name(segment, name, &setup);
         control_apply_assumed(control, *index, &setup);
-        result = rate_add(segment, control->me, *index, usage->count, usage->age, usage->ages)
-                     ? SLOTSHARE_OK
-                     : SLOTSHARE_ESTALE;
+        result =
+            rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages)
+                ? SLOTSHARE_OK
+                : SLOTSHARE_ESTALE;
         for (uint32_t i = 0; i < usage->assumptions; i++) {
             struct control_assumption part = usage->assumed[i];
             part.cause = CONTROL_CAUSE_INHERITED;
@@ -190,14 +192,14 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
 }
 
 void control_rate_forget(struct control *control, const struct control_rate *rate) {
-    rate_forget(&control->handle->segment, rate->index, &rate->stored);
+    rate_clear_usage(&control->handle->segment, rate->index, &rate->stored);
     control->sample[rate->index].assumed_in = 0;
 }
 
 void control_rate_make_older(struct control *control, const struct control_rate *rate,
                              uint64_t before, uint64_t ms) {
     struct assumed_part *part = control->sample[rate->index].assumed;
-    rate_make_older(&control->handle->segment, rate->index, &rate->stored, before, ms);
+    rate_age_events(&control->handle->segment, rate->index, &rate->stored, before, ms);
     for (uint32_t i = 0; i < CONTROL_ASSUMPTIONS; i++) {
         part[i].since -= part[i].since < (int64_t)before ? (int64_t)ms : 0;
     }

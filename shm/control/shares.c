@@ -168,7 +168,7 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
     const struct segment *segment = &control->handle->segment;
     struct counter *counter = &segment->counters[index];
     struct sample *sample = &control->sample[index];
-    const int32_t demand = (int32_t)rate_demand(counter);
+    const int32_t demand = (int32_t)rate_waiting_message_size(counter);
     const int32_t claimed = (int32_t)rate_claimed(counter);
     const uint32_t share = cap_share(atomic_load_explicit(&counter->cap, memory_order_relaxed));
     if (claimed > 1) { /* the message is overdue, so other nodes must leave its room, too */

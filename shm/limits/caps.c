@@ -422,13 +422,14 @@ static bool store_cap(const struct segment *segment, uint32_t index,
         return false;
     }
     if (counter_is_rate(segment, counter) &&
-        !rate_set_seconds(segment, index, from->span, from->limits_gen,
-                          longer_of_rate_windows(setup))) {
+        !rate_set_window_seconds(segment, index, from->span, from->limits_gen,
+                                 longer_of_rate_windows(setup))) {
         return false;
     }
     if (counter_is_rate(segment, counter) && setup->unraised >= 0) {
-        rate_set_unlisted(segment, index, from->generation,
-                          rate_unlisted_allowance((uint32_t)setup->unraised, setup->now.seconds));
+        rate_set_initial_allowance(
+            segment, index, from->generation,
+            rate_allowance_of_new_counter((uint32_t)setup->unraised, setup->now.seconds));
     }
     next |= (from->limits_gen & CAP_GEN_MASK) << CAP_GEN_SHIFT;
     if (!atomic_compare_exchange_strong_explicit(&counter->cap, &old_cap, next,
@@ -449,7 +450,7 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
             .limits_gen = atomic_load_explicit(&header->limits_gen, memory_order_acquire),
             .cap = atomic_load_explicit(&counter->cap, memory_order_acquire),
             .ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire),
-            .span = rate_span(segment, index),
+            .span = rate_packed_window_length(segment, index),
             .generation = atomic_load_explicit(&counter->generation, memory_order_acquire)};
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];

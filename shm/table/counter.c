@@ -288,7 +288,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me, const
         return SLOTSHARE_ECOUNTERS;
     }
     struct counter *counter = &segment->counters[index];
-    const uint32_t start = rate ? rate_open(segment, index) : 0;
+    const uint32_t start = rate ? rate_init_window(segment, index) : 0;
     if (start == COUNT_RETIRED) {
         release_claimed_entries(segment, me, false);
         return SLOTSHARE_ECOUNTERS;
@@ -369,7 +369,8 @@ bool counter_is_live(const struct counter *counter) {
 int counter_in_use(const struct segment *segment, const struct counter *counter) {
     if (counter_is_rate(segment, counter)) {
         uint32_t in_use;
-        (void)rate_peek(segment, (uint32_t)(counter - segment->counters), 1, clock_boot(), &in_use);
+        (void)rate_peek_wait_ms(segment, (uint32_t)(counter - segment->counters), 1, clock_boot(),
+                                &in_use);
         return (int)in_use;
     }
     uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));

@@ -11,7 +11,7 @@ static uint32_t rate_of(const struct world *world) {
 
 static uint32_t counted(const struct world *world, uint64_t now) {
     uint32_t in_use;
-    (void)rate_peek(world->segment, rate_of(world), 1, now, &in_use);
+    (void)rate_peek_wait_ms(world->segment, rate_of(world), 1, now, &in_use);
     return in_use;
 }
 
