@@ -133,7 +133,7 @@ static void begin_log_line(struct line *line) {
     line->quiet = rate != NULL && !rate_limit_allows_line(rate, (uint64_t)clock_ms(), LOG_LIMIT_MS,
                                                           LOG_LIMIT_LINES);
     struct tm utc;
-    line->time_ms = clock_of(CLOCK_REALTIME);
+    line->time_ms = clock_read_ms(CLOCK_REALTIME);
     (void)gmtime_r(&(time_t){line->time_ms / 1000}, &utc);
     line->length = strftime(line->text, sizeof line->text, "%Y-%m-%dT%H:%M:%S", &utc);
     append(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000), level_name[line->level],

@@ -73,8 +73,8 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     struct thread *self;
     if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == 0 ||
                  counters->count != 1 || !limits_are_current(handle, counters) ||
-                 (wait_yields(counter_entry_at(handle, counters, 0)) |
-                  priority_word(counter_entry_at(handle, counters, 0))))) {
+                 (wait_slot_claim_expiry(counter_entry_at(handle, counters, 0)) |
+                  priority_load_state(counter_entry_at(handle, counters, 0))))) {
         return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
     }
     struct counter *entry = counter_entry_at(handle, counters, 0);
@@ -82,7 +82,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     /* before the take, because another CPU can have the cache line after it */
     uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
     uint32_t record = self->stash[self->stashed - 1];
-    recount_store_names(&handle->segment, counters, record);
+    store_connection_names_in_slot(&handle->segment, counters, record);
     int result = slot_try_acquire(&handle->segment, self->owner, counters->counter[0].index,
                                   counters->counter[0].generation, record, self->known, &taken);
     if (LIKELY(result == SLOTSHARE_OK)) {
@@ -92,11 +92,11 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
         atomic_store_explicit(&handle->segment.slots[record].since, tick, memory_order_relaxed);
         if (LIKELY(taken.cover == COVER_RESERVE ||
                    (taken.cover == COVER_LENT && session_is_valid(handle, self, tick)))) {
-            if (UNLIKELY(word_count(taken.before) >= peak)) {
-                atomic_store_explicit(&entry->peak, word_count(taken.before) + 1,
+            if (UNLIKELY(counter_word_count(taken.before) >= peak)) {
+                atomic_store_explicit(&entry->peak, counter_word_count(taken.before) + 1,
                                       memory_order_relaxed);
             }
-            if (word_owner(taken.before) == self->owner) {
+            if (counter_word_owner(taken.before) == self->owner) {
                 increment_statistic(&entry->takes);
             } else {
                 batch_acquire_statistic(handle, self, counters->counter[0].index, tick);

@@ -17,7 +17,7 @@ uint32_t find_priority_counters(const slotshare *handle, const slotshare_counter
     for (uint32_t i = 0; i < counters->count; i++) {
         const uint32_t index = counters->counter[i].index;
         first |=
-            (uint32_t)priority_lists_binding(&handle->segment, index, recount_binding(counters))
+            (uint32_t)priority_lists_binding(&handle->segment, index, packed_binding_name(counters))
             << i;
     }
     return first;
@@ -37,14 +37,15 @@ bool waiter_has_priority(const slotshare *handle, const slotshare_counters *coun
 static bool must_yield_to_priority(const slotshare *handle, const slotshare_counters *counters,
                                    struct waiter *waiter, uint32_t at) {
     struct counter *entry = counter_entry_at(handle, counters, at);
-    if (priority_word(entry) == 0 || at < waiter->acquired.count ||
-        !priority_must_yield(priority_turn(entry),
+    if (priority_load_state(entry) == 0 || at < waiter->acquired.count ||
+        !priority_must_yield(priority_whose_turn(entry),
                              waiter_has_priority(handle, counters, waiter, at))) {
         return false;
     }
     if (waiter->woken && at == waiter->at && at < count_connection_limits(counters) &&
-        wait_is_claimed(entry)) {
-        wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
+        wait_free_slot_is_claimed(entry)) {
+        wait_end_and_wake_next(&handle->segment, entry, waiter->seen,
+                               counter_may_admit(handle, entry));
     }
     waiter->woken = false;
     return true;
@@ -59,15 +60,15 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
             waiter->claim->count <= rate_cost_of_message(handle, counters, i, waiter->recipients)) {
             rate_claim_end(waiter->claim);
         }
-        if (priority_word(entry) == 0) {
+        if (priority_load_state(entry) == 0) {
             continue;
         }
-        const enum priority_turn turn = priority_turn(entry);
+        const enum priority_turn turn = priority_whose_turn(entry);
         const bool listed = waiter_has_priority(handle, counters, waiter, i);
-        priority_note_served(
-            entry, listed,
-            listed && fairness_count_priority(&handle->segment, counters->counter[i].index) > 0);
-        if (turn != priority_turn(entry) && counter_may_admit(handle, entry)) {
+        priority_note_served(entry, listed,
+                             listed && fairness_count_priority_waiters(
+                                           &handle->segment, counters->counter[i].index) > 0);
+        if (turn != priority_whose_turn(entry) && counter_may_admit(handle, entry)) {
             wait_wake_one(&handle->segment, entry);
         }
     }
@@ -78,7 +79,7 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
 static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thread *self,
                                             const struct waiter *waiter, struct counter *entry) {
     /* relaxed: affects only the order of callers, not how many slots they take */
-    return !waiter->woken && wait_is_claimed(entry) &&
+    return !waiter->woken && wait_free_slot_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
            (waiter->patient || !counter_may_admit(handle, entry) ||
             !wait_may_bypass_waiters(entry, &self->pass));
@@ -177,7 +178,7 @@ static void register_priority_demand(const slotshare *handle, const struct threa
         !counter_admits_now(handle, self, counters, at, 1)) {
         priority_note_refused(counter_entry_at(handle, counters, at), listed);
     } else {
-        priority_withdraw(counter_entry_at(handle, counters, at), listed, false);
+        priority_withdraw_waiter(counter_entry_at(handle, counters, at), listed, false);
     }
 }
 
@@ -234,18 +235,18 @@ static void track_refused_large_message(const slotshare *handle, const struct th
     struct counter *entry = counter_entry_at(handle, counters, at);
     const bool follows_other = !waiter->patient && claim->counter != NULL &&
                                self->known < claim->expires &&
-                               (!rate_claim_includes(claim, entry) || claim->count > weight);
+                               (!rate_claim_covers_counter(claim, entry) || claim->count > weight);
     if (weight <= 1 || follows_other || limit_is_closed(handle, counters, at, waiter->recipients)) {
         return;
     }
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
-    rate_claim_refused(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
-                       count_slot_turnover_of_full_limits(handle, self, counters));
+    rate_claim_on_refusal(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
+                          count_slot_turnover_of_full_limits(handle, self, counters));
     /* Its other rate limits must have room at the same moment, which takes up to their window. */
     for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
         if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
             pause <= rate_window_ms(handle, counters, i) + RATE_CLAIM_MS) {
-            rate_claim_extra_counter(claim, counter_entry_at(handle, counters, i));
+            rate_claim_on_further_counter(claim, counter_entry_at(handle, counters, i));
         }
     }
 }
@@ -267,7 +268,7 @@ static void record_blocking_counter(const slotshare *handle, struct thread *self
     record_demand(handle, counters, waiter);
     const bool listed = waiter_has_priority(handle, counters, waiter, waiter->refused);
     if (listed ? !is_blocked_by_other_limit(handle, self, counters, waiter)
-               : priority_word(counter_entry_at(handle, counters, waiter->refused)) != 0) {
+               : priority_load_state(counter_entry_at(handle, counters, waiter->refused)) != 0) {
         register_priority_demand(handle, self, counters, waiter->refused, waiter->recipients,
                                  listed);
     }

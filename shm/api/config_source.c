@@ -178,7 +178,7 @@ static int find_config_for_new_segment(const struct segment *segment, const stru
                                        enum state state, const char *config, struct conf **out,
                                        const struct error_text *error) {
     char waits[256];
-    if (state == OTHER_LAYOUT && incompatible_restore_conf(old, true, out)) {
+    if (state == OTHER_LAYOUT && incompatible_segment_read_config(old, true, out)) {
         return SLOTSHARE_OK;
     }
     if (config != NULL) {
@@ -187,7 +187,7 @@ static int find_config_for_new_segment(const struct segment *segment, const stru
                    ? fail_no_segment(segment, NULL, false, error) /* the bridge will create it */
                    : result;
     }
-    if (state == STALE && incompatible_restore_conf(old, false, out)) {
+    if (state == STALE && incompatible_segment_read_config(old, false, out)) {
         return SLOTSHARE_OK;
     }
     if (state == OTHER_LAYOUT) {
@@ -236,7 +236,7 @@ static int create_if_missing(struct segment *segment, const struct config_source
     struct segment old = *segment;
     segment->header = NULL;
     segment->ask = (struct lock_descriptor){0};
-    const uint32_t users = state == MISSING ? 0 : incompatible_close_if_unused(&old, lock);
+    const uint32_t users = state == MISSING ? 0 : incompatible_segment_close_if_unused(&old, lock);
     result =
         users > 0 ? fail_segment_in_use(&old, state, source->conf, users, error) : SLOTSHARE_OK;
     if (result == SLOTSHARE_OK && source->conf == NULL && *conf == NULL) {
@@ -255,15 +255,16 @@ static int lock_and_create(struct segment *segment, const struct config_source *
     const int fd = lock_file_open(segment->lock_path, true);
     int result;
     if (fd < 0) {
-        result = segment_error(segment->lock_path, "open the lock file", error);
-    } else if (lock_probe(fd, LOCK_CREATE, 1) < 0) {
-        result = segment_error(segment->lock_path, "use open-file-description locks there", error);
+        result = segment_describe_errno(segment->lock_path, "open the lock file", error);
+    } else if (lock_range_is_held(fd, LOCK_CREATE, 1) < 0) {
+        result = segment_describe_errno(segment->lock_path, "use open-file-description locks there",
+                                        error);
     } else if (lock_wait(fd, LOCK_CREATE) != 0) {
-        result = segment_error(segment->lock_path, "lock", error);
+        result = segment_describe_errno(segment->lock_path, "lock", error);
     } else {
         result = create_if_missing(segment, source, conf, fd, error);
     }
-    host_close(fd);
+    close_keeping_errno(fd);
     return result;
 }
 

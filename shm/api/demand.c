@@ -23,10 +23,10 @@ enum shortage classify_why_counter_is_full(const slotshare *handle,
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
     if (counter_name(segment, counters->counter[at].index, name) <= 0 ||
-        !caps_setup_by_name(segment, name, &setup)) {
+        !caps_get_counter_setup(segment, name, &setup)) {
         return SHORT_OF_SHARE;
     }
-    const uint32_t limit = cap_number(caps_effective_limit(&setup));
+    const uint32_t limit = cap_encode_limit(caps_effective_limit(&setup));
     const uint32_t weight = rate_cost_of_message(handle, counters, at, recipients);
     const uint32_t in_use =
         (uint32_t)readonly_cluster_in_use(entry, counter_in_use(segment, entry));
@@ -76,7 +76,7 @@ void record_demand(const slotshare *handle, const slotshare_counters *counters,
         const uint32_t weight = rate_cost_of_message(handle, counters, i, waiter->recipients);
         struct counter *entry = counter_entry_at(handle, counters, i);
         if ((weight > 1 || rate_waiting_message_size(entry) > 1) &&
-            rate_claim_of_others(entry, waiter->claim) == 0) {
+            rate_capacity_claimed_by_others(entry, waiter->claim) == 0) {
             rate_set_waiting_message_size(entry, weight);
         }
     }

@@ -78,14 +78,14 @@ static int find_excess_slots(const struct segment *segment, uint32_t index, uint
         known->count == excess) {
         return SLOTSHARE_OK;
     }
-    uint32_t size = word_count(word) + 1;
+    uint32_t size = counter_word_count(word) + 1;
     struct slot_age *age = malloc(size * sizeof *age);
     if (age == NULL) {
         return SLOTSHARE_ESYSTEM;
     }
     uint32_t found = collect_slot_ages(segment, index, age, size);
     /* Again: a slot that was released meanwhile is no longer in excess. */
-    excess = excess_slots(segment, counter);
+    excess = excess_slot_count(segment, counter);
     excess = excess < found ? excess : found;
     *known = (struct excess_known){.counter = index + 1, .count = excess, .word = word, .cap = cap};
     if (excess > 0) {
@@ -104,7 +104,7 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
         return SLOTSHARE_EDAMAGED;
     }
     caps_revalidate(segment, index);
-    uint32_t excess = excess_slots(segment, counter);
+    uint32_t excess = excess_slot_count(segment, counter);
     if (excess == 0) {
         return SLOTSHARE_OK;
     }
@@ -113,7 +113,7 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
         slot_is_older(known->last, age_of_slot(segment, slot))) {
         return result;
     }
-    *deadline = excess_deadline(segment, counter);
+    *deadline = excess_release_deadline(segment, counter);
     return SLOTSHARE_EXCESS;
 }
 
@@ -122,16 +122,16 @@ static int slot_is_excess(const struct segment *segment, uint32_t slot, struct e
 static int check_excess_after_limit_change(slotshare *handle, const struct slot *record,
                                            uint64_t *deadline) {
     uint32_t index;
-    if (!recount_is_excess(record, &index)) {
+    if (!slot_is_marked_as_excess(record, &index)) {
         return SLOTSHARE_OK;
     }
     /* Connections may have ended since the last pass. */
     (void)handle_reap_dead_processes(handle, REAP_EVERY_MS);
     const struct counter *counter = counter_at(&handle->segment, index);
-    if (!recount_is_excess(record, &index) || counter == NULL) {
+    if (!slot_is_marked_as_excess(record, &index) || counter == NULL) {
         return SLOTSHARE_OK;
     }
-    *deadline = excess_deadline(&handle->segment, counter);
+    *deadline = excess_release_deadline(&handle->segment, counter);
     return SLOTSHARE_EXCESS;
 }
 
@@ -155,7 +155,7 @@ int slotshare_excess(slotshare *handle, slotshare_slot slot, uint64_t *deadline_
         result = check_excess_after_limit_change(handle, &segment->slots[record[0]], &deadline);
     }
     /* One exceeded counter is enough. Return the earliest deadline. */
-    for (uint32_t i = 0; result >= 0 && i <= slot_more(slot.tag); i++) {
+    for (uint32_t i = 0; result >= 0 && i <= slot_linked_count(slot.tag); i++) {
         uint64_t other = UINT64_MAX;
         int found = slot_is_excess(segment, record[i], known, &other);
         result = found == SLOTSHARE_OK ? result : found;

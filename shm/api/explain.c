@@ -82,14 +82,15 @@ struct question {
 /* Is the next slot of this counter for another binding, which goes first? */
 static bool yields_to_priority(const struct segment *segment, const struct ruleset_match *match,
                                uint32_t index, const char *binding) {
-    return match->seconds == 0 && priority_turn(&segment->counters[index]) == PRIORITY_LISTED &&
+    return match->seconds == 0 &&
+           priority_whose_turn(&segment->counters[index]) == PRIORITY_LISTED &&
            !priority_lists_binding(segment, index, binding);
 }
 
 /* Return how long a message must leave the room of a rate limit to another one: rate_claim.h. */
 static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
                                               uint32_t count) {
-    const uint32_t claimed = rate_claimed(&segment->counters[index]);
+    const uint32_t claimed = rate_claimed_capacity(&segment->counters[index]);
     uint32_t in_use;
     if (claimed == 0 || claimed == count) {
         return 0;
@@ -109,7 +110,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     struct slotshare_detail detail;
     uint32_t index;
     uint32_t generation;
-    int result = caps_setup_from_match(segment, match, question->rules, &setup);
+    int result = caps_get_setup_from_match(segment, match, question->rules, &setup);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -123,7 +124,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     readonly_get_limit_details(segment, match, &setup, &detail);
     describe_limit_source(&detail, out->source, sizeof out->source);
     result = counter_find(segment, match->counter, match->length, &index, &generation);
-    uint64_t cap = caps_initial(&setup);
+    uint64_t cap = caps_compute_base_cap(&setup);
     decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
     decisive->of_node = conf_is_per_node(match->option);
     decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
@@ -162,7 +163,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         out->retry_ms = 1000 * (uint64_t)(left_s > 1 ? left_s : 1);
     }
     out->share = readonly_share(view, cap, &setup);
-    out->reserve = cap_limit(cap_reserve(cap));
+    out->reserve = cap_decode_limit(cap_reserve(cap));
     out->observed = (cap & CAP_OBSERVE) != 0;
     if (decisive->count > 1 && out->share != SLOTSHARE_UNLIMITED &&
         (int)decisive->count > out->share && (out->retry_ms == 0 || decisive->too_small)) {
@@ -376,8 +377,8 @@ int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *
     readonly_open(handle, &question.view);
     begin_explanation(&question.view, out);
     for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
-        result = caps_resolve(&question.view.segment, connection, message != 0, &matches,
-                              &question.rules);
+        result = caps_resolve_connection(&question.view.segment, connection, message != 0, &matches,
+                                         &question.rules);
         for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
             result = add_limit_to_explanation(&question, &matches.match[i], out);
         }
@@ -432,7 +433,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
     uint32_t in_use;
     int result = caps_resolve_counter(segment, counter, &match, &rules);
     if (result == SLOTSHARE_OK) {
-        result = caps_setup_from_match(segment, &match, rules, &setup);
+        result = caps_get_setup_from_match(segment, &match, rules, &setup);
     }
     if (result != SLOTSHARE_OK) {
         return result;

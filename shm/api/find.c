@@ -30,7 +30,7 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
         /* relaxed: a take checks both again */
         if (atomic_load_explicit(&counter->generation, memory_order_relaxed) !=
                 known->counter[i].generation ||
-            word_count(atomic_load_explicit(&counter->word, memory_order_relaxed)) ==
+            counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed)) ==
                 COUNT_RETIRED) {
             return false;
         }
@@ -113,7 +113,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
     if (counters->rules == LIMITS_GEN_NONE) {
         return SLOTSHARE_EGONE;
     }
-    const bool whole = recount_pack_names(connection, counters);
+    const bool whole = pack_connection_names(connection, counters);
     counters->key = message ? ~counters->key : counters->key;
     slotshare_counters *known = cache_entry_for(self, counters->key);
     if (whole && cache_entry_is_valid(&handle->segment, known, counters)) {
@@ -122,7 +122,7 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         memcpy(counters->counter, known->counter, sizeof known->counter);
         return SLOTSHARE_OK;
     }
-    result = caps_resolve(&handle->segment, connection, message, &matches, NULL);
+    result = caps_resolve_connection(&handle->segment, connection, message, &matches, NULL);
     counters->count = result == SLOTSHARE_OK ? matches.count : 0;
     counters->rates = 0;
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < counters->count; i++) {
@@ -145,7 +145,7 @@ bool recipients_can_never_fit_limit(const struct segment *segment,
                                     const struct ruleset_match *match, uint32_t recipients) {
     struct counter_setup setup;
     return recipients_exceed_whole_limit(match, recipients) &&
-           !(caps_setup_by_name(segment, match->counter, &setup) &&
+           !(caps_get_counter_setup(segment, match->counter, &setup) &&
              setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit);
 }
 
@@ -155,7 +155,7 @@ static int check_recipients_fit_limits(slotshare *handle,
                                        uint32_t recipients) {
     struct ruleset_matches matches;
     struct thread *self;
-    int result = caps_resolve(&handle->segment, connection, true, &matches, NULL);
+    int result = caps_resolve_connection(&handle->segment, connection, true, &matches, NULL);
     for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
         uint32_t index;
         if (recipients_can_never_fit_limit(&handle->segment, &matches.match[i], recipients) &&

@@ -33,7 +33,7 @@ static bool next_open_connection(const struct segment *segment, uint32_t *next,
             slot_find_all_of_connection(segment, out->slot, record) != SLOTSHARE_OK) {
             continue;
         }
-        out->count = 1 + slot_more(out->slot.tag);
+        out->count = 1 + slot_linked_count(out->slot.tag);
         for (uint32_t i = 0; i < out->count; i++) {
             out->counter[i] =
                 atomic_load_explicit(&segment->slots[record[i]].counter, memory_order_relaxed);
@@ -71,7 +71,7 @@ bool should_keep_slot_while_waiting(const struct segment *segment,
     for (uint32_t i = 0; i < at; i++) {
         const struct counter *counter = &segment->counters[counters->counter[i].index];
         const uint32_t taken =
-            word_count(atomic_load_explicit(&counter->word, memory_order_relaxed));
+            counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed));
         if (taken > open[i] + (i < kept) + open[i] / KEPT_ONE_IN) {
             return false;
         }
@@ -85,7 +85,8 @@ static bool rate_limit_counts_connection(const struct segment *segment,
                                          const char *name) {
     struct ruleset_matches matches;
     for (int message = 0; message < 2; message++) {
-        if (caps_resolve(segment, connection, message != 0, &matches, NULL) != SLOTSHARE_OK) {
+        if (caps_resolve_connection(segment, connection, message != 0, &matches, NULL) !=
+            SLOTSHARE_OK) {
             return true;
         }
         for (uint32_t i = 0; i < matches.count; i++) {
@@ -106,7 +107,7 @@ bool should_keep_rate_while_waiting(const struct segment *segment, uint32_t awai
     uint32_t left = counter_name(segment, rate, name) > 0 ? RESOLVED_MAX : 0;
     for (uint32_t next = 0; left > 0 && next_open_connection(segment, &next, &holder);) {
         if (connection_holds_counter(&holder, awaited) &&
-            recount_read_names(segment, holder.slot, text, &connection)) {
+            read_connection_names(segment, holder.slot, text, &connection)) {
             if (!rate_limit_counts_connection(segment, &connection, name)) {
                 return true;
             }

@@ -58,7 +58,7 @@ static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipi
     if (handle == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
-    if (!recount_read_names(&handle->segment, slot, text, &connection)) {
+    if (!read_connection_names(&handle->segment, slot, text, &connection)) {
         return SLOTSHARE_ESTALE;
     }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < TAKE_TRIES; i++) {

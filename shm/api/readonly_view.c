@@ -33,8 +33,9 @@ bool readonly_in_session(const struct readonly_view *view) {
 
 uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
                       const char *name, const struct counter_setup *setup) {
-    return view->rules != NULL ? caps_initial(setup)
-                               : caps_preview(&view->segment, setup, name, READ(counter->cap));
+    return view->rules != NULL
+               ? caps_compute_base_cap(setup)
+               : caps_compute_without_storing(&view->segment, setup, name, READ(counter->cap));
 }
 
 uint32_t readonly_ceiling(const struct counter_setup *setup) {
@@ -42,13 +43,15 @@ uint32_t readonly_ceiling(const struct counter_setup *setup) {
 }
 
 uint32_t readonly_share_before_ceiling(const struct readonly_view *view, uint64_t cap) {
-    return readonly_in_session(view) ? cap_share(cap)
-                                     : segment_sessionless_share(&view->segment, cap, clock_boot());
+    return readonly_in_session(view)
+               ? cap_share(cap)
+               : segment_share_without_session(&view->segment, cap, clock_boot());
 }
 
 int readonly_share(const struct readonly_view *view, uint64_t cap,
                    const struct counter_setup *setup) {
-    return cap_limit(cap_lower(readonly_share_before_ceiling(view, cap), readonly_ceiling(setup)));
+    return cap_decode_limit(
+        cap_min(readonly_share_before_ceiling(view, cap), readonly_ceiling(setup)));
 }
 
 int readonly_cluster_in_use(const struct counter *counter, int here) {

@@ -21,7 +21,7 @@ static int find_linked_slots(const slotshare *handle, slotshare_slot slot,
                              struct acquired_slots *others) {
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     int result = slot_find_all_of_connection(&handle->segment, slot, record);
-    for (uint32_t i = 1; result == SLOTSHARE_OK && i <= slot_more(slot.tag); i++) {
+    for (uint32_t i = 1; result == SLOTSHARE_OK && i <= slot_linked_count(slot.tag); i++) {
         others->record[others->count] = record[i];
         others->tag[others->count++] =
             atomic_load_explicit(&handle->segment.slots[record[i]].word, memory_order_relaxed);

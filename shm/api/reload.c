@@ -179,8 +179,8 @@ static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= timeout_ms; waited++) {
         if (pthread_mutex_trylock(&handle->mutex) == 0) {
-            if (liveness_try_lock(segment, segment_probe_fd(segment), &segment->header->changing,
-                                  handle->leader)) {
+            if (liveness_try_lock(segment, segment_liveness_probe_fd(segment),
+                                  &segment->header->changing, handle->leader)) {
                 return true;
             }
             pthread_mutex_unlock(&handle->mutex);
@@ -206,7 +206,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
     }
     if (!lock_limits_for_change(handle, timeout_ms)) {
         errno = ETIMEDOUT;
-        return segment_error(segment->lock_path, "change limits", change->error);
+        return segment_describe_errno(segment->lock_path, "change limits", change->error);
     }
     caps_commit(segment); /* of a process that died before the end */
     track_wall_clock(segment);
@@ -225,7 +225,7 @@ static int change_single_host_limits(struct change *change, int timeout_ms) {
         for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
             (void)back_off_correct_throttle(segment, &found);
         }
-        wait_wake_everybody(segment);
+        wait_wake_all_of_segment(segment);
     }
     return result;
 }
@@ -236,7 +236,7 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
     struct segment *segment = &handle->segment;
     if (!lock_limits_for_change(handle, WAIT_MS)) {
         errno = ETIMEDOUT;
-        return segment_error(segment->lock_path, "change limits", error);
+        return segment_describe_errno(segment->lock_path, "change limits", error);
     }
     if (size > 0 || segment_has_ceiling_rules(segment)) {
         caps_set_ceiling_rules(segment, me, rules, size);
@@ -403,7 +403,8 @@ static bool add_throttles_to_listing(const struct segment *segment, struct conf_
     struct throttle_entry found;
     struct counter_setup setup;
     for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
-        if (!caps_setup_by_name(segment, found.override.counter, &setup) || setup.lowered == 0) {
+        if (!caps_get_counter_setup(segment, found.override.counter, &setup) ||
+            setup.lowered == 0) {
             continue;
         }
         struct conf_override section = found.override;

@@ -150,12 +150,13 @@ static void record_reply_and_throttle(const struct segment *segment,
     if (!again) {
         next = (struct conf_override){.limit = match->limit, .last = next.last};
     }
-    next.limit = cap_limit(cap_lower(cap_number(next.limit), cap_number(match->limit)));
+    next.limit =
+        cap_decode_limit(cap_min(cap_encode_limit(next.limit), cap_encode_limit(match->limit)));
     next.lowered.before = next.limit;
     next.lowered.by = match->back_off;
     next.lowered.goal = match->limit;
     /* A limit that was lowered before follows from what was open then. */
-    back_off_decrease(&next, again ? UINT32_MAX : cap_lower(open, CONF_LIMIT_MAX));
+    back_off_decrease(&next, again ? UINT32_MAX : cap_min(open, CONF_LIMIT_MAX));
     next.over = match->observed;
     next.lowered.at = (uint64_t)time(NULL);
     next.ms = now + back_off_recovery_step_ms(&next);
@@ -185,7 +186,7 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         return false;
     }
     const uint32_t open =
-        cap_lower(count_open_connections(segment, found->index), cap_number(match.limit));
+        cap_min(count_open_connections(segment, found->index), cap_encode_limit(match.limit));
     next.limit = (int32_t)((uint64_t)open * next.lowered.by.percent / 100);
     return next.limit > found->override.limit &&
            back_off_apply(segment, found->index, &next, false);
@@ -220,7 +221,7 @@ static unsigned choose_limit_to_throttle(const struct ruleset *rules,
 }
 
 /* Lower the counter that a reply is about. A rate limit of connections and one of messages can fit
- * equally well. Then lower both. @return SLOTSHARE_OK; as caps_resolve() */
+ * equally well. Then lower both. @return SLOTSHARE_OK; as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool fast,
                               const struct report *note) {
@@ -231,8 +232,8 @@ static int throttle_for_reply(const struct segment *segment,
     struct ruleset rules;
     for (int message = 1; message >= 0; message--) {
         uint64_t generation;
-        const int result =
-            caps_resolve(segment, connection, message != 0, &matches[message], &generation);
+        const int result = caps_resolve_connection(segment, connection, message != 0,
+                                                   &matches[message], &generation);
         if (result != SLOTSHARE_OK) {
             return result;
         }
@@ -272,7 +273,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
                            ? throttle_for_reply(segment, connection, fast, &note)
-                           : caps_resolve(segment, connection, false, &names, NULL);
+                           : caps_resolve_connection(segment, connection, false, &names, NULL);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -290,7 +291,7 @@ int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) 
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
-    return recount_read_names(&handle->segment, slot, text, &connection)
+    return read_connection_names(&handle->segment, slot, text, &connection)
                ? report_reply(handle, &connection, slot.tag, reply)
                : SLOTSHARE_ESTALE;
 }
@@ -323,7 +324,7 @@ void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
             counter_at(segment, index) != NULL && counter_name(segment, index, name) > 0 &&
             counter_unique_id(segment, index) == note.counter && name_is_shared_counter(name)) {
             visit(&(struct back_off_report){.counter = name,
-                                            .in_use = cap_lower(note.in_use, CONF_LIMIT_MAX),
+                                            .in_use = cap_min(note.in_use, CONF_LIMIT_MAX),
                                             .connection = note.tag,
                                             .age_ms = now > note.at ? now - note.at : 0,
                                             .reply = note.reply},

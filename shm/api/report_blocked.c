@@ -15,7 +15,7 @@ enum { FORGET_MS = 24 * 60 * 60 * 1000 };
 
 void record_blocking_receiver(const struct segment *segment,
                               const struct slotshare_connection *connection, const char *reply) {
-    struct blocked_words *rows = segment_blocked(segment);
+    struct blocked_words *rows = segment_blocking_receivers(segment);
     struct blocked_words *place = NULL;
     struct blocked row = {0};
     _Static_assert(sizeof row.name == NAME_RECEIVER_SIZE, "a row has the whole name");
@@ -55,7 +55,7 @@ int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, v
     const uint64_t now = clock_boot();
     for (int i = 0; i < BLOCKED; i++) {
         struct blocked row;
-        atomic_copy_load(&row, segment_blocked(&handle->segment)[i].word, sizeof row);
+        atomic_copy_load(&row, segment_blocking_receivers(&handle->segment)[i].word, sizeof row);
         if (row.key == 0 || row.last > now || row.since > row.last || now - row.last > FORGET_MS) {
             continue;
         }

@@ -73,7 +73,7 @@ static uint32_t count_held_connections(const struct segment *segment, uint64_t l
         for (uint32_t i = 0; i < SLOTS_PER_CHUNK; i++) {
             uint64_t word = READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word);
             if (slot_state(word) != SLOT_FREE) {
-                held += 1 - (int64_t)slot_more(word);
+                held += 1 - (int64_t)slot_linked_count(word);
             }
         }
     }
@@ -97,8 +97,8 @@ static void fill_cluster_stat(const struct segment *segment, const struct rulese
                               struct slotshare_segment_stat *out) {
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
     int fd = open_lock_file_readonly(segment);
-    out->bridge_alive = fd >= 0 && lock_probe(fd, LOCK_BRIDGE, 1) == 1;
-    host_close(fd);
+    out->bridge_alive = fd >= 0 && lock_range_is_held(fd, LOCK_BRIDGE, 1) == 1;
+    close_keeping_errno(fd);
     uint64_t end = READ(segment->header->session_end);
     out->session = !out->clustered || segment_in_session(segment);
     if (out->clustered && end != UINT64_MAX && end != 0) {
@@ -134,7 +134,8 @@ int slotshare_stat_segment(slotshare *handle, struct slotshare_segment_stat *out
     memcpy(out->path, segment->path, sizeof out->path);
     struct ruleset rules = segment_rules(segment, &out->rules);
     fill_cluster_stat(segment, &rules, out);
-    return READ(header->closed) || !segment_still_there(segment) ? SLOTSHARE_EGONE : SLOTSHARE_OK;
+    return READ(header->closed) || !segment_file_is_current(segment) ? SLOTSHARE_EGONE
+                                                                     : SLOTSHARE_OK;
 }
 
 int slotshare_file(slotshare *handle, char *path, size_t size) {
@@ -157,7 +158,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     }
     struct counter_setup setup;
     struct ruleset_match match;
-    (void)caps_setup_and_match(segment, out->name, &match, &setup);
+    (void)caps_get_setup_and_rule(segment, out->name, &match, &setup);
     uint64_t cap = readonly_cap(view, counter, out->name, &setup);
     out->scope = setup.scope;
     out->lowered = setup.reply[0] != '\0';
@@ -165,7 +166,7 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     describe_limit_source(detail, out->source, sizeof out->source);
     out->limit = caps_effective_limit(&setup);
     out->share = readonly_share(view, cap, &setup);
-    out->reserve = cap_limit(cap_reserve(cap));
+    out->reserve = cap_decode_limit(cap_reserve(cap));
     out->in_use = counter_in_use(segment, counter);
     out->earlier = (int)counter_carried_over_connections(counter);
     out->peak = counter_is_rate(segment, counter) ? 0 : (int)(READ(counter->peak) & 0xfffff);
@@ -177,9 +178,9 @@ static bool fill_counter_stat(const struct readonly_view *view, uint32_t index,
     out->would_refuse = READ(counter->would_refuse);
     out->seconds = (uint32_t)rate_packed_window_length(segment, index);
     out->excess =
-        (int)excess_for_cap(cap, readonly_ceiling(&setup), readonly_share_before_ceiling(view, cap),
-                            (uint32_t)out->in_use);
-    uint64_t deadline = out->excess ? excess_deadline(segment, counter) : UINT64_MAX;
+        (int)excess_above_cap(cap, readonly_ceiling(&setup),
+                              readonly_share_before_ceiling(view, cap), (uint32_t)out->in_use);
+    uint64_t deadline = out->excess ? excess_release_deadline(segment, counter) : UINT64_MAX;
     out->excess_left_ms = deadline == UINT64_MAX ? 0 : (int64_t)(deadline - clock_boot());
     return true;
 }
@@ -200,7 +201,7 @@ int slotshare_stat_details(slotshare *handle, slotshare_detail_visitor visit, vo
         struct slotshare_counter_stat counter;
         struct slotshare_detail detail;
         /* Check this first, because most entries of a large table are free. */
-        if (use_kind(READ(segment->counters[i].use)) == ENTRY_FREE ||
+        if (entry_state_kind(READ(segment->counters[i].use)) == ENTRY_FREE ||
             !fill_counter_stat(&view, i, &counter, &detail)) {
             continue;
         }
@@ -269,7 +270,7 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
             break;
         }
     }
-    host_close(fd);
+    close_keeping_errno(fd);
     return SLOTSHARE_OK;
 }
 
@@ -338,7 +339,7 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
  * machine do not share theirs. The nodes of a cluster need not. Only for monitors. */
 static bool is_split_across_containers(const struct segment *segment) {
     return segment->read_only && !segment_is_clustered(segment) &&
-           lock_location_is_marked(liveness_mark_location(segment), true);
+           lock_has_in_use_marker(segment_marker_lock_location(segment), true);
 }
 
 int slotshare_trouble(slotshare *handle, char *text, size_t size) {

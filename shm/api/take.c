@@ -111,7 +111,8 @@ static void count_acquires(slotshare *handle, const slotshare_counters *counters
                            const struct acquired_slots *acquired) {
     for (uint32_t i = 0; i < counters->count; i++) {
         struct counter *entry = counter_entry_at(handle, counters, i);
-        uint32_t count = word_count(atomic_load_explicit(&entry->word, memory_order_relaxed));
+        uint32_t count =
+            counter_word_count(atomic_load_explicit(&entry->word, memory_order_relaxed));
         if (i < count_connection_limits(counters) &&
             count > atomic_load_explicit(&entry->peak, memory_order_relaxed)) {
             atomic_store_explicit(&entry->peak, count, memory_order_relaxed);
@@ -143,7 +144,8 @@ uint64_t ms_to_yield_to_large_message(const slotshare *handle, const struct thre
                                       const struct waiter *waiter, uint32_t at) {
     const struct segment *segment = &handle->segment;
     const uint32_t index = counters->counter[at].index;
-    const uint32_t claimed = rate_claim_of_others(&segment->counters[index], waiter->claim);
+    const uint32_t claimed =
+        rate_capacity_claimed_by_others(&segment->counters[index], waiter->claim);
     if (claimed == 0) {
         return 0;
     }
@@ -178,7 +180,7 @@ static int acquire_from_one_counter(const struct segment *segment, struct thread
     uint32_t record = self->stash[self->stashed - 1];
     struct acquire_result taken;
     if (at + 1 == count_connection_limits(counters)) {
-        recount_store_names(segment, counters, record);
+        store_connection_names_in_slot(segment, counters, record);
     } else {
         atomic_store_explicit(&segment->slots[record].limits_gen, LIMITS_GEN_NONE,
                               memory_order_relaxed);
@@ -301,7 +303,7 @@ bool counter_may_admit(const slotshare *handle, const struct counter *counter) {
         return false;
     }
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_relaxed);
-    return word_count(word) <
+    return counter_word_count(word) <
            counter_enforced_share(counter,
                                   atomic_load_explicit(&counter->cap, memory_order_relaxed));
 }

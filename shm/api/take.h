@@ -5,8 +5,8 @@
  * the limits. attempt.h adds the order among callers.
  *
  * A connection with several counters has an ordinary slot of each, so recovery needs nothing
- * special for it. The slots are linked, and the caller gets the last one (slot_more()). Rate limits
- * come last, and have no slots (rate_window.h).
+ * special for it. The slots are linked, and the caller gets the last one (slot_linked_count()).
+ * Rate limits come last, and have no slots (rate_window.h).
  */
 #include "shm/api/handle.h"
 #include "shm/table/hot.h"

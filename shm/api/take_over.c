@@ -72,7 +72,7 @@ static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, boo
         is_wanted[record[0]]) {
         return false;
     }
-    for (uint32_t i = 0; i <= slot_more(slot.tag); i++) {
+    for (uint32_t i = 0; i <= slot_linked_count(slot.tag); i++) {
         if (record[i] < records) {
             is_wanted[record[i]] = true;
         }

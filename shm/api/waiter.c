@@ -22,7 +22,8 @@ static void stop_waiting_at_counter(slotshare *handle, const slotshare_counters 
     struct counter *entry = counter_entry_at(handle, counters, waiter->at);
     if (waiter->at <
         count_connection_limits(counters)) { /* no release wakes the waiters of a rate limit */
-        wait_leave(&handle->segment, entry, waiter->seen, counter_may_admit(handle, entry));
+        wait_end_and_wake_next(&handle->segment, entry, waiter->seen,
+                               counter_may_admit(handle, entry));
     }
     waiter->turn = (struct wait_turn){0};
     waiter->slept = false;
@@ -44,7 +45,7 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
     const struct segment *segment = &handle->segment;
     const uint32_t from = counters->counter[waiter->at].index;
     struct counter *entry = counter_entry_at(handle, counters, waiter->at);
-    const enum priority_turn turn = priority_turn(entry);
+    const enum priority_turn turn = priority_whose_turn(entry);
     const bool claims = waiter->claim->counter == entry && waiter->claim->word != 0;
     waiter->in_vain += waiter->slept;
     waiter->has_lost = waiter->has_lost || waiter->in_vain >= IN_VAIN;
@@ -63,13 +64,13 @@ static void move_to_refusing_counter(slotshare *handle, struct thread *self,
         rate_claim_withdraw(waiter->claim);
     }
     waiter->keeps_rate = keeps_rate ? waiter->at + 1 : 0;
-    if (priority_word(entry) != 0) {
-        priority_withdraw(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
-                          fairness_count_priority(segment, from) > 0);
+    if (priority_load_state(entry) != 0) {
+        priority_withdraw_waiter(entry, waiter_has_priority(handle, counters, waiter, waiter->at),
+                                 fairness_count_priority_waiters(segment, from) > 0);
     }
     stop_waiting_at_counter(handle, counters, waiter);
-    if (turn != priority_turn(entry) && counter_may_admit(handle, entry)) {
-        wait_wake_all(segment, entry); /* the others were passed over for this caller */
+    if (turn != priority_whose_turn(entry) && counter_may_admit(handle, entry)) {
+        wait_wake_all_of_counter(segment, entry); /* the others were passed over for this caller */
     }
     waiter->at = waiter->refused;
     record_refusal(handle, self, counters, waiter, waiter->at);
@@ -140,7 +141,7 @@ COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_cou
     int result;
     waiter->at = waiter->refused;
     self->pass.owner = owner;
-    const uint32_t binding = fairness_hash_binding(recount_binding(counters));
+    const uint32_t binding = fairness_hash_binding(packed_binding_name(counters));
     /* relaxed: for the bridge, which counts waiters, for monitoring, and for a reaper */
     const uint64_t since = clock_boot();
     atomic_store_explicit(&owner->waits_since, since, memory_order_relaxed);

@@ -56,7 +56,7 @@ void assumed_note(struct control *control, uint32_t index, const struct control_
     }
     place->since = place->count > 0 && place->since > since ? place->since : since;
     place->cause = part->count > place->count ? part->cause : place->cause;
-    place->count = cap_lower(place->count + part->count, CONF_LIMIT_MAX);
+    place->count = cap_min(place->count + part->count, CONF_LIMIT_MAX);
     note_most(&control->most_assumed[place->cause],
               (struct most_assumed){index, place->count, place->since + window});
 }
@@ -69,7 +69,7 @@ uint32_t assumed_read(const struct control *control, uint32_t index, uint32_t in
          i < CONTROL_ASSUMPTIONS && sample->assumed_in == generation_of(control, index); i++) {
         const struct assumed_part *one = &sample->assumed[i];
         const int64_t age = (int64_t)clock_boot() - one->since;
-        const uint32_t count = cap_lower(one->count, in_use);
+        const uint32_t count = cap_min(one->count, in_use);
         if (count > 0 && age < window_of(control, index)) {
             out[parts++] = (struct control_assumption){count, one->cause, (uint64_t)age};
             in_use -= count;
@@ -230,7 +230,7 @@ static uint32_t base_share_at_loss(const struct control_assumed *assumed,
     }
     const uint32_t parts = share_holders_min_recent_count(&assumed->holders);
     const uint32_t limit = (uint32_t)(assumed->no_overrides ? setup->unraised : setup->now.limit);
-    return cap_lower(limit, CONF_LIMIT_MAX) / parts + (limit % parts != 0);
+    return cap_min(limit, CONF_LIMIT_MAX) / parts + (limit % parts != 0);
 }
 
 void control_apply_assumed(struct control *control, uint32_t index,

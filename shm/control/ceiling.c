@@ -41,11 +41,12 @@ void control_ceiling_hold(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled_counter(segment, index, &found)) {
-        const uint32_t usable = segment_in_session(segment)
-                                    ? cap_share(found.cap)
-                                    : segment_sessionless_share(segment, found.cap, clock_boot());
+        const uint32_t usable =
+            segment_in_session(segment)
+                ? cap_share(found.cap)
+                : segment_share_without_session(segment, found.cap, clock_boot());
         set_local_throttle_ceiling(segment, index,
-                                   cap_lower(usable, throttle_get_ceiling(segment, index)));
+                                   cap_min(usable, throttle_get_ceiling(segment, index)));
     }
 }
 
@@ -108,6 +109,6 @@ bool control_ceiling_is_reset(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    return counter_name(segment, index, name) > 0 && caps_setup_by_name(segment, name, &setup) &&
-           setup.changes;
+    return counter_name(segment, index, name) > 0 &&
+           caps_get_counter_setup(segment, name, &setup) && setup.changes;
 }

@@ -32,8 +32,8 @@ static bool lock_limits_for_change(slotshare *handle) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
-        if (liveness_try_lock(segment, segment_probe_fd(segment), &segment->header->changing,
-                              handle->leader)) {
+        if (liveness_try_lock(segment, segment_liveness_probe_fd(segment),
+                              &segment->header->changing, handle->leader)) {
             return true;
         }
         (void)nanosleep(&pause, NULL);
@@ -43,7 +43,7 @@ static bool lock_limits_for_change(slotshare *handle) {
 
 static void copy_runtime_changes(const struct segment *segment, struct conf_changes *out) {
     struct conf *conf = NULL;
-    if (incompatible_restore_conf(segment, true, &conf)) {
+    if (incompatible_segment_read_config(segment, true, &conf)) {
         *out = conf->changes;
         conf->changes = (struct conf_changes){0};
     }
@@ -72,7 +72,7 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
     atomic_store(&header->clustered, 1);
     atomic_store(&header->session_end, 0);
     caps_restore_active(segment, true);
-    wait_wake_everybody(segment);
+    wait_wake_all_of_segment(segment);
     return SLOTSHARE_OK;
 }
 
@@ -94,7 +94,7 @@ int control_convert(struct control *control, const struct conf *conf, struct con
         liveness_unlock(&handle->segment.header->changing);
     } else {
         errno = ETIMEDOUT;
-        result = segment_error(handle->segment.lock_path, "change limits", &error);
+        result = segment_describe_errno(handle->segment.lock_path, "change limits", &error);
     }
     slotshare_close(handle);
     /* If the rules do not fit, control_start() replaces the segment when it is unused. */

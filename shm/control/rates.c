@@ -17,7 +17,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     if (counter_name(segment, index, control->name) < 0) {
         return 0;
     }
-    (void)caps_setup_by_name(segment, control->name, &setup);
+    (void)caps_get_counter_setup(segment, control->name, &setup);
     control_apply_assumed(control, index, &setup);
     /* The name again, because the entry may have got another counter before this reading. */
     if (!rate_read_quota_usage(segment, index, &rate.stored) ||
@@ -90,7 +90,7 @@ void control_rate_usage(struct control *control, const struct control_rate *rate
 void control_rate_allow(struct control *control, const struct control_rate *rate, uint32_t count) {
     const struct segment *segment = &control->handle->segment;
     rate_set_allowance(segment, rate->index, &rate->stored, count);
-    wait_wake_all(segment, &segment->counters[rate->index]);
+    wait_wake_all_of_counter(segment, &segment->counters[rate->index]);
 }
 
 void control_rate_close(struct control *control, struct control_rate *rate, uint32_t keep) {
@@ -98,7 +98,7 @@ void control_rate_close(struct control *control, struct control_rate *rate, uint
     rate_revoke_allowance(&control->handle->segment, control->me, rate->index, &rate->stored);
     const uint32_t made = rate->stored.next - before.next;
     if (keep > 0 && made < before.allowed && rate->stored.generation == before.generation) {
-        control_rate_allow(control, rate, cap_lower(before.allowed - made, keep));
+        control_rate_allow(control, rate, cap_min(before.allowed - made, keep));
     }
 }
 
@@ -128,7 +128,7 @@ static uint32_t count_ageless(const struct control_usage *usage) {
     for (uint32_t i = 0; i < usage->ages; i++) {
         aged = usage->age[i].count > aged ? usage->age[i].count : aged;
     }
-    return usage->count - cap_lower(aged, usage->count);
+    return usage->count - cap_min(aged, usage->count);
 }
 
 bool control_rate_restore(struct control *control, const struct control_usage *usage,
@@ -172,7 +172,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
         if (!control_pin(control, *index, name)) {
             return SLOTSHARE_ESTALE;
         }
-        (void)caps_setup_by_name(segment, name, &setup);
+        (void)caps_get_counter_setup(segment, name, &setup);
         control_apply_assumed(control, *index, &setup);
         result =
             rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages)

@@ -69,8 +69,9 @@ bool control_excess_left(const struct control *control, uint32_t index, int64_t 
         return false;
     }
     caps_revalidate(segment, index);
-    const uint64_t deadline =
-        excess_count(segment, counter) > 0 ? excess_deadline(segment, counter) : UINT64_MAX;
+    const uint64_t deadline = excess_connection_count(segment, counter) > 0
+                                  ? excess_release_deadline(segment, counter)
+                                  : UINT64_MAX;
     if (deadline != UINT64_MAX) {
         *left_ms = (int64_t)(deadline - clock_boot());
     }
@@ -169,7 +170,7 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
     struct counter *counter = &segment->counters[index];
     struct sample *sample = &control->sample[index];
     const int32_t demand = (int32_t)rate_waiting_message_size(counter);
-    const int32_t claimed = (int32_t)rate_claimed(counter);
+    const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
     const uint32_t share = cap_share(atomic_load_explicit(&counter->cap, memory_order_relaxed));
     if (claimed > 1) { /* the message is overdue, so other nodes must leave its room, too */
         return claimed > more ? claimed : more;
@@ -233,8 +234,8 @@ static int32_t estimate_counter_demand(struct control *control, uint32_t index, 
 static int32_t priority_demand_of(struct control *control, uint32_t index, int32_t in_use) {
     const struct segment *segment = &control->handle->segment;
     struct sample *sample = &control->sample[index];
-    if (priority_is_wanted(&segment->counters[index])) {
-        const uint32_t waiting = fairness_count_priority(segment, index);
+    if (priority_caller_is_waiting(&segment->counters[index])) {
+        const uint32_t waiting = fairness_count_priority_waiters(segment, index);
         sample->first = in_use + (waiting > 1 ? (int32_t)waiting : 1);
         sample->first_seen = clock_boot();
     } else if (sample->first != 0) {
@@ -242,7 +243,8 @@ static int32_t priority_demand_of(struct control *control, uint32_t index, int32
         sample->first = kept < sample->first ? kept : sample->first;
     }
     const struct counter *counter = &segment->counters[index];
-    const int32_t claimed = counter_is_rate(segment, counter) ? (int32_t)rate_claimed(counter) : 0;
+    const int32_t claimed =
+        counter_is_rate(segment, counter) ? (int32_t)rate_claimed_capacity(counter) : 0;
     return claimed > 1 && claimed > sample->first ? claimed : sample->first;
 }
 
@@ -266,7 +268,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         return SLOTSHARE_EINVAL;
     }
     struct counter_setup setup;
-    (void)caps_setup_by_name(segment, control->name, &setup);
+    (void)caps_get_counter_setup(segment, control->name, &setup);
     caps_revalidate(segment, index);
     control_apply_assumed(control, index, &setup);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
@@ -281,8 +283,8 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .limit = setup.now.limit,
         .lowered = (int32_t)setup.lowered - 1,
         .base_share = setup.now.base_share,
-        .reserve = cap_limit(cap_reserve(cap)),
-        .share = cap_limit(cap_share(cap)),
+        .reserve = cap_decode_limit(cap_reserve(cap)),
+        .share = cap_decode_limit(cap_share(cap)),
         .record = record,
         .grant = record ? atomic_load_explicit(&counter->grant, memory_order_relaxed) : 0,
         .in_use = in_use,
@@ -298,7 +300,7 @@ int32_t control_counter_throttle(const struct control *control, uint32_t index) 
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
     return throttle_exists(segment, index) && counter_name(segment, index, name) > 0 &&
-                   caps_setup_by_name(segment, name, &setup)
+                   caps_get_counter_setup(segment, name, &setup)
                ? (int32_t)setup.lowered - 1
                : -1;
 }
@@ -318,7 +320,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
      * A grant that raises a cap beyond the pending base share comes first, because it explains that
      * cap to the next bridge. */
     do {
-        after = caps_with_grant(segment, index, before, (uint32_t)share, grant);
+        after = caps_compute_after_grant(segment, index, before, (uint32_t)share, grant);
         if (cap_share(after) > cap_share(before) && limit_encoded_in_grant_number(grant) != 0) {
             atomic_store_explicit(&counter->grant, grant, memory_order_relaxed);
         }
@@ -326,9 +328,9 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
                                                     memory_order_release, memory_order_relaxed));
     uint32_t count = slot_invalidate_acquires(segment, control->me, counter);
     atomic_store_explicit(&counter->grant, grant, memory_order_release);
-    excess_lowered(segment, counter, counter_enforced_share(counter, before), after);
+    excess_on_cap_lowered(segment, counter, counter_enforced_share(counter, before), after);
     if (cap_share(after) > cap_share(before)) {
-        wait_wake_all(segment, counter);
+        wait_wake_all_of_counter(segment, counter);
     }
     return count == COUNT_RETIRED ? 0 : in_use_now(segment, counter, after);
 }
@@ -347,7 +349,7 @@ void control_record_drop(struct control *control, uint32_t index) {
 
 int32_t control_limit(const struct control *control, const char *name) {
     struct counter_setup setup;
-    (void)caps_setup_by_name(&control->handle->segment, name, &setup);
+    (void)caps_get_counter_setup(&control->handle->segment, name, &setup);
     return setup.now.limit;
 }
 
@@ -442,7 +444,7 @@ static bool is_above_reserve(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     caps_revalidate(segment, index);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_relaxed);
-    int reserve = cap_limit(cap_reserve(cap));
+    int reserve = cap_decode_limit(cap_reserve(cap));
     return !(cap & CAP_OBSERVE) && reserve >= 0 && counter_in_use(segment, counter) > reserve;
 }
 

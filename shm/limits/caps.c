@@ -20,7 +20,7 @@ enum { TRIES = 100 };
 
 static struct ruleset ceiling_rule_set(const struct segment *segment) {
     const uint32_t ceiling = atomic_load_explicit(&segment->header->ceiling, memory_order_acquire);
-    return ceiling % 2 != 0 ? segment_rules_in(segment, 2) : (struct ruleset){.size = 0};
+    return ceiling % 2 != 0 ? segment_rules_in_buffer(segment, 2) : (struct ruleset){.size = 0};
 }
 
 /* Return what the set in force says about a counter of another set. If it does not have that
@@ -63,8 +63,9 @@ static bool limits_gen_is_unchanged(const struct segment *segment, uint64_t limi
     return atomic_load_explicit(&segment->header->limits_gen, memory_order_relaxed) == limits_gen;
 }
 
-int caps_resolve(const struct segment *segment, const struct slotshare_connection *connection,
-                 bool message, struct ruleset_matches *matches, uint64_t *rules) {
+int caps_resolve_connection(const struct segment *segment,
+                            const struct slotshare_connection *connection, bool message,
+                            struct ruleset_matches *matches, uint64_t *rules) {
     for (int i = 0; i < TRIES; i++) {
         uint64_t limits_gen =
             atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
@@ -108,7 +109,7 @@ struct computed {
 };
 
 /* Return the limit of the file if an override raises it, and otherwise the limit in force. */
-static int32_t unraised_limit(const struct ruleset_match *match) {
+static int32_t limit_without_raising_override(const struct ruleset_match *match) {
     const bool raised =
         match->overridden && match->base >= 0 && (match->limit < 0 || match->limit > match->base);
     return raised ? match->base : match->limit;
@@ -118,7 +119,7 @@ static int32_t unraised_limit(const struct ruleset_match *match) {
  * ends with the session of that host (reload.h). So the reserve is the limit in the file. It is 0
  * if the file does not have this section, because connections count elsewhere then. */
 static int32_t reserve_of_local_limit(const struct ruleset_match *match) {
-    return match->overridden && match->line == 0 ? 0 : unraised_limit(match);
+    return match->overridden && match->line == 0 ? 0 : limit_without_raising_override(match);
 }
 
 /* Set the base share and the reserve of this node. */
@@ -168,7 +169,7 @@ static bool compute_node_limit_by_name(const struct segment *segment, const stru
 
 /* Return true if shares stay as they are when `next` follows `now`: if nothing changes, or only the
  * limit, to a higher one. */
-static bool change_keeps_shares(const struct computed *now, const struct computed *next) {
+static bool limit_change_keeps_shares(const struct computed *now, const struct computed *next) {
     const struct node_limit *a = &now->part;
     const struct node_limit *b = &next->part;
     const bool same =
@@ -228,11 +229,11 @@ static void find_throttle_ceiling(const struct segment *segment, const struct ru
         !throttle_is_effective(&lowered, match->limit)) {
         return;
     }
-    setup->lowered = cap_lower((uint32_t)lowered.limit, cap_number(match->limit)) + 1;
+    setup->lowered = cap_min((uint32_t)lowered.limit, cap_encode_limit(match->limit)) + 1;
     setup->until = lowered.until;
     memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
-    const uint32_t most = cap_lower(setup->lowered - 1, throttle_get_ceiling(segment, index)) + 1;
-    setup->ceiling = setup->ceiling != 0 ? cap_lower(setup->ceiling, most) : most;
+    const uint32_t most = cap_min(setup->lowered - 1, throttle_get_ceiling(segment, index)) + 1;
+    setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, most) : most;
 }
 
 /* Return true if the cluster uses the higher limits of the pending rule set already. Relaxed: only
@@ -245,12 +246,12 @@ static bool pending_limits_are_in_use(const struct segment *segment,
                                 memory_order_relaxed) == ruleset_summary(pending).digest;
 }
 
-int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
-                          uint64_t rules, struct counter_setup *setup) {
+int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
+                              uint64_t rules, struct counter_setup *setup) {
     struct computed now;
     struct computed next;
     struct ruleset_match later;
-    *setup = (struct counter_setup){.unraised = unraised_limit(match),
+    *setup = (struct counter_setup){.unraised = limit_without_raising_override(match),
                                     .line = match->line,
                                     .until = match->overridden ? match->until : 0,
                                     .opens_at = match->opens_at,
@@ -273,7 +274,7 @@ int caps_setup_from_match(const struct segment *segment, const struct ruleset_ma
         !compute_node_limit_by_name(segment, &pending, match->counter, &later, &next)) {
         return SLOTSHARE_OK;
     }
-    setup->changes = !change_keeps_shares(&now, &next);
+    setup->changes = !limit_change_keeps_shares(&now, &next);
     setup->keeps = setup->changes && change_keeps_rate_shares(&now, &next);
     if (setup->changes) { /* divide it among the members that are not absent */
         const uint32_t members = next.members.count;
@@ -309,20 +310,20 @@ static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, ui
     const bool observed = setup->now.observed && !changes && setup->lowered == 0;
     if (changes) {
         const bool part = setup->absent && grant_limit == setup->next.limit && grant_limit != 0;
-        share = cap_lower(share, cap_number(part ? grant_limit : setup->next.base_share));
-        reserve = cap_lower(reserve, cap_number(setup->next.reserve));
+        share = cap_min(share, cap_encode_limit(part ? grant_limit : setup->next.base_share));
+        reserve = cap_min(reserve, cap_encode_limit(setup->next.reserve));
     }
     return cap_make(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |
            (observed ? CAP_OBSERVE : 0) | (setup->node ? CAP_NODE : 0);
 }
 
-uint64_t caps_initial(const struct counter_setup *setup) {
-    return lower_cap_to_pending_limit(setup, cap_number(setup->now.base_share),
-                                      cap_number(setup->now.reserve), 0);
+uint64_t caps_compute_base_cap(const struct counter_setup *setup) {
+    return lower_cap_to_pending_limit(setup, cap_encode_limit(setup->now.base_share),
+                                      cap_encode_limit(setup->now.reserve), 0);
 }
 
-bool caps_setup_and_match(const struct segment *segment, const char *name,
-                          struct ruleset_match *match, struct counter_setup *setup) {
+bool caps_get_setup_and_rule(const struct segment *segment, const char *name,
+                             struct ruleset_match *match, struct counter_setup *setup) {
     uint64_t rules;
     *setup = (struct counter_setup){.now = {.limit = -1, .base_share = -1, .reserve = -1},
                                     .unraised = -1,
@@ -332,13 +333,13 @@ bool caps_setup_and_match(const struct segment *segment, const char *name,
             (struct ruleset_match){.scope = SLOTSHARE_SCOPE_NONE, .limit = SLOTSHARE_UNLIMITED};
         return false;
     }
-    return caps_setup_from_match(segment, match, rules, setup) == SLOTSHARE_OK;
+    return caps_get_setup_from_match(segment, match, rules, setup) == SLOTSHARE_OK;
 }
 
-bool caps_setup_by_name(const struct segment *segment, const char *name,
-                        struct counter_setup *setup) {
+bool caps_get_counter_setup(const struct segment *segment, const char *name,
+                            struct counter_setup *setup) {
     struct ruleset_match match;
-    return caps_setup_and_match(segment, name, &match, setup);
+    return caps_get_setup_and_rule(segment, name, &match, setup);
 }
 
 /* Return how much of the share of a counter outlives the change to the set in force. CAP_UNLIMITED:
@@ -355,9 +356,9 @@ static uint32_t share_kept_after_change(const struct segment *segment,
         !compute_node_limit_by_name(segment, &new, name, &match, &now)) {
         return CAP_UNLIMITED;
     }
-    return change_keeps_shares(&before, &now) ? share
+    return limit_change_keeps_shares(&before, &now) ? share
            : change_keeps_rate_shares(&before, &now)
-               ? cap_lower(share, cap_number(now.part.base_share))
+               ? cap_min(share, cap_encode_limit(now.part.base_share))
                : (uint32_t)CAP_UNLIMITED;
 }
 
@@ -365,7 +366,7 @@ static uint32_t share_kept_after_change(const struct segment *segment,
  * grant, so any number of processes can compute it. No grant raises the old cap here. */
 static uint64_t recompute_cap(const struct segment *segment, const struct counter_setup *setup,
                               const char *name, uint64_t cap, uint64_t grant) {
-    const uint64_t opening = caps_initial(setup);
+    const uint64_t opening = caps_compute_base_cap(setup);
     if (cap & CAP_GRANTED) {
         /* the set before is still there during a commit */
         const bool commits = setup->pending == setup->rules;
@@ -375,20 +376,21 @@ static uint64_t recompute_cap(const struct segment *segment, const struct counte
         if (share == CAP_UNLIMITED) {
             return opening;
         }
-        uint32_t reserve = commits ? cap_number(setup->now.reserve) : cap_reserve(cap);
+        uint32_t reserve = commits ? cap_encode_limit(setup->now.reserve) : cap_reserve(cap);
         return CAP_GRANTED | lower_cap_to_pending_limit(setup, share, reserve,
                                                         limit_encoded_in_grant_number(grant));
     }
     if (cap != CAP_UNSET &&
         atomic_load_explicit(&segment->header->lowers, memory_order_relaxed) != 0) {
-        return lower_cap_to_pending_limit(setup, cap_lower(cap_share(cap), cap_share(opening)),
-                                          cap_lower(cap_reserve(cap), cap_reserve(opening)), 0);
+        return lower_cap_to_pending_limit(setup, cap_min(cap_share(cap), cap_share(opening)),
+                                          cap_min(cap_reserve(cap), cap_reserve(opening)), 0);
     }
     return opening;
 }
 
-uint64_t caps_preview(const struct segment *segment, const struct counter_setup *setup,
-                      const char *name, uint64_t cap) {
+uint64_t caps_compute_without_storing(const struct segment *segment,
+                                      const struct counter_setup *setup, const char *name,
+                                      uint64_t cap) {
     uint64_t limits_gen = atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire);
     return cap_is_current(cap, limits_gen) ? cap : recompute_cap(segment, setup, name, cap, 0);
 }
@@ -436,7 +438,7 @@ static bool store_cap(const struct segment *segment, uint32_t index,
                                                  memory_order_acq_rel, memory_order_relaxed)) {
         return false;
     }
-    excess_lowered(segment, counter, before, next);
+    excess_on_cap_lowered(segment, counter, before, next);
     return true;
 }
 
@@ -455,7 +457,8 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
         struct counter_setup setup;
         char name[SLOTSHARE_COUNTER_MAX + 1];
         if (from.limits_gen == LIMITS_GEN_NONE || cap_is_current(from.cap, from.limits_gen) ||
-            counter_name(segment, index, name) < 0 || !caps_setup_by_name(segment, name, &setup)) {
+            counter_name(segment, index, name) < 0 ||
+            !caps_get_counter_setup(segment, name, &setup)) {
             return;
         }
         /* relaxed: a grant that raises a cap above the pending base share is stored before that
@@ -469,13 +472,13 @@ void caps_revalidate_slow(const struct segment *segment, uint32_t index) {
     }
 }
 
-uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t before,
-                         uint32_t share, uint64_t grant) {
+uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t before,
+                                  uint32_t share, uint64_t grant) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup = {.changes = false};
     const uint64_t cap_generation = before & (uint64_t)CAP_GEN_MASK << CAP_GEN_SHIFT;
     if (counter_name(segment, index, name) >= 0) {
-        (void)caps_setup_by_name(segment, name, &setup);
+        (void)caps_get_counter_setup(segment, name, &setup);
     }
     return CAP_GRANTED | cap_generation |
            lower_cap_to_pending_limit(&setup, share, cap_reserve(before),
@@ -527,18 +530,18 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index) {
     caps_revalidate(segment, index);
     /* acquire: as in caps_revalidate() */
     const uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
-    if (caps_setup_by_name(segment, name, &setup) &&
+    if (caps_get_counter_setup(segment, name, &setup) &&
         counter_apply_ceiling(counter, cap, UINT32_MAX) != setup.ceiling - 1 &&
         cap_is_current(cap,
                        atomic_load_explicit(&segment->header->limits_gen, memory_order_acquire))) {
         advance_limits_gen(segment, false);
         caps_revalidate(segment, index);
-        wait_wake_all(segment, counter);
+        wait_wake_all_of_counter(segment, counter);
     }
 }
 
 /* Return true if connections may need other counters under this set than under the one in force. */
-static bool changes_counter_set(const struct segment *segment, struct ruleset set) {
+static bool rule_set_needs_other_counters(const struct segment *segment, struct ruleset set) {
     struct ruleset now = segment_rules(segment, NULL);
     return set.size > 0 && !rulesets_have_same_counters(&now, &set);
 }
@@ -562,7 +565,8 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
     memcpy(segment->rules[next & 1], rules, size);
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);
-    advance_limits_gen(segment, changes_counter_set(segment, segment_rules_at(segment, next)));
+    advance_limits_gen(segment,
+                       rule_set_needs_other_counters(segment, segment_rules_at(segment, next)));
     (void)recount_run_if_due(segment, me);
 }
 
@@ -577,7 +581,7 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
     uint32_t ceiling = atomic_load_explicit(&header->ceiling, memory_order_relaxed);
     /* This set may be in use while its bytes change. Then the reader notices the new limits
      * generation at its end. */
-    const bool needs = changes_counter_set(segment, ceiling_rule_set(segment));
+    const bool needs = rule_set_needs_other_counters(segment, ceiling_rule_set(segment));
     ceiling += ceiling % 2;
     atomic_store_explicit(&header->ceiling, ceiling, memory_order_release);
     advance_limits_gen(segment, needs);
@@ -586,7 +590,8 @@ void caps_set_ceiling_rules(const struct segment *segment, uint32_t me, const vo
         memcpy(segment->rules[2], rules, size);
         atomic_store_explicit(&header->rules_used[2], (uint32_t)size, memory_order_relaxed);
         atomic_store_explicit(&header->ceiling, ceiling + 1, memory_order_release);
-        advance_limits_gen(segment, changes_counter_set(segment, ceiling_rule_set(segment)));
+        advance_limits_gen(segment,
+                           rule_set_needs_other_counters(segment, ceiling_rule_set(segment)));
     }
     (void)recount_run_if_due(segment, me);
 }
@@ -600,19 +605,21 @@ void caps_withdraw_pending(const struct segment *segment) {
     /* relaxed, and release: followed by the limits generation */
     atomic_store_explicit(&header->lowers, 1, memory_order_relaxed);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
-    advance_limits_gen(segment, changes_counter_set(segment, segment_rules_at(segment, pending)));
+    advance_limits_gen(segment,
+                       rule_set_needs_other_counters(segment, segment_rules_at(segment, pending)));
 }
 
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;
-    return counter_name(segment, index, name) >= 0 && caps_setup_by_name(segment, name, &setup) &&
-                   !setup.node && setup.changes && !setup.keeps && !setup.next.observed
+    return counter_name(segment, index, name) >= 0 &&
+                   caps_get_counter_setup(segment, name, &setup) && !setup.node && setup.changes &&
+                   !setup.keeps && !setup.next.observed
                ? setup.next.base_share
                : -1;
 }
 
-void caps_revalidate_known(const struct segment *segment) {
+void caps_revalidate_bridge_counters(const struct segment *segment) {
     for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
         caps_revalidate(segment, i);
     }
@@ -629,11 +636,11 @@ void caps_commit(const struct segment *segment) {
     /* A predecessor can have died after this store, and before it advanced the limits
      * generation. */
     bool needs = next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
-                 changes_counter_set(segment, segment_rules_at(segment, next));
+                 rule_set_needs_other_counters(segment, segment_rules_at(segment, next));
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
     atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
     advance_limits_gen(segment, needs);
-    caps_revalidate_known(segment);
+    caps_revalidate_bridge_counters(segment);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
 }
 

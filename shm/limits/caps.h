@@ -71,8 +71,8 @@ struct counter_setup {
 /** Collect the setup of the counter in this match. rules: the generation of the rule set that
  * `match` was resolved with
  * @return SLOTSHARE_OK, SLOTSHARE_EDAMAGED. */
-int caps_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
-                          uint64_t rules, struct counter_setup *setup);
+int caps_get_setup_from_match(const struct segment *segment, const struct ruleset_match *match,
+                              uint64_t rules, struct counter_setup *setup);
 
 /** Return the limit to show in monitoring. A throttle, and an override or a file that lowers the
  * limit, take effect before any commit. */
@@ -87,19 +87,19 @@ static inline int32_t caps_effective_limit(const struct counter_setup *setup) {
 /** Collect the setup of a counter by its name. A counter that no rule set has any more is
  * unlimited, and only drains.
  * @return false: no rule set has it */
-bool caps_setup_by_name(const struct segment *segment, const char *name,
-                        struct counter_setup *setup);
-/** As caps_setup_by_name(), and also return the counter's rule in the active set. */
-bool caps_setup_and_match(const struct segment *segment, const char *name,
-                          struct ruleset_match *match, struct counter_setup *setup);
+bool caps_get_counter_setup(const struct segment *segment, const char *name,
+                            struct counter_setup *setup);
+/** As caps_get_counter_setup(), and also return the counter's rule in the active set. */
+bool caps_get_setup_and_rule(const struct segment *segment, const char *name,
+                             struct ruleset_match *match, struct counter_setup *setup);
 
 /** Return the cap of a counter at its base share, but at most its cap under the pending rule
  * set. */
-uint64_t caps_initial(const struct counter_setup *setup);
+uint64_t caps_compute_base_cap(const struct counter_setup *setup);
 
 /** Return whether the cap was computed under this generation of the limits. */
 static inline bool cap_is_current(uint64_t cap, uint64_t limits_gen) {
-    return !(cap & CAP_UNSET) && cap_gen(cap) == (limits_gen & CAP_GEN_MASK);
+    return !(cap & CAP_UNSET) && cap_limits_generation(cap) == (limits_gen & CAP_GEN_MASK);
 }
 
 /** Recompute the cap of a counter if it is stale. Call caps_revalidate() before using a cap. */
@@ -115,16 +115,17 @@ static inline void caps_revalidate(const struct segment *segment, uint32_t index
 
 /** Revalidate all counters that the bridge uses. The bridge must do this before it withdraws a
  * pending rule set, because it has reported shares that this set lowered. */
-void caps_revalidate_known(const struct segment *segment);
+void caps_revalidate_bridge_counters(const struct segment *segment);
 
 /** Return the cap that caps_revalidate() would install, for readers that must not write. It does
  * not include the ceiling, which is in `setup`. */
-uint64_t caps_preview(const struct segment *segment, const struct counter_setup *setup,
-                      const char *name, uint64_t cap);
+uint64_t caps_compute_without_storing(const struct segment *segment,
+                                      const struct counter_setup *setup, const char *name,
+                                      uint64_t cap);
 
 /** Return the cap of a revalidated counter after this grant has set its share. */
-uint64_t caps_with_grant(const struct segment *segment, uint32_t index, uint64_t before,
-                         uint32_t share, uint64_t grant);
+uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index, uint64_t before,
+                                  uint32_t share, uint64_t grant);
 
 /** Return whether a grant has set the counter's share. relaxed: only the bridge calls this, and
  * only the bridge stores grants */
@@ -180,9 +181,10 @@ bool caps_node_is_drained(const struct segment *segment);
  * and set *rules to its generation, unless it is NULL. Include the counters that only a pending or
  * lowering set limits.
  * @return SLOTSHARE_OK, SLOTSHARE_ENAME, SLOTSHARE_EDAMAGED. */
-int caps_resolve(const struct segment *segment, const struct slotshare_connection *connection,
-                 bool message, struct ruleset_matches *matches, uint64_t *rules);
+int caps_resolve_connection(const struct segment *segment,
+                            const struct slotshare_connection *connection, bool message,
+                            struct ruleset_matches *matches, uint64_t *rules);
 
-/** As ruleset_resolve_counter(), but for all counters that caps_resolve() finds. */
+/** As ruleset_resolve_counter(), but for all counters that caps_resolve_connection() finds. */
 int caps_resolve_counter(const struct segment *segment, const char *name,
                          struct ruleset_match *match, uint64_t *rules);

@@ -20,8 +20,8 @@ void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t a
     }
 }
 
-void excess_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
-                    uint64_t after) {
+void excess_on_cap_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
+                           uint64_t after) {
     const uint32_t count = (uint32_t)counter_in_use(segment, counter);
     /* Starts cannot end. */
     const bool above =
@@ -35,8 +35,8 @@ void excess_lowered(const struct segment *segment, struct counter *counter, uint
     }
 }
 
-uint32_t excess_for_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
-    const uint32_t most = cap_lower(ceiling, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
+uint32_t excess_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count) {
+    const uint32_t most = cap_min(ceiling, cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : part);
     return !(cap & CAP_UNSET) && count > most ? count - most : 0;
 }
 
@@ -45,29 +45,29 @@ static uint32_t count_above_current_cap(const struct segment *segment,
                                         const struct counter *counter, uint32_t count) {
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     const uint32_t ceiling = counter_apply_ceiling(counter, cap, CAP_UNLIMITED);
-    if (count <= cap_lower(ceiling, cap_unlent_reserve(cap))) {
+    if (count <= cap_min(ceiling, cap_unlent_reserve(cap))) {
         return 0; /* at any time */
     }
-    return excess_for_cap(cap, ceiling,
-                          segment_in_session(segment)
-                              ? cap_share(cap)
-                              : segment_sessionless_share(segment, cap, clock_boot()),
-                          count);
+    return excess_above_cap(cap, ceiling,
+                            segment_in_session(segment)
+                                ? cap_share(cap)
+                                : segment_share_without_session(segment, cap, clock_boot()),
+                            count);
 }
 
-uint32_t excess_count(const struct segment *segment, const struct counter *counter) {
+uint32_t excess_connection_count(const struct segment *segment, const struct counter *counter) {
     if (counter_is_rate(segment, counter)) {
         return 0;
     }
     return count_above_current_cap(segment, counter, (uint32_t)counter_in_use(segment, counter));
 }
 
-uint32_t excess_slots(const struct segment *segment, const struct counter *counter) {
-    uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
+uint32_t excess_slot_count(const struct segment *segment, const struct counter *counter) {
+    uint32_t count = counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
     return count == COUNT_RETIRED ? 0 : count_above_current_cap(segment, counter, count);
 }
 
-uint64_t excess_deadline(const struct segment *segment, const struct counter *counter) {
+uint64_t excess_release_deadline(const struct segment *segment, const struct counter *counter) {
     const struct header *header = segment->header;
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (!segment_is_clustered(segment) || (cap & CAP_NODE)) {

@@ -24,24 +24,24 @@ struct excess_known {
 
 /** Call this after replacing a cap. If the usage has just come to exceed the share, it starts the
  * drain timer. before: the share that was enforced until now */
-void excess_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
-                    uint64_t after);
+void excess_on_cap_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
+                           uint64_t after);
 
-/** As excess_lowered(), after carried-over connections have raised the usage (recount.h). Any
- * process can call it. */
+/** As excess_on_cap_lowered(), after carried-over connections have raised the usage (recount.h).
+ * Any process can call it. */
 void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t after);
 
 /** Return how many of `count` are above what the host can hold under this cap. ceiling: from
- * counter_apply_ceiling(); part: from segment_sessionless_share() */
-uint32_t excess_for_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
+ * counter_apply_ceiling(); part: from segment_share_without_session() */
+uint32_t excess_above_cap(uint64_t cap, uint32_t ceiling, uint32_t part, uint32_t count);
 
 /** Return how many slots of this counter are in use above what the host can hold now. */
-uint32_t excess_count(const struct segment *segment, const struct counter *counter);
+uint32_t excess_connection_count(const struct segment *segment, const struct counter *counter);
 
 /** Return how many slots are in excess once the carried-over connections, which end first, are
  * gone. */
-uint32_t excess_slots(const struct segment *segment, const struct counter *counter);
+uint32_t excess_slot_count(const struct segment *segment, const struct counter *counter);
 
 /** Return the time (CLOCK_BOOTTIME, ms) by which the first of the slots in excess must be released;
  * UINT64_MAX: no other host waits for it. */
-uint64_t excess_deadline(const struct segment *segment, const struct counter *counter);
+uint64_t excess_release_deadline(const struct segment *segment, const struct counter *counter);

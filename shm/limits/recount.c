@@ -19,8 +19,8 @@
 
 /* Host, domain and binding, each with a NUL. Omit a name that does not fit, as if the caller had
  * not set it. */
-bool recount_pack_names(const struct slotshare_connection *connection,
-                        slotshare_counters *counters) {
+bool pack_connection_names(const struct slotshare_connection *connection,
+                           slotshare_counters *counters) {
     bool whole = true;
     const char *const names[] = {connection->host, connection->domain, connection->binding};
     size_t used = 0;
@@ -39,7 +39,7 @@ bool recount_pack_names(const struct slotshare_connection *connection,
     return whole;
 }
 
-const char *recount_binding(const slotshare_counters *counters) {
+const char *packed_binding_name(const slotshare_counters *counters) {
     const size_t length = counters->length;
     if (length == 0 || length > sizeof counters->names || counters->names[length - 1] != '\0') {
         return "";
@@ -48,7 +48,7 @@ const char *recount_binding(const slotshare_counters *counters) {
     return before != NULL ? before + 1 : "";
 }
 
-void recount_write_names(struct slot_names *names, const slotshare_counters *counters) {
+void write_connection_names(struct slot_names *names, const slotshare_counters *counters) {
     const size_t most = sizeof counters->names;
     const size_t length = counters->length < most ? counters->length : most;
     /* If the process dies in here, there is no key, and the next user of the record writes the
@@ -78,8 +78,8 @@ static bool copy_connection_names(const struct segment *segment, uint32_t slot, 
     return end <= text + SLOTSHARE_NAMES_MAX && XXH3_64bits(text, (size_t)(end - text)) == key;
 }
 
-bool recount_read_names(const struct segment *segment, slotshare_slot slot, char *text,
-                        struct slotshare_connection *connection) {
+bool read_connection_names(const struct segment *segment, slotshare_slot slot, char *text,
+                           struct slotshare_connection *connection) {
     return slot_is_held(segment, slot) &&
            copy_connection_names(segment, (uint32_t)slot.record, text, connection) &&
            slot_is_held(segment, slot);
@@ -105,7 +105,7 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
     if (!copy_connection_names(segment, slot, text, &names)) {
         return false;
     }
-    if (caps_resolve(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
+    if (caps_resolve_connection(segment, &names, false, &matches, &rules) != SLOTSHARE_OK) {
         return true;
     }
     for (uint32_t i = 0; i < matches.count; i++) {
@@ -114,8 +114,8 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
         uint32_t generation;
         uint32_t *counter = &out->counter[out->count];
         if (conf_is_rate_limit(match->option) || /* the connection began before the limit existed */
-            caps_setup_from_match(segment, match, rules, &setup) != SLOTSHARE_OK ||
-            (cap_reserve(caps_initial(&setup)) == CAP_UNLIMITED && setup.ceiling == 0)) {
+            caps_get_setup_from_match(segment, match, rules, &setup) != SLOTSHARE_OK ||
+            (cap_reserve(caps_compute_base_cap(&setup)) == CAP_UNLIMITED && setup.ceiling == 0)) {
             continue;
         }
         /* If the table has no room for the counter, it has no slots either. */
@@ -136,7 +136,7 @@ static bool connection_holds_counter(const struct segment *segment, uint32_t slo
     uint32_t record[SLOTSHARE_COUNTERS_MAX];
     bool found =
         slot_find_all_of_connection(segment, (slotshare_slot){slot, word}, record) != SLOTSHARE_OK;
-    for (uint32_t i = 0; !found && i <= slot_more(word); i++) {
+    for (uint32_t i = 0; !found && i <= slot_linked_count(word); i++) {
         found = atomic_load_explicit(&slots[record[i]].counter, memory_order_relaxed) == counter;
     }
     return found;
@@ -230,7 +230,7 @@ static bool find_missing_slots(struct pass *pass) {
 /* ---- results --------------------------------------------------------------------------------- */
 
 /* A counter stores the last bits of a pass's number. */
-static bool is_later_pass(uint32_t bits, uint32_t number) {
+static bool is_later_recount_pass(uint32_t bits, uint32_t number) {
     return (int32_t)((bits - number) << 20) > 0;
 }
 
@@ -250,7 +250,7 @@ static bool store_carried_over_count(const struct pass *pass, uint32_t index, ui
     count = count < COUNT_MAX ? count : COUNT_MAX;
     /* release, and then the touch: as with a lower cap (slot.h, rule 7) */
     do {
-        if (is_later_pass(before >> 20, pass->number)) {
+        if (is_later_recount_pass(before >> 20, pass->number)) {
             return false;
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &before,
@@ -266,7 +266,7 @@ static bool store_carried_over_count(const struct pass *pass, uint32_t index, ui
 /* Mark the oldest connections, as many as are above what this host can hold. */
 static void mark_oldest_as_excess(const struct pass *pass, const struct miss *miss, size_t count) {
     const struct counter *counter = &pass->segment->counters[miss->counter];
-    const size_t above = excess_count(pass->segment, counter);
+    const size_t above = excess_connection_count(pass->segment, counter);
     for (size_t i = 0; i < count && i < above; i++) {
         struct slot *slot = &pass->segment->slots[miss[i].slot];
         uint64_t past = LIMITS_GEN_CARRIED_OVER;
@@ -284,7 +284,7 @@ static bool update_carried_over_count(const struct pass *pass, uint32_t index, s
     }
     bool fewer = store_carried_over_count(pass, index, (uint32_t)count);
     if (fewer) {
-        wait_wake_all(pass->segment, &pass->segment->counters[index]);
+        wait_wake_all_of_counter(pass->segment, &pass->segment->counters[index]);
     }
     if (count > 0) {
         mark_oldest_as_excess(pass, &pass->miss[first], count);

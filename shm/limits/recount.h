@@ -19,32 +19,33 @@
 
 /** Copy the names of a connection into `counters`, as far as there is room.
  * @return true: all fit */
-bool recount_pack_names(const struct slotshare_connection *connection,
-                        slotshare_counters *counters);
+bool pack_connection_names(const struct slotshare_connection *connection,
+                           slotshare_counters *counters);
 
 /** Return the binding among the names in `counters`; "": there is none, or it did not fit. */
-const char *recount_binding(const slotshare_counters *counters);
+const char *packed_binding_name(const slotshare_counters *counters);
 
 /** Copy the names into a free slot record of the caller. */
-void recount_write_names(struct slot_names *names, const slotshare_counters *counters);
+void write_connection_names(struct slot_names *names, const slotshare_counters *counters);
 
 /**
  * Store the names of a connection. Call it before its last slot is taken, because that one
  * identifies it. relaxed: published with the slot's word
  */
-static inline void recount_store_names(const struct segment *segment,
-                                       const slotshare_counters *counters, uint32_t slot) {
+static inline void store_connection_names_in_slot(const struct segment *segment,
+                                                  const slotshare_counters *counters,
+                                                  uint32_t slot) {
     struct slot_names *names = &segment->names[slot];
     if (atomic_load_explicit(&names->key, memory_order_relaxed) != counters->key) {
-        recount_write_names(names, counters);
+        write_connection_names(names, counters);
     }
     atomic_store_explicit(&segment->slots[slot].limits_gen, counters->rules, memory_order_relaxed);
 }
 
 /** Read the names of a slot's connection. text: SLOTSHARE_NAMES_MAX + 3 bytes, to which
  * `connection` points. @return false: the slot was released, or the segment is damaged */
-bool recount_read_names(const struct segment *segment, slotshare_slot slot, char *text,
-                        struct slotshare_connection *connection);
+bool read_connection_names(const struct segment *segment, slotshare_slot slot, char *text,
+                           struct slotshare_connection *connection);
 
 /** Passes after a change of the limits: a take that overlaps with the change may be visible only in
  * the second. */
@@ -61,7 +62,7 @@ bool recount_run_if_due(const struct segment *segment, uint32_t me);
 
 /** Return whether the connection of this slot is in excess of a counter where it has no slot.
  * *index: of which. relaxed: independent of other data */
-static inline bool recount_is_excess(const struct slot *slot, uint32_t *index) {
+static inline bool slot_is_marked_as_excess(const struct slot *slot, uint32_t *index) {
     uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
     *index = (uint32_t)limits_gen;
     return (limits_gen & LIMITS_GEN_EXCESS) == LIMITS_GEN_EXCESS;

@@ -13,8 +13,8 @@ enum { USERS_MAX = 1000 };
 /* Count the processes that use the segment, up to USERS_MAX. fd: of the lock file */
 static uint32_t count_attached_processes(const struct segment *old, int fd) {
     /* If the owners are not known, any lock means that there may be one. */
-    uint32_t users =
-        old->owner_max == 0 && lock_probe(fd, LOCK_OWNERS, LOCK_FAMILIES - LOCK_OWNERS) != 0;
+    uint32_t users = old->owner_max == 0 &&
+                     lock_range_is_held(fd, LOCK_OWNERS, LOCK_FAMILIES - LOCK_OWNERS) != 0;
     for (uint32_t i = 1; i < old->owner_max && users < USERS_MAX; i++) {
         const uint64_t state = atomic_load_explicit(&old->owners[i].state, memory_order_acquire);
         users += owner_kind(state) != OWNER_FREE && owner_leader(state) == i &&
@@ -23,7 +23,7 @@ static uint32_t count_attached_processes(const struct segment *old, int fd) {
     return users;
 }
 
-uint32_t incompatible_close_if_unused(const struct segment *old, int fd) {
+uint32_t incompatible_segment_close_if_unused(const struct segment *old, int fd) {
     uint32_t users = count_attached_processes(old, fd);
     if (users == 0 && old->owner_max > 0) {
         segment_mark_closed(old);
@@ -33,7 +33,7 @@ uint32_t incompatible_close_if_unused(const struct segment *old, int fd) {
     return users;
 }
 
-bool incompatible_restore_conf(const struct segment *old, bool changes, struct conf **out) {
+bool incompatible_segment_read_config(const struct segment *old, bool changes, struct conf **out) {
     *out = NULL;
     if (old->rules[0] == NULL) {
         return false;

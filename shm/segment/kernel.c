@@ -61,7 +61,7 @@ uint64_t clock_tick(void) {
     return (uint64_t)now.tv_sec << 30 | (uint64_t)now.tv_nsec;
 }
 
-void host_close(int fd) {
+void close_keeping_errno(int fd) {
     const int why = errno;
     if (fd >= 0) {
         close(fd);
@@ -73,7 +73,7 @@ ssize_t host_read_file(const char *path, char *out, size_t size) {
     /* O_NONBLOCK: do not wait if it is a pipe */
     int fd = open(path, O_RDONLY | O_CLOEXEC | O_NOFOLLOW | O_NONBLOCK);
     ssize_t length = fd < 0 ? -1 : read(fd, out, size - 1);
-    host_close(fd);
+    close_keeping_errno(fd);
     out[length > 0 ? length : 0] = '\0';
     return length;
 }
@@ -115,7 +115,7 @@ bool host_boot_id(uint8_t out[16]) {
     return words[0] != 0;
 }
 
-uint32_t host_namespace(const char *kind) {
+uint32_t host_namespace_inode(const char *kind) {
     char path[32];
     struct stat status;
     (void)snprintf(path, sizeof path, "/proc/self/ns/%s", kind);
@@ -128,14 +128,14 @@ static _Atomic uint32_t known_pids;
 uint32_t host_pid_namespace(void) {
     uint32_t now = atomic_load_explicit(&known_pids, memory_order_relaxed);
     if (now == 0) {
-        now = host_namespace("pid");
+        now = host_namespace_inode("pid");
         atomic_store_explicit(&known_pids, now, memory_order_relaxed);
     }
     return now;
 }
 
 void host_after_fork(void) {
-    const uint32_t now = host_namespace("pid");
+    const uint32_t now = host_namespace_inode("pid");
     /* Without /proc: the first process of a namespace has no parent there. */
     if (now != 0 || getppid() == 0) {
         atomic_store_explicit(&known_pids, now, memory_order_relaxed);

@@ -28,7 +28,7 @@ static inline uint64_t clock_tick_ms(uint64_t tick) {
 }
 
 /** Close a descriptor, if it is not negative, and keep errno. */
-void host_close(int fd);
+void close_keeping_errno(int fd);
 
 /** Read the beginning of a small file, and end it with a NUL. @return its length; -1: out is "". */
 ssize_t host_read_file(const char *path, char *out, size_t size);
@@ -45,7 +45,7 @@ void text_sanitize_ascii(char *text);
 bool host_boot_id(uint8_t out[16]);
 
 /** Return the number of a namespace of this process, e.g. "time"; 0: unknown. */
-uint32_t host_namespace(const char *kind);
+uint32_t host_namespace_inode(const char *kind);
 /** Return the number of the pid namespace of this process; 0: unknown. */
 uint32_t host_pid_namespace(void);
 /** In the child of a fork: it can be in another pid namespace. */

@@ -42,19 +42,19 @@ static void compute_offsets(struct segment_parts *parts) {
                            HEADER_BYTES);
 }
 
-uint32_t layout_round_counters(uint32_t counters) {
+uint32_t layout_round_up_counters(uint32_t counters) {
     return (uint32_t)round_up(counters, 64);
 }
 
-void layout_plan(struct segment_parts *parts, uint32_t owners, uint32_t slots, uint32_t counters,
-                 size_t rules_bytes) {
+void layout_compute(struct segment_parts *parts, uint32_t owners, uint32_t slots, uint32_t counters,
+                    size_t rules_bytes) {
     *parts = (struct segment_parts){0};
     parts->owners = 1 + OWNERS_BRIDGE + owners; /* record 0 means no owner */
     /* Each process has at least one chunk to itself. */
     uint32_t least = owners * SLOTS_PER_CHUNK;
     parts->slots = (uint32_t)round_up(slots > least ? slots : least, SLOTS_PER_CHUNK);
     parts->chunks = parts->slots / SLOTS_PER_CHUNK;
-    parts->counters = layout_round_counters(counters);
+    parts->counters = layout_round_up_counters(counters);
     parts->buckets = hash_bucket_count_for(parts->counters);
     /* Twice the present size, so that a larger rule set can be loaded later. Also room for
      * overrides with names of up to 64 characters. */

@@ -90,12 +90,12 @@ void liveness_record_identity(const struct segment *segment, struct owner *owner
 
 /* ---- families ---- */
 
-static uint64_t family_lock_offset(uint64_t family) {
+static uint64_t inherited_lock_offset(uint64_t family) {
     return LOCK_FAMILIES + (family >> 3);
 }
 
-int liveness_join_family(const struct segment *segment, int fd, struct lock_held *held) {
-    return lock_take_shared(fd, family_lock_offset(segment->family)) == 0
+int liveness_lock_via_inherited_fd(const struct segment *segment, int fd, struct lock_held *held) {
+    return lock_try_shared(fd, inherited_lock_offset(segment->family)) == 0
                ? lock_hold_by_mapping(fd, held)
                : -1;
 }
@@ -110,7 +110,7 @@ static bool is_alive_in_other_namespace(const struct segment *segment, int fd,
     }
     /* Our own family has the same descriptor, which does not show its own locks. */
     return description->family == segment->family || fd < 0 ||
-           lock_probe(fd, family_lock_offset(description->family), 1) != 0;
+           lock_range_is_held(fd, inherited_lock_offset(description->family), 1) != 0;
 }
 
 bool liveness_check_pid(const struct segment *segment, int fd, const struct owner *owner) {
@@ -141,7 +141,7 @@ bool liveness_check_pid(const struct segment *segment, int fd, const struct owne
 
 bool liveness_is_alive(const struct segment *segment, int fd, uint32_t leader) {
     const struct owner *owner = owner_at(segment, leader);
-    if (fd < 0 || lock_probe(fd, liveness_byte(segment, leader), 1) != 0) {
+    if (fd < 0 || lock_range_is_held(fd, liveness_lock_offset(segment, leader), 1) != 0) {
         return true;
     }
     return owner != NULL && liveness_check_pid(segment, fd, owner);
@@ -171,7 +171,7 @@ static uint64_t lock_word_for_owner(const struct segment *segment, uint32_t me) 
 
 static bool lock_holder_is_alive(const struct segment *segment, int fd, uint64_t claim) {
     if (claim == GUEST) {
-        return lock_probe(fd, LOCK_GUEST, 1) != 0;
+        return lock_range_is_held(fd, LOCK_GUEST, 1) != 0;
     }
     const struct owner *owner = owner_at(segment, (uint32_t)claim);
     if (owner == NULL) {

@@ -26,12 +26,12 @@
  * Return the byte of an owner record. Segments at different paths use different bytes. So the
  * kernel's list of locks shows the owners of a segment even after its files were removed.
  */
-static inline uint64_t liveness_byte(const struct segment *segment, uint32_t owner) {
+static inline uint64_t liveness_lock_offset(const struct segment *segment, uint32_t owner) {
     return segment->header->liveness_offset + owner;
 }
 
-/** Return where the marks of a segment are: see lock_mark_location(). */
-static inline struct lock_place liveness_mark_location(const struct segment *segment) {
+/** Return where the marks of a segment are: see lock_set_in_use_marker(). */
+static inline struct lock_place segment_marker_lock_location(const struct segment *segment) {
     return (struct lock_place){segment->header->liveness_offset, segment->device};
 }
 
@@ -62,15 +62,15 @@ uint64_t liveness_process_id(const struct segment *segment);
 /**
  * Store in this process's owner record what distinguishes it from later processes with the same
  * pid. Set owner.process and owner.attached first.
- * @param family  has locked the byte of its family (liveness_join_family()); otherwise it has a
- *                lock of its own, and other namespaces ask only for that
+ * @param family  has locked the byte of its family (liveness_lock_via_inherited_fd()); otherwise it
+ * has a lock of its own, and other namespaces ask only for that
  */
 void liveness_record_identity(const struct segment *segment, struct owner *owner, bool family);
 
 /** Lock the byte of this process's family through an inherited descriptor.
  * @param held  keeps it; free it with lock_release()
  * @return 0; -1 and errno. */
-int liveness_join_family(const struct segment *segment, int fd, struct lock_held *held);
+int liveness_lock_via_inherited_fd(const struct segment *segment, int fd, struct lock_held *held);
 
 /** Return whether the process of owner.process is alive. fd: as for liveness_is_alive(). */
 bool liveness_check_pid(const struct segment *segment, int fd, const struct owner *owner);

@@ -6,7 +6,7 @@
 #include <time.h>
 
 /** Return the time of a clock in milliseconds. */
-static inline int64_t clock_of(clockid_t clock) {
+static inline int64_t clock_read_ms(clockid_t clock) {
     struct timespec now = {0};
     (void)clock_gettime(clock, &now);
     return (int64_t)now.tv_sec * 1000 + now.tv_nsec / 1000000;
@@ -14,5 +14,5 @@ static inline int64_t clock_of(clockid_t clock) {
 
 /** Return the time of CLOCK_MONOTONIC in milliseconds. */
 static inline int64_t clock_ms(void) {
-    return clock_of(CLOCK_MONOTONIC);
+    return clock_read_ms(CLOCK_MONOTONIC);
 }

@@ -107,7 +107,7 @@ bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct po
     return send_netlink_query(&question, true, take, arg);
 }
 
-bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {
+bool sock_diag_read_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out) {
     /* read_netlink_reply() has found the message behind its head. */
     const struct nlmsghdr *head = (const void *)((const char *)found - NLMSG_HDRLEN);
     const size_t needed = offsetof(struct tcp_info, tcpi_bytes_received) + sizeof(uint64_t);

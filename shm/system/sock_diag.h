@@ -37,4 +37,4 @@ struct sock_diag_traffic {
 /** Get the statistics of a socket from within take(). `wanted` must have had 1 << (INET_DIAG_INFO -
  * 1) in idiag_ext.
  * @return false: the kernel does not provide them */
-bool sock_diag_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out);
+bool sock_diag_read_traffic(const struct inet_diag_msg *found, struct sock_diag_traffic *out);

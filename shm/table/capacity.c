@@ -42,7 +42,7 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
         counter_free_name_entries(segment, index);
         next = ENTRY_FREE;
     }
-    atomic_store_explicit(&counter->use, use_make(0, next), memory_order_release);
+    atomic_store_explicit(&counter->use, entry_state_make(0, next), memory_order_release);
     atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
 }
 
@@ -65,13 +65,13 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
     /* seq_cst: the word before `pinned`. If the bridge pins the counter later, it replaces the
      * word. */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_seq_cst);
-    if (use_kind(atomic_load_explicit(&counter->use, memory_order_acquire)) != ENTRY_LIVE) {
+    if (entry_state_kind(atomic_load_explicit(&counter->use, memory_order_acquire)) != ENTRY_LIVE) {
         return false;
     }
-    bool turned = word_count(word) == COUNT_RETIRED; /* by a process that died */
+    bool turned = counter_word_count(word) == COUNT_RETIRED; /* by a process that died */
     if (!turned && counter_is_idle(segment, counter) &&
         (counter_is_rate(segment, counter) ? rate_is_idle(segment, me, index)
-                                           : word_count(word) == 0)) {
+                                           : counter_word_count(word) == 0)) {
         turned = slot_compare_and_swap_count(segment, me, counter, word, COUNT_RETIRED) != 0;
     }
     if (turned) {
@@ -87,8 +87,8 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
     }
     uint32_t retired = 0;
     /* One process at a time retires counters. */
-    if (liveness_try_lock(segment, segment_probe_fd(&handle->segment), &segment->header->resizing,
-                          handle->leader)) {
+    if (liveness_try_lock(segment, segment_liveness_probe_fd(&handle->segment),
+                          &segment->header->resizing, handle->leader)) {
         uint32_t count = counter_count(segment);
         count = count ? count : 1; /* damaged: avoid a division by 0 */
         uint32_t at = atomic_load_explicit(&segment->header->sweep, memory_order_relaxed) % count;

@@ -39,14 +39,14 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uin
             atomic_fetch_add_explicit(&header->cursor, stride, memory_order_relaxed) % count;
         struct counter *counter = &segment->counters[index];
         uint32_t use = atomic_load_explicit(&counter->use, memory_order_relaxed);
-        if (use_kind(use) != ENTRY_FREE) {
+        if (entry_state_kind(use) != ENTRY_FREE) {
             continue;
         }
         /* release: recovery that sees the claimed entry also sees its owner's record of the
          * claim */
         atomic_store_explicit(&segment->owners[me].claims[number], index + 1, memory_order_relaxed);
         if (atomic_compare_exchange_strong_explicit(&counter->use, &use,
-                                                    use_make(me, ENTRY_CLAIMED),
+                                                    entry_state_make(me, ENTRY_CLAIMED),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_add_explicit(&header->counters_used, 1, memory_order_relaxed);
             return index;
@@ -69,7 +69,7 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);
-    } while (word_count(word) != count &&
+    } while (counter_word_count(word) != count &&
              slot_compare_and_swap_count(segment, me, counter, word, count) == 0);
 }
 
@@ -90,11 +90,12 @@ static void release_claimed_entries(const struct segment *segment, uint32_t owne
     for (uint32_t i = NAME_PARTS_MAX + 1; i-- > 0;) {
         uint32_t claim = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
         struct counter *counter = claim == NONE ? NULL : counter_at(segment, claim - 1);
-        uint32_t claimed = use_make(owner, ENTRY_CLAIMED);
+        uint32_t claimed = entry_state_make(owner, ENTRY_CLAIMED);
         const enum entry_kind next = !stay ? ENTRY_FREE : i == 0 ? ENTRY_LIVE : ENTRY_PART;
         if (counter != NULL &&
-            atomic_compare_exchange_strong_explicit(&counter->use, &claimed, use_make(0, next),
-                                                    memory_order_acq_rel, memory_order_relaxed) &&
+            atomic_compare_exchange_strong_explicit(&counter->use, &claimed,
+                                                    entry_state_make(0, next), memory_order_acq_rel,
+                                                    memory_order_relaxed) &&
             !stay) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
         }
@@ -179,7 +180,8 @@ static bool entry_has_name(const struct segment *segment, struct counter *counte
  * acquire: a process that finds the word reset for the next name sees the chain without the
  * entry. */
 static bool entry_is_being_removed(const struct counter *counter) {
-    return word_count(atomic_load_explicit(&counter->word, memory_order_acquire)) == COUNT_RETIRED;
+    return counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire)) ==
+           COUNT_RETIRED;
 }
 
 /* Search a chain once.
@@ -189,7 +191,7 @@ static int search_hash_chain(const struct segment *segment, const struct words *
                              uint64_t *head, uint32_t *index, uint32_t *generation) {
     _Atomic uint64_t *bucket = hash_bucket_of(segment, name->hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
-    uint32_t next = bucket_first(*head);
+    uint32_t next = bucket_chain_head(*head);
     for (uint32_t steps = 0; next != NONE; steps++) {
         struct counter *counter = counter_at(segment, next - 1);
         if (counter == NULL || steps > counter_count(segment)) {
@@ -342,7 +344,7 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
              * from after that, publishing it again would make it odd. */
             odd = atomic_load_explicit(&segment->counters[mine].generation, memory_order_relaxed);
         }
-        atomic_store_explicit(&segment->counters[mine].next, bucket_first(head),
+        atomic_store_explicit(&segment->counters[mine].next, bucket_chain_head(head),
                               memory_order_relaxed);
         /* release: a search of the chain sees the whole entry */
     } while (!atomic_compare_exchange_strong_explicit(
@@ -362,8 +364,8 @@ bool counter_is_live(const struct counter *counter) {
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_acquire);
     /* CLAIMED with an even generation: in the table, but its inserter has not finished */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_relaxed);
-    return generation % 2 == 0 && generation != 0 && word_count(word) != COUNT_RETIRED &&
-           (use_kind(use) == ENTRY_LIVE || use_kind(use) == ENTRY_CLAIMED);
+    return generation % 2 == 0 && generation != 0 && counter_word_count(word) != COUNT_RETIRED &&
+           (entry_state_kind(use) == ENTRY_LIVE || entry_state_kind(use) == ENTRY_CLAIMED);
 }
 
 int counter_in_use(const struct segment *segment, const struct counter *counter) {
@@ -373,7 +375,7 @@ int counter_in_use(const struct segment *segment, const struct counter *counter)
                                 &in_use);
         return (int)in_use;
     }
-    uint32_t count = word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
+    uint32_t count = counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
     return count == COUNT_RETIRED ? 0 : (int)(count + counter_carried_over_connections(counter));
 }
 
@@ -438,7 +440,7 @@ static int locate_in_chain(const struct segment *segment, uint32_t index, uint64
     _Atomic uint64_t *bucket = hash_bucket_of(segment, hash);
     *head = atomic_load_explicit(bucket, memory_order_acquire);
     *previous = NULL;
-    uint32_t next = bucket_first(*head);
+    uint32_t next = bucket_chain_head(*head);
     for (uint32_t steps = 0; next != NONE && steps <= counter_count(segment); steps++) {
         if (next - 1 == index) {
             return 1;
@@ -464,7 +466,7 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
         if (found < 0) {
             continue;
         }
-        uint32_t first = bucket_first(head);
+        uint32_t first = bucket_chain_head(head);
         if (found) {
             uint32_t next =
                 atomic_load_explicit(&segment->counters[index].next, memory_order_relaxed);
@@ -503,10 +505,10 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
                                     memory_order_relaxed);
     }
     while (count-- > 0) { /* the last one first, so that the links to it stay until it is free */
-        uint32_t use = use_make(0, ENTRY_PART);
+        uint32_t use = entry_state_make(0, ENTRY_PART);
         if (atomic_compare_exchange_strong_explicit(&segment->counters[parts[count] - 1].use, &use,
-                                                    use_make(0, ENTRY_FREE), memory_order_acq_rel,
-                                                    memory_order_relaxed)) {
+                                                    entry_state_make(0, ENTRY_FREE),
+                                                    memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
         }
     }
@@ -521,7 +523,7 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
     }
     int found = 0; /* in its chain; -1: the chain has changed */
     if (atomic_load_explicit(&counter->use, memory_order_acquire) ==
-        use_make(victim, ENTRY_CLAIMED)) {
+        entry_state_make(victim, ENTRY_CLAIMED)) {
         uint64_t head;
         _Atomic uint32_t *previous;
         uint32_t tries = 0;

@@ -63,7 +63,8 @@ static inline uint32_t counter_apply_ceiling(const struct counter *counter, uint
     }
     /* acquire: as for the cap, which was stored after it */
     uint64_t ceiling = atomic_load_explicit(&counter->ceiling, memory_order_acquire);
-    uint32_t bound = ((ceiling >> 32) & CAP_GEN_MASK) == cap_gen(cap) ? (uint32_t)ceiling : 0;
+    uint32_t bound =
+        ((ceiling >> 32) & CAP_GEN_MASK) == cap_limits_generation(cap) ? (uint32_t)ceiling : 0;
     return bound < most ? bound : most;
 }
 

@@ -24,27 +24,28 @@
 static uint32_t announce_operation(struct owner *self, uint32_t slot, enum announce_what what) {
     /* relaxed: only this thread changes seq; helpers change only ack */
     uint64_t last = atomic_load_explicit(&self->announce, memory_order_relaxed);
-    uint32_t seq = (announce_seq(last) + 1) & SEQ_MAX;
-    atomic_store_explicit(&self->announce, announce_make(seq, slot, what), memory_order_release);
+    uint32_t seq = (announced_operation_seq(last) + 1) & SEQ_MAX;
+    atomic_store_explicit(&self->announce, pack_announced_operation(seq, slot, what),
+                          memory_order_release);
     return seq;
 }
 
 static void mark_operation_finished(struct owner *self, uint32_t seq) {
     /* release: the slot's word was stored before. A plain store is enough, because a late ack is a
      * compare-and-swap that expects the old announcement. */
-    atomic_store_explicit(&self->announce, announce_make(seq, 0, ANNOUNCE_IDLE),
+    atomic_store_explicit(&self->announce, pack_announced_operation(seq, 0, ANNOUNCE_IDLE),
                           memory_order_release);
 }
 
 /* Rule 1: set ack for the owner of `tag`, unless it has started another operation. */
 static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
-    struct owner *other = owner_at(segment, word_owner(tag));
+    struct owner *other = owner_at(segment, counter_word_owner(tag));
     if (other == NULL) {
         return; /* no owner, or damaged */
     }
     uint64_t announce = atomic_load_explicit(&other->announce, memory_order_acquire);
-    if (announce_seq(announce) == word_seq(tag) && announce_what(announce) != ANNOUNCE_IDLE &&
-        !(announce & ANNOUNCE_ACK)) {
+    if (announced_operation_seq(announce) == counter_word_seq(tag) &&
+        announced_operation_type(announce) != ANNOUNCE_IDLE && !(announce & ANNOUNCE_ACK)) {
         /* If this fails, another helper has set it, or the owner has started another operation. */
         atomic_compare_exchange_strong_explicit(&other->announce, &announce,
                                                 announce | ANNOUNCE_ACK, memory_order_acq_rel,
@@ -53,7 +54,7 @@ static void acknowledge_operation(const struct segment *segment, uint64_t tag) {
 }
 
 static struct proof *recovery_proof_entry_for(struct owner *self, uint64_t word) {
-    return &self->proof[word_owner(word) % PROOFS];
+    return &self->proof[counter_word_owner(word) % PROOFS];
 }
 
 /* Replace a proof of another owner or counter. It names its counter only while that is certain, so
@@ -63,7 +64,7 @@ COLD static void replace_recovery_proof(const struct segment *segment, struct pr
     acknowledge_operation(segment, atomic_load_explicit(&proof->tag, memory_order_relaxed));
     atomic_store_explicit(&proof->counter, NONE, memory_order_relaxed);
     /* release, in this order: a thread that sees that the old proof is gone also sees the ack */
-    atomic_store_explicit(&proof->tag, word_tag(word), memory_order_release);
+    atomic_store_explicit(&proof->tag, counter_word_tag(word), memory_order_release);
     atomic_store_explicit(&proof->counter, index + 1, memory_order_release);
 }
 
@@ -71,16 +72,17 @@ COLD static void replace_recovery_proof(const struct segment *segment, struct pr
  * relaxed: only this thread, or its recovery, writes here; the next CAS releases it. */
 static inline void save_recovery_proof(const struct segment *segment, uint32_t me, uint64_t word,
                                        uint32_t index) {
-    uint32_t other = word_owner(word);
+    uint32_t other = counter_word_owner(word);
     if (other == me || other == OWNER_NOBODY) { /* no proof is needed */
         return;
     }
     struct proof *proof = recovery_proof_entry_for(&segment->owners[me], word);
     if (UNLIKELY(atomic_load_explicit(&proof->counter, memory_order_relaxed) != index + 1 ||
-                 word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) != other)) {
+                 counter_word_owner(atomic_load_explicit(&proof->tag, memory_order_relaxed)) !=
+                     other)) {
         replace_recovery_proof(segment, proof, word, index);
     } else {
-        atomic_store_explicit(&proof->tag, word_tag(word), memory_order_relaxed);
+        atomic_store_explicit(&proof->tag, counter_word_tag(word), memory_order_relaxed);
     }
 }
 
@@ -94,7 +96,7 @@ static inline struct counter *counter_of_slot(const struct segment *segment,
 /* Why a take fails: the count has reached the cap, or the counter was retired, whose count is above
  * any cap. */
 static int result_code_of_refusal(uint64_t word) {
-    return word_count(word) == COUNT_RETIRED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
+    return counter_word_count(word) == COUNT_RETIRED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
 }
 
 /* Is there a free slot above `count`? *cover: why. */
@@ -106,11 +108,11 @@ static inline bool share_has_free_slot(const struct segment *segment, const stru
     }
     /* acquire: shares that were stored before the session was extended are visible */
     uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
-    if (LIKELY(count < cap_unlent_reserve(cap) && (end != 0 || !cap_is_shared(cap)))) {
+    if (LIKELY(count < cap_unlent_reserve(cap) && (end != 0 || !cap_is_cluster_wide(cap)))) {
         *cover = COVER_RESERVE;
     } else if (count < cap_share(cap) && end > known) {
         *cover = COVER_LENT;
-    } else if (end <= known && count < segment_sessionless_share(segment, cap, known)) {
+    } else if (end <= known && count < segment_share_without_session(segment, cap, known)) {
         *cover = COVER_REGAINED;
     } else {
         *cover = COVER_NOTHING;
@@ -128,8 +130,8 @@ bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t g
     return result_code_of_refusal(word) != SLOTSHARE_FULL ||
            atomic_load_explicit(&counter->generation, memory_order_acquire) != generation ||
            share_has_free_slot(segment, counter, cap,
-                               word_count(word) + counter_carried_over_connections(counter), known,
-                               &cover);
+                               counter_word_count(word) + counter_carried_over_connections(counter),
+                               known, &cover);
 }
 
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
@@ -147,7 +149,7 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
             return SLOTSHARE_ESTALE;
         }
         uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
-        uint32_t count = word_count(word);
+        uint32_t count = counter_word_count(word);
         if (!share_has_free_slot(segment, counter, cap,
                                  count + counter_carried_over_connections(counter), known,
                                  &out->cover)) {
@@ -159,7 +161,7 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
         uint64_t held = slot_make(me, seq, SLOT_HELD);
         out->before = word;
         if (LIKELY(atomic_compare_exchange_strong_explicit(
-                &counter->word, &word, word_make(count + 1, me, seq), memory_order_seq_cst,
+                &counter->word, &word, counter_word_make(count + 1, me, seq), memory_order_seq_cst,
                 memory_order_relaxed))) {
             atomic_store_explicit(&record->word, held, memory_order_release);
             mark_operation_finished(self, seq);
@@ -174,7 +176,7 @@ int slot_find_all_of_connection(const struct segment *segment, slotshare_slot sl
                                 uint32_t record[SLOTSHARE_COUNTERS_MAX]) {
     bool whole = slot_is_held(segment, slot);
     record[0] = (uint32_t)slot.record;
-    for (uint32_t i = 0; whole && i < slot_more(slot.tag); i++) {
+    for (uint32_t i = 0; whole && i < slot_linked_count(slot.tag); i++) {
         /* relaxed: stored before the word */
         record[i + 1] =
             atomic_load_explicit(&segment->slots[record[i]].link, memory_order_relaxed) - 1;
@@ -195,10 +197,11 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
     int result = SLOTSHARE_EDAMAGED;
     uint64_t word =
         counter != NULL ? atomic_load_explicit(&counter->word, memory_order_acquire) : 0;
-    while (result != SLOTSHARE_OK && word_count(word) != 0 && word_count(word) != COUNT_RETIRED) {
+    while (result != SLOTSHARE_OK && counter_word_count(word) != 0 &&
+           counter_word_count(word) != COUNT_RETIRED) {
         save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
         if (LIKELY(atomic_compare_exchange_strong_explicit(
-                &counter->word, &word, word_make(word_count(word) - 1, me, seq),
+                &counter->word, &word, counter_word_make(counter_word_count(word) - 1, me, seq),
                 memory_order_seq_cst, memory_order_acquire))) {
             result = SLOTSHARE_OK;
         }
@@ -232,7 +235,7 @@ uint64_t slot_compare_and_swap_count(const struct segment *segment, uint32_t me,
     /* Nothing to recover: an IDLE announcement, only a fresh tag. */
     uint32_t seq = announce_operation(&segment->owners[me], 0, ANNOUNCE_IDLE);
     save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
-    const uint64_t after = word_make(count, me, seq);
+    const uint64_t after = counter_word_make(count, me, seq);
     return atomic_compare_exchange_strong_explicit(&counter->word, &word, after,
                                                    memory_order_seq_cst, memory_order_relaxed)
                ? after
@@ -244,13 +247,14 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);
-    } while (slot_compare_and_swap_count(segment, me, counter, word, word_count(word)) == 0);
-    return word_count(word);
+    } while (slot_compare_and_swap_count(segment, me, counter, word, counter_word_count(word)) ==
+             0);
+    return counter_word_count(word);
 }
 
 /* Does a proof or an ack show this operation? Rule 4: read the proofs before the ack. */
 static bool has_recovery_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
-    uint64_t tag = word_make(0, victim, seq);
+    uint64_t tag = counter_word_make(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         if (atomic_load_explicit(&recovery_proof_entry_for(&segment->owners[i], tag)->tag,
                                  memory_order_acquire) == tag) {
@@ -265,7 +269,7 @@ static bool has_recovery_proof(const struct segment *segment, uint32_t victim, u
 static bool operation_took_effect(const struct segment *segment, uint32_t victim, uint32_t seq,
                                   const struct counter *counter) {
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
-    if (word_owner(word) == victim && word_seq(word) == seq) {
+    if (counter_word_owner(word) == victim && counter_word_seq(word) == seq) {
         return true;
     }
     return has_recovery_proof(segment, victim, seq);
@@ -314,16 +318,16 @@ void slot_recover(const struct segment *segment, uint32_t victim) {
         return;
     }
     uint64_t announce = atomic_load_explicit(&self->announce, memory_order_acquire);
-    uint32_t seq = announce_seq(announce);
-    struct slot *record = slot_at(segment, announce_slot(announce));
-    if (announce_what(announce) == ANNOUNCE_IDLE) {
+    uint32_t seq = announced_operation_seq(announce);
+    struct slot *record = slot_at(segment, announced_operation_slot(announce));
+    if (announced_operation_type(announce) == ANNOUNCE_IDLE) {
         return;
     }
     if (record == NULL) {
         mark_operation_finished(self, seq); /* damaged */
-    } else if (announce_what(announce) == ANNOUNCE_ACQUIRE) {
+    } else if (announced_operation_type(announce) == ANNOUNCE_ACQUIRE) {
         recover_acquire(segment, victim, seq, record);
     } else {
-        recover_release(segment, victim, seq, announce_slot(announce), record);
+        recover_release(segment, victim, seq, announced_operation_slot(announce), record);
     }
 }

@@ -58,10 +58,10 @@ struct acquire_result {
  *
  * A take up to the share and the reserve, whichever is less, is always allowed. A take above the
  * reserve is valid only while this host has a session, and one above the share only long after the
- * session (segment_sessionless_share()). The caller must check the clock after the take, and undo
- * it (slot_release()) if this condition is not met. A check before the take is not enough, because
- * the thread can sleep between the two. But if `known` is after the end of the session, the take is
- * refused at once, so that an expired share does not change the count each time.
+ * session (segment_share_without_session()). The caller must check the clock after the take, and
+ * undo it (slot_release()) if this condition is not met. A check before the take is not enough,
+ * because the thread can sleep between the two. But if `known` is after the end of the session, the
+ * take is refused at once, so that an expired share does not change the count each time.
  *
  * If the limit is only observed, the take succeeds in any case, with COVER_NOTHING. Records and
  * recovery do not depend on that.
@@ -91,7 +91,8 @@ static inline bool slot_is_held(const struct segment *segment, slotshare_slot sl
 }
 
 /**
- * Find all slots of a connection: first the one that identifies it, then slot_more() others.
+ * Find all slots of a connection: first the one that identifies it, then slot_linked_count()
+ * others.
  * @return SLOTSHARE_OK; SLOTSHARE_ESTALE: it was released; SLOTSHARE_EDAMAGED.
  */
 int slot_find_all_of_connection(const struct segment *segment, slotshare_slot slot,

@@ -14,9 +14,9 @@ enum {
 _Noreturn static void *run_thread(void *arg) {
     const struct periodic_task *repeat = arg;
     for (;;) {
-        const int64_t begin = clock_of(CLOCK_THREAD_CPUTIME_ID);
+        const int64_t begin = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
         repeat->task(repeat->arg);
-        int64_t pause = (clock_of(CLOCK_THREAD_CPUTIME_ID) - begin) * COST;
+        int64_t pause = (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - begin) * COST;
         pause = pause < MOST_MS ? pause : MOST_MS; /* a machine's own pause can count as used */
         (void)poll(NULL, 0, (int)(pause > repeat->pause_ms ? pause : repeat->pause_ms));
     }

@@ -15,8 +15,8 @@ uint32_t fairness_hash_binding(const char *binding) {
     return (uint32_t)(hash_name(binding, strlen(binding)) % FAIRNESS_BINDINGS);
 }
 
-uint32_t fairness_enter(struct counter *counter, struct owner *owner, uint32_t binding,
-                        uint32_t bit) {
+uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint32_t binding,
+                             uint32_t bit) {
     uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
     if (!(turns & MIXED) && turns % FAIRNESS_BINDINGS != binding) {
         turns = atomic_fetch_or_explicit(&counter->turns, MIXED, memory_order_relaxed) | MIXED;
@@ -28,7 +28,7 @@ uint32_t fairness_enter(struct counter *counter, struct owner *owner, uint32_t b
     return UINT32_C(1) << number;
 }
 
-bool fairness_leave(struct owner *owner) {
+bool fairness_remove_waiter(struct owner *owner) {
     return atomic_exchange_explicit(&owner->wait_entry, 0, memory_order_relaxed) == 0;
 }
 
@@ -39,7 +39,7 @@ static uint32_t wait_entry_at(const struct owner *owner, uint32_t index) {
                : 0;
 }
 
-uint32_t fairness_count_priority(const struct segment *segment, uint32_t index) {
+uint32_t fairness_count_priority_waiters(const struct segment *segment, uint32_t index) {
     uint32_t count = 0;
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         count += (wait_entry_at(&segment->owners[i], index) & FAIRNESS_PRIORITY) != 0;
@@ -66,7 +66,7 @@ static bool find_next_waiter(const struct segment *segment, uint32_t index, enum
             continue;
         }
         const struct seated one = {owner, wait_entry,
-                                   fairness_distance(last, wait_entry % FAIRNESS_BINDINGS),
+                                   round_robin_distance(last, wait_entry % FAIRNESS_BINDINGS),
                                    atomic_load_explicit(&owner->waits_since, memory_order_relaxed)};
         mixed = mixed || (next->owner != NULL && one.distance != next->distance);
         if (next->owner == NULL || one.distance < next->distance ||
@@ -86,8 +86,9 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
         return 0;
     }
     const bool listed = turn == PRIORITY_LISTED;
-    const bool mixed = find_next_waiter(segment, (uint32_t)(counter - segment->counters), turn,
-                                        listed ? priority_last_binding(counter) : last, &next);
+    const bool mixed =
+        find_next_waiter(segment, (uint32_t)(counter - segment->counters), turn,
+                         listed ? priority_last_served_binding(counter) : last, &next);
     /* Without its wait entry, a waiter that is stopped or dead is not chosen again. */
     if (next.owner == NULL ||
         !atomic_compare_exchange_strong_explicit(&next.owner->wait_entry, &next.wait_entry, 0,
@@ -96,7 +97,7 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
     }
     const uint32_t binding = next.wait_entry % FAIRNESS_BINDINGS;
     if (listed) {
-        priority_set_last_binding(counter, binding);
+        priority_set_last_served_binding(counter, binding);
     }
     atomic_store_explicit(&counter->turns, (mixed ? MIXED : 0) | (listed ? last : binding),
                           memory_order_relaxed);
@@ -104,18 +105,18 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
     return UINT32_C(1) << next.wait_entry / SEAT_BIT % BITS;
 }
 
-void fairness_mark_wakeup(struct counter *counter, uint32_t step) {
+void fairness_mark_targeted_wakeup(struct counter *counter, uint32_t step) {
     atomic_fetch_or_explicit(&counter->turns, MARKED | step % STEPS * FAIRNESS_BINDINGS,
                              memory_order_relaxed);
 }
 
-void fairness_unmark_wakeup(struct counter *counter) {
+void fairness_unmark_targeted_wakeup(struct counter *counter) {
     if (atomic_load_explicit(&counter->turns, memory_order_relaxed) & MARKED) {
         atomic_fetch_and_explicit(&counter->turns, ~MARKED, memory_order_relaxed);
     }
 }
 
-bool fairness_wakeup_is_marked(const struct counter *counter, uint32_t step) {
+bool fairness_wakeup_is_targeted(const struct counter *counter, uint32_t step) {
     const uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
     return turns & MARKED && turns / FAIRNESS_BINDINGS % STEPS == step % STEPS;
 }

@@ -25,7 +25,7 @@ uint32_t fairness_hash_binding(const char *binding);
 
 /** Return how many places after the last served binding this one comes. The last one itself is
  * farthest. */
-static inline uint32_t fairness_distance(uint32_t last, uint32_t binding) {
+static inline uint32_t round_robin_distance(uint32_t last, uint32_t binding) {
     return (binding - last - 1) % FAIRNESS_BINDINGS;
 }
 
@@ -35,11 +35,11 @@ static inline uint32_t fairness_distance(uint32_t last, uint32_t binding) {
  * @param bit  of the futex, for its round
  * @return the bit to sleep with. While bindings are mixed, few other waiters have it.
  */
-uint32_t fairness_enter(struct counter *counter, struct owner *owner, uint32_t binding,
-                        uint32_t bit);
+uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint32_t binding,
+                             uint32_t bit);
 
 /** Remove the wait entry after sleeping. @return true: a release has chosen this waiter */
-bool fairness_leave(struct owner *owner);
+bool fairness_remove_waiter(struct owner *owner);
 
 /** Choose the next waiter, and clear its wait entry.
  * @param wrapped  set if all bindings have had their turns
@@ -48,10 +48,10 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
                                 enum priority_turn turn, bool *wrapped);
 
 /** Count the sleeping waiters that have priority. */
-uint32_t fairness_count_priority(const struct segment *segment, uint32_t index);
+uint32_t fairness_count_priority_waiters(const struct segment *segment, uint32_t index);
 
 /** Set, clear or test the note that the wake-up at this step of the futex is meant for one chosen
  * waiter. Others with the same futex bit also wake up, and go back to sleep. */
-void fairness_mark_wakeup(struct counter *counter, uint32_t step);
-void fairness_unmark_wakeup(struct counter *counter);
-bool fairness_wakeup_is_marked(const struct counter *counter, uint32_t step);
+void fairness_mark_targeted_wakeup(struct counter *counter, uint32_t step);
+void fairness_unmark_targeted_wakeup(struct counter *counter);
+bool fairness_wakeup_is_targeted(const struct counter *counter, uint32_t step);

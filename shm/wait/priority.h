@@ -19,14 +19,14 @@ enum { PRIORITY_MS = 160 }; /* longer than REAP_EVERY_MS, after which each waite
 /** The callers that can take the next free slot. */
 enum priority_turn { PRIORITY_ANYBODY, PRIORITY_LISTED, PRIORITY_OTHERS };
 
-static inline uint32_t priority_word(const struct counter *counter) {
+static inline uint32_t priority_load_state(const struct counter *counter) {
     return atomic_load_explicit(&counter->first, memory_order_relaxed);
 }
 
 /** Return whether `first` lists this binding for the counter. */
 bool priority_lists_binding(const struct segment *segment, uint32_t index, const char *binding);
 
-enum priority_turn priority_turn(const struct counter *counter);
+enum priority_turn priority_whose_turn(const struct counter *counter);
 
 /** Return whether a caller must leave a free slot to others. */
 static inline bool priority_must_yield(enum priority_turn turn, bool listed) {
@@ -38,15 +38,15 @@ void priority_note_refused(struct counter *counter, bool listed);
 
 /** Take back the note of a caller that now waits for another limit. more: as in
  * priority_note_served() */
-void priority_withdraw(struct counter *counter, bool listed, bool more);
+void priority_withdraw_waiter(struct counter *counter, bool listed, bool more);
 
 /** Note that a caller has its slot. more: further listed callers wait */
 void priority_note_served(struct counter *counter, bool listed, bool more);
 
 /** Return whether a listed caller was refused within the last second, and has no slot yet. */
-bool priority_is_wanted(const struct counter *counter);
+bool priority_caller_is_waiting(const struct counter *counter);
 
 /** Get or set the priority binding that was served last, for the round-robin among such
  * bindings. */
-uint32_t priority_last_binding(const struct counter *counter);
-void priority_set_last_binding(struct counter *counter, uint32_t binding);
+uint32_t priority_last_served_binding(const struct counter *counter);
+void priority_set_last_served_binding(struct counter *counter, uint32_t binding);

@@ -26,7 +26,7 @@ static uint32_t count_in_claim_word(uint32_t word) {
                : 0;
 }
 
-uint32_t rate_claimed(const struct counter *counter) {
+uint32_t rate_claimed_capacity(const struct counter *counter) {
     return count_in_claim_word(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
@@ -39,11 +39,11 @@ static uint32_t find_extra_claim(const struct rate_claim *own, const struct coun
     return i;
 }
 
-bool rate_claim_includes(const struct rate_claim *own, const struct counter *counter) {
+bool rate_claim_covers_counter(const struct rate_claim *own, const struct counter *counter) {
     return own->counter == counter || find_extra_claim(own, counter) < RATE_CLAIMS_ALSO;
 }
 
-uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *own) {
+uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *own) {
     const uint32_t word = atomic_load_explicit(&counter->yield, memory_order_relaxed);
     if (word == 0 || (own->counter == counter && own->word == word)) {
         return 0;
@@ -106,12 +106,13 @@ static void publish_rate_claim(struct rate_claim *own) {
     own->word = make_or_renew_claim(own->counter, own->word, own->count);
 }
 
-void rate_claim_extra_counter(struct rate_claim *own, struct counter *counter) {
+void rate_claim_on_further_counter(struct rate_claim *own, struct counter *counter) {
     uint32_t at = find_extra_claim(own, counter);
     for (uint32_t i = 0; at == RATE_CLAIMS_ALSO && i < RATE_CLAIMS_ALSO; i++) {
         at = own->also[i].word == 0 ? i : at;
     }
-    if (own->word != 0 && at < RATE_CLAIMS_ALSO && rate_claim_of_others(counter, own) == 0) {
+    if (own->word != 0 && at < RATE_CLAIMS_ALSO &&
+        rate_capacity_claimed_by_others(counter, own) == 0) {
         own->also[at] = (struct rate_claim_word){
             counter, make_or_renew_claim(counter, own->also[at].word, own->count)};
     }
@@ -121,12 +122,12 @@ void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uin
     const uint64_t now = clock_boot();
     (void)bind_claim_to_message(own, counter, count, now);
     own->expires = now + RATE_CLAIM_MS;
-    (void)rate_claim_of_others(counter, own); /* clears a lapsed one */
+    (void)rate_capacity_claimed_by_others(counter, own); /* clears a lapsed one */
     publish_rate_claim(own);
 }
 
-void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_t count,
-                        uint64_t pause_ms, uint64_t window_ms, uint64_t turnover) {
+void rate_claim_on_refusal(struct rate_claim *own, struct counter *counter, uint32_t count,
+                           uint64_t pause_ms, uint64_t window_ms, uint64_t turnover) {
     const uint64_t now = clock_boot();
     const uint64_t pause = pause_ms < window_ms ? pause_ms : window_ms;
     if (bind_claim_to_message(own, counter, count, now)) {
@@ -137,7 +138,7 @@ void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_
     /* It takes one window to get the share from other nodes, and one until it is free here. But
      * another node can have a claim, too, and callers of an earlier version ignore claims. */
     const bool in_vain = now > own->due + 3 * window_ms + RATE_CLAIM_MS;
-    if (in_vain || rate_claim_of_others(counter, own) > 0) {
+    if (in_vain || rate_capacity_claimed_by_others(counter, own) > 0) {
         const uint64_t half = window_ms / 2;
         const uint64_t later = now + half + half * window_ms / (window_ms + now - own->since + 1);
         rate_claim_withdraw(own);

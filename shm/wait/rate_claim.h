@@ -31,7 +31,7 @@ struct rate_claim {
     uint64_t since;          /* its first refusal */
     uint64_t due;            /* from then on, it claims */
     uint64_t expires;        /* if it has not tried again by then, it is gone */
-    uint64_t turnover;       /* at its first refusal: rate_claim_refused() */
+    uint64_t turnover;       /* at its first refusal: rate_claim_on_refusal() */
     struct rate_claim_word {
         struct counter *counter;
         uint32_t word;        /* 0: this entry is free */
@@ -39,10 +39,10 @@ struct rate_claim {
 };
 
 /** Return how much of a rate limit is claimed. This writes nothing. */
-uint32_t rate_claimed(const struct counter *counter);
+uint32_t rate_claimed_capacity(const struct counter *counter);
 
 /** Return how much of a rate limit is claimed, unless the claim is `own`. */
-uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *own);
+uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *own);
 
 /**
  * Note that a rate limit has refused a message, and claim its room if it is overdue.
@@ -51,15 +51,15 @@ uint32_t rate_claim_of_others(struct counter *counter, const struct rate_claim *
  * @param turnover   not 0 if a limit of connections refuses it, too. While that number stays the
  *                   same, no slot has become free, so the message could not use the room
  */
-void rate_claim_refused(struct rate_claim *own, struct counter *counter, uint32_t count,
-                        uint64_t pause_ms, uint64_t window_ms, uint64_t turnover);
+void rate_claim_on_refusal(struct rate_claim *own, struct counter *counter, uint32_t count,
+                           uint64_t pause_ms, uint64_t window_ms, uint64_t turnover);
 
 /** If the message has a claim, make or renew one on another of its rate limits. Otherwise small
  * messages would fill each of them while it waits for the other. */
-void rate_claim_extra_counter(struct rate_claim *own, struct counter *counter);
+void rate_claim_on_further_counter(struct rate_claim *own, struct counter *counter);
 
 /** Return whether the message waits for this rate limit, or has a further claim on it. */
-bool rate_claim_includes(const struct rate_claim *own, const struct counter *counter);
+bool rate_claim_covers_counter(const struct rate_claim *own, const struct counter *counter);
 
 /** Claim room at once or renew the claim, unless another caller has one. */
 void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uint32_t count);

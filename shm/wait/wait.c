@@ -72,7 +72,7 @@ uint32_t wait_register(struct counter *counter, uint32_t bit) {
     return value;
 }
 
-void wait_clear_next(struct counter *counter, uint32_t since) {
+void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
     /* relaxed: only an order among those that wait */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_relaxed);
     while (!wait_saw_release(since, value) &&
@@ -115,12 +115,12 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
     }
     struct owner *owner = last->owner;
     const uint32_t bit =
-        owner != NULL ? fairness_enter(counter, owner, last->binding, turn->bit) : turn->bit;
+        owner != NULL ? fairness_add_waiter(counter, owner, last->binding, turn->bit) : turn->bit;
     const bool woken = futex(&counter->wait, FUTEX_WAIT_BITSET, *value, &end, bit) == 0;
-    const bool chosen = owner != NULL && fairness_leave(owner);
+    const bool chosen = owner != NULL && fairness_remove_waiter(owner);
     /* relaxed: affects only the order of waiters */
     const uint32_t after = atomic_load_explicit(&counter->wait, memory_order_relaxed);
-    if (!chosen && (!woken || fairness_wakeup_is_marked(counter, after / STEP))) {
+    if (!chosen && (!woken || fairness_wakeup_is_targeted(counter, after / STEP))) {
         return false;
     }
     *value = after; /* other releases may have woken other waiters during this sleep */
@@ -155,7 +155,7 @@ static uint32_t clear_wake_flags(struct counter *counter, uint32_t which, uint32
 /* Wake the next waiter. value: the word before. @return false: there is no sleeper. */
 static bool wake_next_waiter(struct counter *counter, uint32_t value) {
     uint32_t later = futex_bit_for_round(value, 1);
-    fairness_unmark_wakeup(counter);
+    fairness_unmark_targeted_wakeup(counter);
     if (futex(&counter->wait, FUTEX_WAKE_BITSET, 1, NULL, ~later) > 0) {
         return true;
     }
@@ -176,7 +176,7 @@ static bool wake_next_binding(const struct segment *segment, struct counter *cou
     /* One more step, so that the waiter does not fall asleep after the wake-up. release: if that
      * keeps it awake, it sees that its wait entry is gone. */
     const uint32_t more = STEP + (wrapped ? ROUND : 0);
-    fairness_mark_wakeup(
+    fairness_mark_targeted_wakeup(
         counter,
         (atomic_fetch_add_explicit(&counter->wait, more, memory_order_release) + more) / STEP);
     return futex(&counter->wait, FUTEX_WAKE_BITSET, INT_MAX, NULL, bit) > 0 ||
@@ -186,7 +186,7 @@ static bool wake_next_binding(const struct segment *segment, struct counter *cou
 /* Wake a waiter, if `value`, the word before, says that there may be one. */
 static void wake_waiter_if_any(const struct segment *segment, struct counter *counter,
                                uint32_t value) {
-    const enum priority_turn turn = priority_turn(counter);
+    const enum priority_turn turn = priority_whose_turn(counter);
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
         wait_claim_freed_slot(counter);
@@ -227,7 +227,7 @@ COLD void wait_wake_slow(const struct segment *segment, struct counter *counter)
     wake_queues_and_bridge(segment, counter, bits);
 }
 
-void wait_wake_all(const struct segment *segment, struct counter *counter) {
+void wait_wake_all_of_counter(const struct segment *segment, struct counter *counter) {
     /* With the fence in wait_register(): a waiter whose bit is not visible yet sees why it is
      * woken. */
     atomic_thread_fence(memory_order_seq_cst);
@@ -238,7 +238,7 @@ void wait_wake_all(const struct segment *segment, struct counter *counter) {
     (void)futex(&counter->wait, FUTEX_WAKE, INT_MAX, NULL, 0);
 }
 
-void wait_wake_everybody(const struct segment *segment) {
+void wait_wake_all_of_segment(const struct segment *segment) {
     queues_wake(segment->header);
     /* With the fence in wait_register(): an owner whose `waiting` is not visible yet sees the new
      * caps. */
@@ -247,7 +247,7 @@ void wait_wake_everybody(const struct segment *segment) {
         uint32_t waiting = atomic_load_explicit(&segment->owners[i].waiting, memory_order_relaxed);
         struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
         if (counter != NULL) {
-            wait_wake_all(segment, counter);
+            wait_wake_all_of_counter(segment, counter);
         }
     }
 }
@@ -264,7 +264,8 @@ void wait_claim_freed_slot(struct counter *counter) {
     atomic_store_explicit(&counter->yield, until != 0 ? until : 2, memory_order_relaxed);
 }
 
-void wait_leave(const struct segment *segment, struct counter *counter, uint32_t value, bool room) {
+void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
+                            bool room) {
     /* seq_cst: after the take, see wait.h */
     uint32_t now = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
     if (wait_saw_release(value, now)) {
@@ -272,13 +273,13 @@ void wait_leave(const struct segment *segment, struct counter *counter, uint32_t
     }
     if (room && now & WAIT_SLEEPERS) {
         wake_waiter_if_any(segment, counter, clear_wake_flags(counter, WAIT_SLEEPERS, 0));
-    } else if (wait_yields(counter) != 0) {
+    } else if (wait_slot_claim_expiry(counter) != 0) {
         atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
     }
 }
 
-COLD bool wait_is_claimed(struct counter *counter) {
-    uint32_t until = wait_yields(counter);
+COLD bool wait_free_slot_is_claimed(struct counter *counter) {
+    uint32_t until = wait_slot_claim_expiry(counter);
     /* More than CLAIM_MS is left: the claim is many days old, and the clock has wrapped. */
     uint32_t left = (until - ((uint32_t)clock_coarse() << 1)) >> 1;
     if (until == 0 || (left != 0 && left <= CLAIM_MS)) {

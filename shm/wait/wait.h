@@ -39,7 +39,7 @@ enum { WAIT_ALL = WAIT_SLEEPERS | WAIT_QUEUES | WAIT_BRIDGE };
  * Request a wake-up at the next release. Read the counter after it, and then sleep.
  * @param bit  WAIT_SLEEPERS: of this thread, by wait_sleep(); WAIT_QUEUES: of this process's queue;
  *             WAIT_BRIDGE: of the bridge; WAIT_NEXT: also claim the slot for this queue
- * @return the value for wait_sleep(), wait_saw_release() and wait_leave()
+ * @return the value for wait_sleep(), wait_saw_release() and wait_end_and_wake_next()
  */
 uint32_t wait_register(struct counter *counter, uint32_t bit);
 
@@ -51,7 +51,7 @@ struct wait_pass {
     uint64_t tried;                /* and when; 0: it has had a slot since */
     uint64_t pause;                /* between its last two tries; in QUARTERS like `tried` */
     struct owner *owner;           /* its record while it waits; NULL: it takes no wait entry */
-    uint32_t binding;              /* of what it waits for, as fairness_enter() takes it */
+    uint32_t binding;              /* of what it waits for, as fairness_add_waiter() takes it */
 };
 
 /** The turn of a waiter. */
@@ -75,7 +75,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
 void wait_record_served(const struct counter *counter, struct wait_pass *last);
 
 /** Withdraw WAIT_NEXT, unless a slot was released since. since: from wait_register() */
-void wait_clear_next(struct counter *counter, uint32_t since);
+void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since);
 
 /** Return the current round of this counter. */
 uint32_t wait_current_round(const struct counter *counter);
@@ -84,10 +84,10 @@ uint32_t wait_current_round(const struct counter *counter);
 bool wait_saw_release(uint32_t before, uint32_t now);
 
 /** Wake all waiters of this counter. */
-void wait_wake_all(const struct segment *segment, struct counter *counter);
+void wait_wake_all_of_counter(const struct segment *segment, struct counter *counter);
 
 /** Wake all waiters of all counters, because limits or shares may have risen. */
-void wait_wake_everybody(const struct segment *segment);
+void wait_wake_all_of_segment(const struct segment *segment);
 
 /** After a release, wake one waiter. Makes no system call if there is none. */
 void wait_wake_slow(const struct segment *segment, struct counter *counter);
@@ -106,14 +106,15 @@ void wait_claim_freed_slot(struct counter *counter);
  * release after the caller woke up has found no sleeper. Otherwise remove the claim. If a release
  * has woken another waiter since `value`, leave all this to that waiter.
  */
-void wait_leave(const struct segment *segment, struct counter *counter, uint32_t value, bool room);
+void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
+                            bool room);
 
-static inline uint32_t wait_yields(const struct counter *counter) {
+static inline uint32_t wait_slot_claim_expiry(const struct counter *counter) {
     /* relaxed: affects only the order of callers */
     return atomic_load_explicit(&counter->yield, memory_order_relaxed);
 }
 /** Return whether the next free slot is claimed. */
-bool wait_is_claimed(struct counter *counter);
+bool wait_free_slot_is_claimed(struct counter *counter);
 
 /** Return whether a non-blocking caller may take a slot that is claimed for a waiter. If so, this
  * uses up its turn in this round. */

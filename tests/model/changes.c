@@ -63,7 +63,7 @@ static void commit_and_publish(uint32_t me) {
 static void resolve(uint32_t me) {
     static struct ruleset_matches matches;
     (void)me;
-    const int result = caps_resolve(SEGMENT, NULL, false, &matches, NULL);
+    const int result = caps_resolve_connection(SEGMENT, NULL, false, &matches, NULL);
     seen = result == SLOTSHARE_OK ? (uint32_t)matches.match[0].limit : 0;
 }
 
@@ -80,7 +80,7 @@ CHECK(rules_overwritten) {
 
 static void replace_segment(uint32_t me) {
     (void)me;
-    seen = incompatible_close_if_unused(SEGMENT, 0);
+    seen = incompatible_segment_close_if_unused(SEGMENT, 0);
 }
 
 /* A worker attaches and takes a slot while a process of another version replaces the segment.

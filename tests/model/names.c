@@ -33,8 +33,8 @@ CHECK(inserter_dies) {
     world_create(1, 0);
     world_run_and_kill(insert_first, insert_first);
     assert(READ(entries[found[2]].generation) == generation[2]);
-    assert(use_kind(READ(entries[found[2]].use)) == ENTRY_LIVE);
-    assert(use_kind(READ(entries[!found[2]].use)) == ENTRY_FREE);
+    assert(entry_state_kind(READ(entries[found[2]].use)) == ENTRY_LIVE);
+    assert(entry_state_kind(READ(entries[!found[2]].use)) == ENTRY_FREE);
 }
 
 /* ---- while counter 0 is retired -------------------------------------------------------------- */
@@ -79,7 +79,7 @@ static void take_old(uint32_t me) {
 CHECK(take_retired) {
     world_create(1, 1);
     run_against(retire_and_reuse, take_old);
-    assert(retired != used && word_count(READ(entries[0].word)) == used);
+    assert(retired != used && counter_word_count(READ(entries[0].word)) == used);
 }
 
 /* A process inserts the name that is being retired. It is never in the table twice. */

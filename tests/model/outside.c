@@ -110,7 +110,7 @@ bool world_sleeps(void) {
 /* ---- the lock file and the process ----------------------------------------------------------- */
 
 /* Locks never refuse, and order nothing. So only the atomics can keep a promise. */
-int lock_take(int fd, uint64_t byte) {
+int lock_try_exclusive(int fd, uint64_t byte) {
     (void)fd, (void)byte;
     return 0;
 }
@@ -119,8 +119,8 @@ void lock_unlock_byte(int fd, uint64_t byte) {
     (void)fd, (void)byte;
 }
 
-int lock_take_shared(int fd, uint64_t byte) {
-    return lock_take(fd, byte);
+int lock_try_shared(int fd, uint64_t byte) {
+    return lock_try_exclusive(fd, byte);
 }
 
 int lock_hold_by_mapping(int fd, struct lock_held *held) {
@@ -128,7 +128,7 @@ int lock_hold_by_mapping(int fd, struct lock_held *held) {
     return 0;
 }
 
-void lock_mark_location(struct lock_place place, struct lock_descriptor *timestamp) {
+void lock_set_in_use_marker(struct lock_place place, struct lock_descriptor *timestamp) {
     (void)place, (void)timestamp;
 }
 
@@ -141,11 +141,11 @@ int segment_lock_open(const struct segment *segment) {
     return 0;
 }
 
-int segment_probe_fd(struct segment *segment) {
+int segment_liveness_probe_fd(struct segment *segment) {
     return segment_lock_open(segment);
 }
 
-void host_close(int fd) {
+void close_keeping_errno(int fd) {
     (void)fd;
 }
 

@@ -52,7 +52,7 @@ CHECK(chunk_reused) {
     }
     (void)world_take(1, 0, 0);
     world_run(detach, take_in_new_chunk, NULL);
-    assert(word_count(READ(entries[0].word)) == second);
+    assert(counter_word_count(READ(entries[0].word)) == second);
     assert(slot_state(READ(slots[0].word)) == (second ? SLOT_HELD : SLOT_FREE));
 }
 

@@ -8,7 +8,7 @@ static _Atomic uint32_t open_now;
 static bool has[1 + PROCESSES][COUNTERS];
 
 static uint32_t count(uint32_t index) {
-    return word_count(READ(entries[index].word));
+    return counter_word_count(READ(entries[index].word));
 }
 
 static void take_one(uint32_t me) {

@@ -35,7 +35,7 @@ CHECK(wake_on_release) {
 static void count_fewer(uint32_t me) {
     (void)me;
     atomic_store_explicit(&entries[0].carried_over, carried_over_make(2, 0), memory_order_release);
-    wait_wake_all(SEGMENT, &entries[0]);
+    wait_wake_all_of_counter(SEGMENT, &entries[0]);
 }
 
 /* The same if the slot was counted for a connection of earlier limits. */

@@ -123,7 +123,7 @@ PLACE_TEST(each_name_once_whoever_dies,
     assert_false(capacity_is_nearly_exhausted(&handle->segment));
     /* dead processes have not kept entries */
     for (uint32_t i = 0; i < counter_count(&handle->segment); i++) {
-        entries -= use_kind(atomic_load(&handle->segment.counters[i].use)) != ENTRY_FREE;
+        entries -= entry_state_kind(atomic_load(&handle->segment.counters[i].use)) != ENTRY_FREE;
     }
     assert_int_equal(entries, 0);
 }
@@ -177,7 +177,7 @@ PLACE_TEST(a_full_table_waits_for_nobody,
         assert_int_equal(take_domain(handle, name, &slot), SLOTSHARE_OK);
     }
     slotshare *stopped = place_open(place);
-    assert_true(liveness_try_lock(&stopped->segment, segment_probe_fd(&stopped->segment),
+    assert_true(liveness_try_lock(&stopped->segment, segment_liveness_probe_fd(&stopped->segment),
                                   &stopped->segment.header->resizing, stopped->leader));
     assert_int_equal(take_domain(handle, "n64.example", &slot), SLOTSHARE_OK);
     assert_int_equal(segment_of(handle).counters_used, 65);
@@ -207,8 +207,8 @@ static uint32_t longest_chain(const struct segment *segment) {
     uint32_t longest = 0;
     for (uint32_t bucket = 0; bucket < segment->bucket_count; bucket++) {
         uint32_t length = 0;
-        for (uint32_t next = bucket_first(atomic_load(&segment->buckets[bucket])); next != NONE;
-             next = atomic_load(&segment->counters[next - 1].next)) {
+        for (uint32_t next = bucket_chain_head(atomic_load(&segment->buckets[bucket]));
+             next != NONE; next = atomic_load(&segment->counters[next - 1].next)) {
             length++;
         }
         longest = length > longest ? length : longest;

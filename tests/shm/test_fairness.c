@@ -195,7 +195,7 @@ PLACE_TEST(one_that_leaves_wakes_the_next, limits) {
     const pthread_t next = begin_to_wait(&second);
     wait_wake_one(&handle->segment, entry);
     ended(woken);
-    wait_leave(&handle->segment, entry, wait_register(entry, WAIT_SLEEPERS), true);
+    wait_end_and_wake_next(&handle->segment, entry, wait_register(entry, WAIT_SLEEPERS), true);
     ended(next);
 }
 
@@ -264,7 +264,7 @@ PLACE_TEST(a_slot_is_the_queues, limits) {
     assert_true(atomic_load(&entry->wait) & WAIT_SLEEPERS);
     wait_register(entry, WAIT_QUEUES);
     const uint32_t since = wait_register(entry, WAIT_NEXT);
-    wait_clear_next(entry, since); /* the queue waits no longer */
+    wait_cancel_claim_of_next_slot(entry, since); /* the queue waits no longer */
     wait_wake_one(&handle->segment, entry);
     ended(woken);
 }
@@ -470,7 +470,7 @@ PLACE_TEST(no_slot_is_kept_for_long, first_limits) {
         other = try_at(handle, &counter, 0);
     }
     assert_int_equal(other, SLOTSHARE_FULL);
-    while (priority_word(entry) != 0) { /* then takes are fast again */
+    while (priority_load_state(entry) != 0) { /* then takes are fast again */
         assert_int_equal(try_at(handle, &counter, -1), SLOTSHARE_OK);
         nap();
     }

@@ -356,8 +356,9 @@ PLACE_TEST(a_mark_is_no_owner, limits) {
     slotshare *handle = place_open(place);
     const int fd = open("/proc/self/ns/time", O_RDONLY | O_CLOEXEC);
     if (fd >= 0) {
-        assert_true(lock_location_is_marked(liveness_mark_location(&handle->segment), false));
-        assert_int_equal(lock_probe(fd, liveness_byte(&handle->segment, 0), OWNERS_MAX), 0);
+        assert_true(lock_has_in_use_marker(segment_marker_lock_location(&handle->segment), false));
+        assert_int_equal(
+            lock_range_is_held(fd, liveness_lock_offset(&handle->segment, 0), OWNERS_MAX), 0);
         (void)close(fd);
     }
     place_close(handle);
@@ -486,12 +487,12 @@ PLACE_TEST(a_pid_that_is_used_again, limits) {
     atomic_store(&owner->attached, clock_boot());
     atomic_store(&owner->process, liveness_process_id(segment));
     liveness_record_identity(segment, owner, false);
-    assert_true(liveness_check_pid(segment, segment_probe_fd(segment), owner));
+    assert_true(liveness_check_pid(segment, segment_liveness_probe_fd(segment), owner));
     /* The process that was described attached before this one started. */
     atomic_store(&owner->started, 1);
     atomic_store(&owner->seal, hash_pair(hash_pair(owner->process, owner->attached),
                                          hash_pair(owner->started, owner->family)));
-    assert_false(liveness_check_pid(segment, segment_probe_fd(segment), owner));
+    assert_false(liveness_check_pid(segment, segment_liveness_probe_fd(segment), owner));
     atomic_store(&owner->process, 0);
     place_close(inherited);
     inherited = NULL;

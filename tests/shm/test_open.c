@@ -336,7 +336,7 @@ PLACE_TEST(lock_file_replaced, limits) {
 PLACE_TEST(a_creator_that_does_not_go_on, limits) {
     slotshare *handle;
     int fd = lock_file_open(place->lock, true);
-    assert_int_equal(lock_take(fd, LOCK_CREATE), 0);
+    assert_int_equal(lock_try_exclusive(fd, LOCK_CREATE), 0);
     assert_int_equal(place_try(place, &handle, true, false), SLOTSHARE_ESYSTEM);
     assert_says(place, place->lock);
     assert_says(place, "look for one that is stopped");
@@ -381,7 +381,7 @@ static bool meet_first_release(struct place *place, int argument) {
     place_config(place, limits);
     const int fd = lock_file_open(place->lock, true);
     const uint64_t bytes = hash_name(place->lock, strlen(place->lock)) >> 18 << 16;
-    CHECK(lock_take(fd, bytes + 5) == 0 && unlink(place->lock) == 0);
+    CHECK(lock_try_exclusive(fd, bytes + 5) == 0 && unlink(place->lock) == 0);
     CHECK(place_try(place, &handle, true, false) == SLOTSHARE_EBUSY);
     CHECK(close(fd) == 0 && place_try(place, &handle, true, false) == SLOTSHARE_OK);
     place_close(handle);

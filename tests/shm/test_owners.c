@@ -503,7 +503,7 @@ static bool reclaim_slowly(struct place *place, int argument) {
     slotshare *handle = NULL;
     CHECK(place_try(place, &handle, false, true) == SLOTSHARE_OK);
     const int fd = segment_lock_open(&handle->segment);
-    CHECK(fd >= 0 && lock_take(fd, LOCK_GUEST) == 0);
+    CHECK(fd >= 0 && lock_try_exclusive(fd, LOCK_GUEST) == 0);
     board_add(place, 0, 1);
     for (int i = 0; i < 100; i++) {
         nap();
@@ -598,7 +598,7 @@ PLACE_TEST(the_largest_numbers, "[node]\nname = mta1\ncounters = 64\n"
     place_close(handle);
     handle = place_open(place);
     atomic_store(&handle->segment.owners[handle->leader].announce,
-                 announce_make(SEQ_MAX - TIMES, 0, ANNOUNCE_IDLE));
+                 pack_announced_operation(SEQ_MAX - TIMES, 0, ANNOUNCE_IDLE));
     for (int i = 0; i < TIMES; i++) {
         const pid_t child = child_start(place, hold, 1);
         board_await(place, 0, i + 1);

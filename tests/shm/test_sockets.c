@@ -96,10 +96,11 @@ PLACE_TEST(the_lock_goes_after_the_last_connection, NODE_SMALL) {
         }
         board_await(place, 0, round);
         assert_int_equal(owners_of(handle, pid, &leader), 1);
-        assert_int_equal(lock_probe(lock, liveness_byte(&handle->segment, leader), 1), 1);
+        assert_int_equal(
+            lock_range_is_held(lock, liveness_lock_offset(&handle->segment, leader), 1), 1);
         assert_int_equal(established(CONNECTIONS), CONNECTIONS);
         assert_int_equal(kill(pid, SIGKILL), 0);
-        while (lock_probe(lock, liveness_byte(&handle->segment, leader), 1) == 1) {
+        while (lock_range_is_held(lock, liveness_lock_offset(&handle->segment, leader), 1) == 1) {
             /* without a pause, because the first moment at which a slot is free matters */
         }
         assert_int_equal(established(1), 0);

@@ -210,13 +210,13 @@ PLACE_TEST(threads_of_one_process_wait_apart, limits) {
 static void *sleep_long(void *arg) {
     struct counter *counter = arg;
     uint32_t value = wait_register(counter, WAIT_SLEEPERS);
-    if (word_count(atomic_load(&counter->word)) == 1) {
+    if (counter_word_count(atomic_load(&counter->word)) == 1) {
         const struct wait_pass last = {0};
         struct wait_turn turn = {0};
         (void)wait_sleep(counter, &value, &last, &turn, 1000000);
     }
-    wait_leave(NULL, counter, wait_register(counter, WAIT_SLEEPERS),
-               false); /* ends the claim for it */
+    wait_end_and_wake_next(NULL, counter, wait_register(counter, WAIT_SLEEPERS),
+                           false); /* ends the claim for it */
     return NULL;
 }
 

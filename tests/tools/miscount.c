@@ -10,8 +10,9 @@
 static void change_count(const struct segment *segment, uint32_t index, long difference) {
     struct counter *counter = counter_at(segment, index);
     const uint64_t word = atomic_load(&counter->word);
-    const long count = (long)word_count(word) + difference;
-    atomic_store(&counter->word, word_make((uint32_t)count, word_owner(word), word_seq(word)));
+    const long count = (long)counter_word_count(word) + difference;
+    atomic_store(&counter->word, counter_word_make((uint32_t)count, counter_word_owner(word),
+                                                   counter_word_seq(word)));
 }
 
 static void damage_slots(const struct segment *segment) {

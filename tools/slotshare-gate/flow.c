@@ -178,7 +178,7 @@ void flows_start(void) {
 static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     struct sock_diag_traffic use = {0};
     if (found->idiag_state != TCP_LISTEN) { /* the kernel offers a listener if there is no other */
-        (void)sock_diag_traffic(found, &use);
+        (void)sock_diag_read_traffic(found, &use);
         *(struct local_socket *)arg = (struct local_socket){
             found->idiag_state, found->idiag_expires, found->idiag_retrans, found->idiag_wqueue,
             use.sent_ms,        use.heard_ms,         found->idiag_inode,   found->idiag_uid};

@@ -78,7 +78,7 @@ static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
         slotshare_excess(gate_segment.handle, flow->state.slot, &deadline) == SLOTSHARE_EXCESS;
     flow->excess_at = !is_excess ? 0 : flow->excess_at != 0 ? flow->excess_at : now;
     return is_excess && deadline != UINT64_MAX
-               ? (int64_t)deadline - clock_of(CLOCK_BOOTTIME) - EARLY_MS
+               ? (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME) - EARLY_MS
                : INT64_MAX;
 }
 

@@ -702,7 +702,7 @@ static int64_t ms_until_forced_close(struct relayed *relayed, int64_t now, bool 
     *is_excess = relayed->has_slot && slotshare_excess(gate_segment.handle, relayed->slot,
                                                        &deadline) == SLOTSHARE_EXCESS;
     return *is_excess && deadline != UINT64_MAX
-               ? (int64_t)deadline - clock_of(CLOCK_BOOTTIME) - EARLY_MS
+               ? (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME) - EARLY_MS
                : INT64_MAX;
 }
 

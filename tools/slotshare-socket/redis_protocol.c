@@ -102,7 +102,7 @@ static bool is_in_excess(const struct service *service, struct limited *limited,
         excess = slotshare_excess(service->segment.handle, lease->slots.slot[i], &deadline) ==
                  SLOTSHARE_EXCESS;
         if (excess && deadline != UINT64_MAX) {
-            const int64_t latest = now + ((int64_t)deadline - clock_of(CLOCK_BOOTTIME)) / 3;
+            const int64_t latest = now + ((int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME)) / 3;
             lease->turn_until = latest < lease->turn_until ? latest : lease->turn_until;
             limited->shared_until = now + SHARED_MS;
             excess = now >= lease->turn_until;
@@ -139,7 +139,7 @@ static void answer_lease_extension(struct service *service, struct client *clien
             }
         }
         lease->used_at = service_clock();
-        lease->until = lease->used_at + (int64_t)(expires * 1000) - clock_of(CLOCK_REALTIME);
+        lease->until = lease->used_at + (int64_t)(expires * 1000) - clock_read_ms(CLOCK_REALTIME);
         lease->search = lease->segment == 0                         ? CANDIDATES_NONE
                         : lease->same_netns && lease->slots.limited ? CANDIDATES_LATER
                                                                     : CANDIDATES_FOUND;

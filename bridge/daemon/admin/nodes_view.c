@@ -70,7 +70,7 @@ add_wait(const struct daemon *daemon, json_t *list, uint64_t until, const char *
     (void)vsnprintf(what, sizeof what, format, args);
     va_end(args);
     const int64_t left = (int64_t)daemon_left_ms(daemon, until);
-    const json_int_t at = left > 0 ? clock_of(CLOCK_REALTIME) + left : 0;
+    const json_int_t at = left > 0 ? clock_read_ms(CLOCK_REALTIME) + left : 0;
     (void)json_array_append_new(list,
                                 json_pack("{s:o, s:I}", "what", text_json(what), "until_ms", at));
 }

@@ -49,7 +49,7 @@ static void add_usage(struct breakdown *to, const char *node, int32_t in_use,
     to->counted += in_use;
     to->assumed += assumed.count;
     if (assumed.count > 0) {
-        add_reason(to, node, causes[cap_lower(assumed.cause, CONTROL_CAUSES)], assumed.count,
+        add_reason(to, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)], assumed.count,
                    assumed.left_ms);
     }
 }

@@ -127,7 +127,7 @@ static bool store_audit_file(struct daemon *daemon, enum state_file file, const 
 /* Return the time for a new entry. It is after those of the last seconds, also if the clock of
  * another member is a little ahead. */
 static int64_t next_entry_timestamp_ms(const struct audit_log *audit_log) {
-    const int64_t now = clock_of(CLOCK_REALTIME);
+    const int64_t now = clock_read_ms(CLOCK_REALTIME);
     for (size_t i = 0; i < audit_log->count; i++) {
         const int64_t at = field_number(audit_log->entry[i], "at_ms");
         if (at < now + INT64_C(1000) * WALL_SAME_S) {

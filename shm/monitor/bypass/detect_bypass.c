@@ -196,8 +196,9 @@ static uint32_t compare_per_process(struct bypass_detector *detector, struct hol
     detector->idle =
         idle > 0 && detector->was_idle > 0
             ? json_pack("{s:I, s:I, s:b, s:O}", "count", (json_int_t)idle, "since",
-                        (json_int_t)((clock_of(CLOCK_REALTIME) - found.oldest_ms) / 1000), "stuck",
-                        (uint64_t)found.oldest_ms > STUCK * owners->old_ms, "holders", found.idlers)
+                        (json_int_t)((clock_read_ms(CLOCK_REALTIME) - found.oldest_ms) / 1000),
+                        "stuck", (uint64_t)found.oldest_ms > STUCK * owners->old_ms, "holders",
+                        found.idlers)
             : NULL;
     detector->was_idle = idle;
     json_decref(found.holders);

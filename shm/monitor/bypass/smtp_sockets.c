@@ -50,7 +50,7 @@ static bool address_is_ignored(const struct ignored *ignored, const struct in6_a
 /* For the kernel, such a connection leads to the receiver. But only that of the gate does. */
 static bool is_redirected_to_gate(const struct inet_diag_msg *found) {
     struct sock_diag_traffic use;
-    return sock_diag_traffic(found, &use) &&
+    return sock_diag_read_traffic(found, &use) &&
            (use.segment == GATE_SEGMENT_BYTES ||
             use.segment == GATE_SEGMENT_BYTES - TCPOLEN_TSTAMP_APPA);
 }

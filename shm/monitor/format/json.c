@@ -53,7 +53,7 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
 
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     json_t *root = json_pack("{s:i, s:I, s:b, s:b, s:I, s:o, s:o, s:o}", "format", JSON_FORMAT,
-                             "time_ms", (json_int_t)clock_of(CLOCK_REALTIME), "damaged",
+                             "time_ms", (json_int_t)clock_read_ms(CLOCK_REALTIME), "damaged",
                              (int)snapshot->damaged, "answered", (int)snapshot->answered, "idle",
                              (json_int_t)snapshot->idle, "trouble", problems_json(&problems),
                              "blocked", snapshot_rows_json(snapshot, VIEW_BLOCKED), "segment",

@@ -40,11 +40,12 @@ static void check_cap(struct world *world, uint32_t index, bool committed) {
     const struct counter *counter = &world->segment->counters[index];
     struct counter_setup setup;
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    if (use_kind(counter->use) != ENTRY_LIVE || counter_name(world->segment, index, name) < 0) {
+    if (entry_state_kind(counter->use) != ENTRY_LIVE ||
+        counter_name(world->segment, index, name) < 0) {
         return;
     }
     uint64_t cap = world_cap(world, index);
-    (void)caps_setup_by_name(world->segment, name, &setup);
+    (void)caps_get_counter_setup(world->segment, name, &setup);
     bool falls = index != world->heal.counter[0].index &&
                  index != world->idle_long.counter[0].index &&
                  index != world->full.counter[0].index;
@@ -52,7 +53,7 @@ static void check_cap(struct world *world, uint32_t index, bool committed) {
     bool record = (cap & CAP_GRANTED) != 0;
     bool good =
         record ? !(falls && committed) && share <= (index == world->hot.counter[0].index ? 8 : 1)
-               : cap == caps_initial(&setup);
+               : cap == caps_compute_base_cap(&setup);
     if (!good || cap_reserve(cap) > (uint32_t)setup.now.reserve) {
         mistake(world, "%s has %s share of %u and a reserve of %u; home %d, reserve %d", name,
                 record ? "a recorded" : "the", share, cap_reserve(cap), setup.now.base_share,

@@ -74,7 +74,7 @@ static bool add_connection(const struct inet_diag_msg *found, void *arg) {
         row->idle_ms = UINT32_MAX;
     } else if (found->idiag_state != TCP_ESTABLISHED) {
         row->closing = before != NULL && before->closing != 0 ? before->closing : now->at;
-    } else if (sock_diag_traffic(found, &use)) {
+    } else if (sock_diag_read_traffic(found, &use)) {
         row->sent = use.acked + found->idiag_wqueue;
         row->heard = use.received;
         row->idle_ms = connection_awaits_reply(found, &use) ? UINT32_MAX : use.heard_ms;
@@ -97,13 +97,13 @@ static bool read_outgoing_connections(struct outgoing_table *all, int64_t now, i
     if (now + ahead_ms < all->next) {
         return false;
     }
-    const int64_t began = clock_of(CLOCK_THREAD_CPUTIME_ID);
+    const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     wanted.sdiag_family = AF_INET;
     fresh.known = sock_diag_query(&wanted, true, add_connection, &reading);
     wanted.sdiag_family = AF_INET6;
     fresh.known = fresh.known && sock_diag_query(&wanted, true, add_connection, &reading);
-    fresh.next =
-        (all->next > now ? all->next : now) + PART * (clock_of(CLOCK_THREAD_CPUTIME_ID) - began);
+    fresh.next = (all->next > now ? all->next : now) +
+                 PART * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
     if (fresh.count > 0) {
         qsort(fresh.row, fresh.count, sizeof *fresh.row, by_cookie);
     }
