@@ -41,7 +41,7 @@ static int by_name(const void *a, const void *b) {
     return strcmp(field_text(*(json_t *const *)a, "name"), field_text(*(json_t *const *)b, "name"));
 }
 
-bool snapshot_add_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
+bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug) {
     size_t kept = 0;
 
     if (snapshot->answer == NULL) {

@@ -36,7 +36,7 @@ static inline bool node_is_unreachable(const json_t *node) {
  * @param debug   also events of the level debug, which are most of them
  * @return false: there is no answer, or no memory
  */
-bool snapshot_add_reply(struct snapshot *snapshot, json_t *answer, bool debug);
+bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool debug);
 
 /**
  * Replace the counters by those of another node, from the answer to "from". Their limits and scopes

@@ -6,20 +6,20 @@
 
 #include "shm/util/text.h"
 
-void paste_write_option(FILE *out, const char *option, const char *value) {
+void write_shell_quoted_option(FILE *out, const char *option, const char *value) {
     if (value != NULL && *value != '\0') {
         fprintf(out, " --%s ", option);
         text_quote(out, value);
     }
 }
 
-void paste_write_segment(FILE *out, const char *name, const char *directory) {
+void write_segment_options(FILE *out, const char *name, const char *directory) {
     if (name != NULL && strcmp(name, "slotshare") != 0) {
-        paste_write_option(out, "name", name);
+        write_shell_quoted_option(out, "name", name);
     }
     if (directory != NULL &&
         (strcmp(directory, "/run/slotshare") != 0 || getenv("SLOTSHARE_DIR") != NULL)) {
-        paste_write_option(out, "directory", directory);
+        write_shell_quoted_option(out, "directory", directory);
     }
 }
 
@@ -29,7 +29,7 @@ static bool begins_with_words(const char *command, const char *words) {
            (command[length] == '\0' || command[length] == ' ');
 }
 
-bool paste_command_uses_segment(const char *command) {
+bool command_takes_segment_options(const char *command) {
     return begins_with_words(command, "shmstat") ||
            (begins_with_words(command, "slotshare") &&
             !begins_with_words(command, "slotshare enroll"));

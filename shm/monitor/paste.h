@@ -8,10 +8,10 @@
 #include <stdio.h>
 
 /** Write a space and an option with its value, quoted for a shell. NULL or "": write nothing */
-void paste_write_option(FILE *out, const char *option, const char *value);
+void write_shell_quoted_option(FILE *out, const char *option, const char *value);
 
 /** Write these options, unless they are NULL or the defaults. */
-void paste_write_segment(FILE *out, const char *name, const char *directory);
+void write_segment_options(FILE *out, const char *name, const char *directory);
 
 /** Return whether a command line runs a program that has those options. */
-bool paste_command_uses_segment(const char *command);
+bool command_takes_segment_options(const char *command);

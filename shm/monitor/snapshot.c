@@ -46,7 +46,8 @@ static int64_t per_second(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
 
 /* Return whether mail has gone back to its queue since the last reading. A process that waits is
  * refused, too, but it has left no mail behind if it got its slot in the end. */
-static bool was_deferred(const struct counter_totals *before, const struct counter_totals *now) {
+static bool mail_was_deferred_since_last_read(const struct counter_totals *before,
+                                              const struct counter_totals *now) {
     return before->waiting == 0 && now->waiting == 0
                ? now->refusals > before->refusals
                : before->waiting > now->waiting + (now->takes - before->takes);
@@ -113,13 +114,13 @@ static bool compute_rates(struct reading *reading, const struct slotshare_counte
     row->takes_rate = per_second(now.takes, before.takes, reading->elapsed_ms);
     row->refusals_rate = per_second(now.refusals, before.refusals, reading->elapsed_ms);
     row->would_refuse_rate = per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
-    detect_waiting_mail(reading, stat, was_deferred(&before, &now), &now, row);
+    detect_waiting_mail(reading, stat, mail_was_deferred_since_last_read(&before, &now), &now, row);
     reading->source->before[stat->index] = now;
     return known && reading->elapsed_ms != 0 &&
            (now.takes != before.takes || now.refusals != before.refusals);
 }
 
-int snapshot_by_use(const void *one, const void *other) {
+int snapshot_compare_by_usage(const void *one, const void *other) {
     const struct slotshare_counter_stat *a = &((const struct counter_row *)one)->stat;
     const struct slotshare_counter_stat *b = &((const struct counter_row *)other)->stat;
 
@@ -129,7 +130,7 @@ int snapshot_by_use(const void *one, const void *other) {
 }
 
 static void keep_most_used(struct snapshot *out, size_t most) {
-    array_sort(out->counter, out->counters, sizeof *out->counter, snapshot_by_use);
+    array_sort(out->counter, out->counters, sizeof *out->counter, snapshot_compare_by_usage);
     if (out->counters > most) {
         out->left_out += out->counters - most;
         out->counters = most;
@@ -256,7 +257,7 @@ static struct counter_row *find_counter(const struct snapshot *in, uint32_t inde
 }
 
 /* Replace threads by a number in the row of their process. A thread without a leader stays. */
-static void fold_threads(struct snapshot *out) {
+static void merge_threads_into_processes(struct snapshot *out) {
     for (size_t i = 0; i < out->owners; i++) {
         struct owner_row *row = &out->owner[i];
         struct owner_row *leader =
@@ -302,7 +303,7 @@ static void read_slots(struct snapshot *out, bool all) {
 /* Keep the processes, and count the dead ones with slots. The records of others are reclaimed when
  * they are needed, so leave those processes out.
  * @param all  also those that neither hold nor want a slot of a counter that is shown */
-static void keep_processes(struct snapshot *out, bool all) {
+static void filter_process_rows(struct snapshot *out, bool all) {
     size_t kept = 0;
 
     out->segment.reaping = 0;
@@ -327,7 +328,7 @@ static const char *counter_name(const struct snapshot *in, uint32_t index) {
 }
 
 /* Set names where rows refer to others by number. Call it when no row moves any more. */
-static void name_rows(struct snapshot *out) {
+static void resolve_names_in_rows(struct snapshot *out) {
     for (size_t i = 0; i < out->owners; i++) {
         struct owner_row *row = &out->owner[i];
 
@@ -342,13 +343,13 @@ static void name_rows(struct snapshot *out) {
     }
 }
 
-static int fail_reading(struct segment_reader *source, const char *what) {
+static int set_read_error(struct segment_reader *source, const char *what) {
     snprintf(source->error, sizeof source->error, "%s: %s", what, strerror(errno));
     return SLOTSHARE_ESYSTEM;
 }
 
 /* Make room for the totals of all counters in the table. */
-static int make_room(struct segment_reader *source, uint32_t counters) {
+static int resize_previous_totals(struct segment_reader *source, uint32_t counters) {
     if (source->before_count != counters) {
         free(source->before);
         source->before = calloc(counters + 1, sizeof *source->before);
@@ -356,7 +357,7 @@ static int make_room(struct segment_reader *source, uint32_t counters) {
         source->before_ms = 0;
     }
     return source->before != NULL ? SLOTSHARE_OK
-                                  : fail_reading(source, "no room for the counters' totals");
+                                  : set_read_error(source, "no room for the counters' totals");
 }
 
 static int open_handle(struct segment_reader *source) {
@@ -415,7 +416,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     out->name = source->name;
     out->directory = source->directory;
     if (result == SLOTSHARE_OK) {
-        result = make_room(source, stat.counters_max);
+        result = resize_previous_totals(source, stat.counters_max);
     }
     if (result != SLOTSHARE_OK) {
         return result;
@@ -449,16 +450,16 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     out->damaged = slots != SLOTSHARE_OK || owners != SLOTSHARE_OK || counters != SLOTSHARE_OK ||
                    members != SLOTSHARE_OK;
     if (is_whole) {
-        fold_threads(out);
+        merge_threads_into_processes(out);
         read_slots(out, choice->counter == NULL);
-        keep_processes(out, choice->counter == NULL);
-        name_rows(out);
+        filter_process_rows(out, choice->counter == NULL);
+        resolve_names_in_rows(out);
     } else {
         keep_most_used(out, choice->most);
     }
     if (reading.no_memory) {
         errno = ENOMEM;
-        return fail_reading(source, "no room for what the segment holds");
+        return set_read_error(source, "no room for what the segment holds");
     }
     return SLOTSHARE_OK;
 }

@@ -62,7 +62,7 @@ json_t *status_file_read(const char *segment) {
     return out;
 }
 
-const json_t *status_file_node(const json_t *status_file, const char *name) {
+const json_t *status_file_find_node(const json_t *status_file, const char *name) {
     size_t i;
     json_t *node;
     json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
@@ -73,8 +73,8 @@ const json_t *status_file_node(const json_t *status_file, const char *name) {
     return NULL;
 }
 
-const json_t *status_file_entry(const json_t *status_file, const char *kind, const char *node,
-                                const char *about) {
+const json_t *status_file_find_problem(const json_t *status_file, const char *kind,
+                                       const char *node, const char *about) {
     size_t i;
     json_t *entry;
     json_array_foreach(json_object_get(status_file, "trouble"), i, entry) {

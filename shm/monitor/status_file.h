@@ -25,8 +25,8 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
 json_t *status_file_read(const char *segment);
 
 /** Return the row of a node in "cluster"; NULL: there is none. */
-const json_t *status_file_node(const json_t *status_file, const char *name);
+const json_t *status_file_find_node(const json_t *status_file, const char *name);
 
 /** Return the first entry of a kind in "trouble"; NULL: there is none. node, about: NULL: any */
-const json_t *status_file_entry(const json_t *status_file, const char *kind, const char *node,
-                                const char *about);
+const json_t *status_file_find_problem(const json_t *status_file, const char *kind,
+                                       const char *node, const char *about);

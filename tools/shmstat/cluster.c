@@ -38,13 +38,14 @@ enum bridge_result cluster_ask(const struct settings *settings, unsigned views, 
     }
     if (good && (views & 1U << VIEW_NODES) != 0) {
         json_t *question = json_pack("{s:s, s:s*}", "command", "nodes", "counter", counter);
-        good = snapshot_add_reply(snapshot, query_bridge(settings, question, &result, error, size),
-                                  true);
+        good = snapshot_add_bridge_reply(
+            snapshot, query_bridge(settings, question, &result, error, size), true);
     }
     if (good && (views & 1U << VIEW_EVENTS) != 0) {
         json_t *question = json_pack("{s:s}", "command", "events");
-        good = snapshot_add_reply(snapshot, query_bridge(settings, question, &result, error, size),
-                                  settings->json || settings->idle);
+        good = snapshot_add_bridge_reply(snapshot,
+                                         query_bridge(settings, question, &result, error, size),
+                                         settings->json || settings->idle);
     }
     if (!good && error[0] == '\0') {
         snprintf(error, size, "out of memory for the answer of the bridge");

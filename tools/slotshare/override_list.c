@@ -17,7 +17,8 @@ static json_t *runtime_changes_to_json(const struct conf_changes *changes) {
     for (uint32_t i = 0; i < changes->nodes; i++) {
         const struct conf_node *node = &changes->node[i];
         (void)json_array_append_new(drained, text_json(node->name));
-        (void)json_object_set_new(drained_by, node->name, override_note_json(&node->note));
+        (void)json_object_set_new(drained_by, node->name,
+                                  override_user_and_reason_json(&node->note));
     }
     return json_pack("{s:i, s:o, s:o, s:o}", "format", 1, "overrides", overrides, "drained",
                      drained, "drained_by", drained_by);

@@ -83,7 +83,7 @@ static json_t *runtime_changes_json(const struct daemon *daemon) {
         const struct conf_node *node = &now->node[i];
         if (node->drained) {
             (void)json_array_append_new(drained, text_json(node->name));
-            json_t *note = override_note_json(&node->note);
+            json_t *note = override_user_and_reason_json(&node->note);
             set_field(note, "node", text_json(node->last.author));
             set_field(drained_by, node->name, note);
         }

@@ -36,7 +36,7 @@ static void set_json_field(json_t *entry, const char *key, json_t *value) {
 
 static void set_author_and_reason(json_t *entry, const struct conf_note *note) {
     if (note != NULL) {
-        (void)json_object_update_new(entry, override_note_json(note));
+        (void)json_object_update_new(entry, override_user_and_reason_json(note));
     }
 }
 

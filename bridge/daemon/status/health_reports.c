@@ -76,7 +76,7 @@ static json_t *build_own_health_report(const struct daemon *daemon) {
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
             return json_pack("{s:o, s:o, s:b, s:i, s:i}", "trouble",
-                             problems_json_with(&status->local, false), "unheard",
+                             problems_to_json_array(&status->local, false), "unheard",
                              silent_members_json(daemon), "session", each->session, "connections",
                              each->usage.in_use, "wants", each->usage.wants);
         }

@@ -24,22 +24,23 @@ static const struct problem_table changes = {
 
 static void add_tables(const struct daemon *daemon, struct problem_list *out) {
     if (daemon->conf->clustered) {
-        problem_add_table(out, &usage, usage_table_rows(daemon->totals), USAGE_COUNTERS_MAX);
+        problem_add_if_table_is_full(out, &usage, usage_table_rows(daemon->totals),
+                                     USAGE_COUNTERS_MAX);
     }
     if (daemon->conf->clustered && daemon->control != NULL) {
         const uint32_t used = control_count_busy_rates(daemon->control);
-        problem_add_table(out, &rates, used < CONTROL_BUSY_RATES ? used : CONTROL_BUSY_RATES,
-                          CONTROL_BUSY_RATES);
+        problem_add_if_table_is_full(
+            out, &rates, used < CONTROL_BUSY_RATES ? used : CONTROL_BUSY_RATES, CONTROL_BUSY_RATES);
     }
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
-        problem_add_table(out, &contended, daemon->keys_max, daemon->keys_max);
+        problem_add_if_table_is_full(out, &contended, daemon->keys_max, daemon->keys_max);
     }
-    problem_add_table(out, &history, history_limits(daemon->history), HISTORY_COUNTERS);
+    problem_add_if_table_is_full(out, &history, history_limits(daemon->history), HISTORY_COUNTERS);
     if (daemon->auditor != NULL) {
         const int64_t since_ms = ((int64_t)time(NULL) - WEEK_S) * 1000;
-        problem_add_table(out, &changes,
-                          audit_log_count_since(&daemon->auditor->audit_log, since_ms),
-                          AUDIT_LOG_KEPT);
+        problem_add_if_table_is_full(out, &changes,
+                                     audit_log_count_since(&daemon->auditor->audit_log, since_ms),
+                                     AUDIT_LOG_KEPT);
     }
 }
 

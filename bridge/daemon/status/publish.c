@@ -34,8 +34,8 @@ static void write_status_file(struct daemon *daemon) {
     for (size_t i = 0; i < status->listed_count; i++) {
         (void)json_array_append_new(nodes, node_json(status, status->listed[i]));
     }
-    json_t *file = json_pack("{s:o, s:o*}", "trouble", problems_json_with(&status->problems, false),
-                             "cluster", nodes);
+    json_t *file = json_pack("{s:o, s:o*}", "trouble",
+                             problems_to_json_array(&status->problems, false), "cluster", nodes);
     if (!json_equal(file, daemon->published)) {
         const bool written =
             status_file_publish(control_path(daemon->control), file, &daemon->status_file_fd) == 0;

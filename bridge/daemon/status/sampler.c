@@ -59,7 +59,7 @@ static void take_sample(void *arg) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
         snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
-        problem_add_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
+        problems_detect_in_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
     } else {
         problem_list_init(&sampler->found, "");
     }

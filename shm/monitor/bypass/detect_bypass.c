@@ -60,12 +60,13 @@ static struct bypass_detector *create_detector(const char *name, const char *dir
         detector->connections.ignored = detector->later.ignored = &detector->now;
         detector->connections.further = detector->later.further = &detector->further;
         detector->old_ms = OLD_MS;
-        bypass_detector_ignore(detector, conf);
+        bypass_detector_set_ignored_networks(detector, conf);
     }
     return detector;
 }
 
-void bypass_detector_ignore(struct bypass_detector *detector, const struct conf *conf) {
+void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
+                                          const struct conf *conf) {
     if (detector != NULL && conf != NULL) {
         (void)pthread_mutex_lock(&detector->lock);
         memcpy(detector->ignored.network, conf->ignored, sizeof conf->ignored);
@@ -151,8 +152,8 @@ static bool count_slots_of_all_segments(struct bypass_detector *detector, struct
  * @param owners     as for count_slots_of_all_segments()
  * @param with_slot  set to how many of all connections the slots are enough for. These include the
  *                   ones that have ended meanwhile, which on a slow machine can be all */
-static bool compare_totals(struct bypass_detector *detector, struct holders *owners,
-                           size_t *with_slot) {
+static bool compare_socket_and_slot_totals(struct bypass_detector *detector, struct holders *owners,
+                                           size_t *with_slot) {
     if (!connections_read(&detector->connections, detector->reason, sizeof detector->reason) ||
         !count_slots_of_all_segments(detector, owners)) {
         return false;
@@ -169,7 +170,7 @@ static bool compare_totals(struct bypass_detector *detector, struct holders *own
 }
 
 /* Return the highest number that FOUND of the last looks have reached. */
-static uint32_t count_seen_in_most_samples(const struct bypass_detector *detector) {
+static uint32_t bypass_count_seen_in_most_samples(const struct bypass_detector *detector) {
     uint32_t found[LOOKS];
     memcpy(found, detector->found, sizeof found);
     qsort(found, LOOKS, sizeof *found, array_compare_numbers);
@@ -183,7 +184,8 @@ static bool holder_pid_is_known(const json_t *holders) {
 /* Compare each process. A short connection may end before its process is found, so keep an earlier
  * result that is better. @return the number of connections without a slot */
 static uint32_t compare_per_process(struct bypass_detector *detector, struct holders *owners) {
-    const struct holders_found found = slot_holders_compare(owners, &detector->connections);
+    const struct holders_found found =
+        match_connections_to_slot_holders(owners, &detector->connections);
     /* Connections that are not in the list can have slots, too. */
     const int64_t idle =
         found.idle - (int64_t)(detector->connections.local + detector->connections.omitted);
@@ -211,9 +213,9 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     struct holders owners = {.old_ms = detector->old_now};
     const bool each =
         detector->looks % EACH == 0 || (detector->found[(detector->looks - 1) % LOOKS] > 0 &&
-                                        count_seen_in_most_samples(detector) == 0);
+                                        bypass_count_seen_in_most_samples(detector) == 0);
     size_t with_slot = 0;
-    if (!compare_totals(detector, each ? &owners : NULL, &with_slot)) {
+    if (!compare_socket_and_slot_totals(detector, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
         memset(detector->found, 0, sizeof detector->found);
         return json_pack("{s:o}", "unknown", text_json(detector->reason));
@@ -224,7 +226,7 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     const uint32_t by_process = each ? compare_per_process(detector, &owners) : 0;
     free(owners.row);
     detector->found[detector->looks++ % LOOKS] = by_process > by_sums ? by_process : by_sums;
-    const uint32_t count = count_seen_in_most_samples(detector);
+    const uint32_t count = bypass_count_seen_in_most_samples(detector);
     if (count == 0 && by_process == 0) {
         json_decref(detector->holders);
         detector->holders = json_array();
@@ -279,7 +281,7 @@ json_t *bypass_detect_once(const char *name, const char *directory, const struct
         return NULL;
     }
     run_detector(detector);
-    for (int i = 1; i < FIND_LOOKS && without_slot_count(detector->latest) >= 0; i++) {
+    for (int i = 1; i < FIND_LOOKS && bypass_connection_count(detector->latest) >= 0; i++) {
         (void)poll(NULL, 0, FIND_PAUSE_MS);
         run_detector(detector);
     }
@@ -290,12 +292,12 @@ json_t *bypass_detect_once(const char *name, const char *directory, const struct
 
 /* ---- the result for monitoring ---- */
 
-int without_slot_count(const json_t *found) {
+int bypass_connection_count(const json_t *found) {
     const json_t *count = json_object_get(found, "count");
     return json_is_integer(count) ? (int)json_integer_value(count) : -1;
 }
 
-void without_slot_print_holders(const json_t *found, char *out, size_t size) {
+void bypass_format_processes(const json_t *found, char *out, size_t size) {
     FILE *text = fmemopen(out, size, "w");
     size_t i;
     size_t j;

@@ -47,14 +47,15 @@ struct bypass_detector *bypass_detector_start(const char *name, const char *dire
 
 /** Ignore connections to these networks from now on, as configured. bypass detector: NULL: do
  * nothing */
-void bypass_detector_ignore(struct bypass_detector *detector, const struct conf *conf);
+void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
+                                          const struct conf *conf);
 
 /** Return the latest result, as bypass_detect_once(). bypass detector: NULL: it is unknown */
 json_t *bypass_detector_read(struct bypass_detector *detector);
 
 /** Return the number of connections without a slot in a result of the detector; -1: unknown. */
-int without_slot_count(const json_t *found);
+int bypass_connection_count(const json_t *found);
 
 /** Write the holders as "python3 (PID 4711, user www-data) to 192.0.2.1, 192.0.2.7; ...", as far as
  * they fit. */
-void without_slot_print_holders(const json_t *found, char *out, size_t size);
+void bypass_format_processes(const json_t *found, char *out, size_t size);

@@ -258,8 +258,8 @@ static void find_idle_slots(const struct holders *holders, struct holders_found 
     }
 }
 
-struct holders_found slot_holders_compare(struct holders *holders,
-                                          struct connections *connections) {
+struct holders_found match_connections_to_slot_holders(struct holders *holders,
+                                                       struct connections *connections) {
     struct holders_found out = {.holders = json_array(), .idlers = json_array()};
     struct holder *holder =
         holders->incomplete ? NULL : calloc(connections->count + 1, sizeof *holder);

@@ -32,4 +32,5 @@ struct holders_found {
 };
 
 /** Match connections against slots. This reorders the connections, and sets their `pid`. */
-struct holders_found slot_holders_compare(struct holders *holders, struct connections *connections);
+struct holders_found match_connections_to_slot_holders(struct holders *holders,
+                                                       struct connections *connections);

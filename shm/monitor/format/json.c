@@ -7,10 +7,10 @@
 #include "shm/util/text.h"
 
 static json_t *cell_json(const struct view_column *column, const void *row) {
-    if (view_is_text(column)) {
-        return text_json(view_text(column, row));
+    if (view_column_is_text(column)) {
+        return text_json(view_cell_text(column, row));
     }
-    int64_t number = view_number(column, row);
+    int64_t number = view_cell_number(column, row);
     if (column->type == VIEW_UINT64 && number == INT64_MAX) {
         return json_null(); /* unknown */
     }

@@ -31,7 +31,7 @@ json_t *override_json(const struct conf_override *override) {
                      throttle_cause_json(override), "counter", text_json_if_nonempty(counter));
 }
 
-json_t *override_note_json(const struct conf_note *note) {
+json_t *override_user_and_reason_json(const struct conf_note *note) {
     return json_pack("{s:o*, s:o*}", "user", text_json_if_nonempty(note->user), "reason",
                      text_json_if_nonempty(note->reason));
 }

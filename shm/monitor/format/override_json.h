@@ -16,4 +16,4 @@
 json_t *override_json(const struct conf_override *override);
 
 /** Convert the note of a change to JSON: user and reason, if they are known. */
-json_t *override_note_json(const struct conf_note *note);
+json_t *override_user_and_reason_json(const struct conf_note *note);

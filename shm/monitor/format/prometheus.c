@@ -96,7 +96,7 @@ static void write_metric_sample(FILE *out, const struct metric *metric,
                                          [VIEW_MEMBERS] = "member",
                                          [VIEW_BLOCKED] = "receiver",
                                          [VIEW_SEGMENT] = NULL};
-    const int64_t number = view_number(column, row);
+    const int64_t number = view_cell_number(column, row);
     const int64_t size = number < 0 ? -number : number;
     const bool is_time = strstr(column->field, "_ms") != NULL;
     if (is_time && number < 0 && column->format == VIEW_AGE) {
@@ -105,7 +105,7 @@ static void write_metric_sample(FILE *out, const struct metric *metric,
     fprintf(out, "slotshare_%s", metric->name);
     if (labels[metric->view] != NULL) {
         fprintf(out, "{%s=", labels[metric->view]);
-        write_escaped_label(out, view_text(view_get(metric->view)->column, row));
+        write_escaped_label(out, view_cell_text(view_get(metric->view)->column, row));
         if (metric->view == VIEW_COUNTERS) {
             fprintf(out, ",scope=\"%s\"", ((const struct counter_row *)row)->scope);
         }
@@ -178,12 +178,12 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
     fprintf(out, "slotshare_counters_left_out %zu\n", snapshot->left_out);
 }
 
-const char *metrics_type(enum metrics_format format) {
+const char *metrics_content_type(enum metrics_format format) {
     return format == METRICS_OPEN ? "application/openmetrics-text; version=1.0.0; charset=utf-8"
                                   : "text/plain; version=0.0.4; charset=utf-8";
 }
 
-enum metrics_format metrics_accept(const char *accept) {
+enum metrics_format metrics_format_from_accept_header(const char *accept) {
     const char *open = accept != NULL ? strcasestr(accept, "application/openmetrics-text") : NULL;
     const char *text = accept != NULL ? strcasestr(accept, "text/plain") : NULL;
     return open != NULL && (text == NULL || open < text) ? METRICS_OPEN : METRICS_TEXT;

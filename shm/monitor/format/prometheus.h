@@ -17,11 +17,11 @@ enum metrics_format {
 };
 
 /** Return the media type of a format. */
-const char *metrics_type(enum metrics_format format);
+const char *metrics_content_type(enum metrics_format format);
 
 /** Choose the format for the value of an HTTP request's Accept header: the one that it names first.
  * NULL: there is none. */
-enum metrics_format metrics_accept(const char *accept);
+enum metrics_format metrics_format_from_accept_header(const char *accept);
 
 /** Write all metrics. The caller can add its own. METRICS_OPEN ends with a line "# EOF". */
 void metrics_write(FILE *out, enum metrics_format format, const struct snapshot *snapshot);

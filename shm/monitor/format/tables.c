@@ -13,13 +13,13 @@ static void print_table(FILE *out, const struct view *view, const void **list, s
     struct view_layout layout;
     char cell[CELL_MAX];
 
-    view_lay_out(view, VIEW_TEXT, list, count, INT_MAX, 0, &layout);
+    view_lay_out_columns(view, VIEW_TEXT, list, count, INT_MAX, 0, &layout);
     for (size_t line = 0; line <= count; line++) {
         for (size_t i = 0; i < layout.count; i++) {
             const bool last = i + 1 == layout.count;
             view_print_padded(layout.column[i], line > 0 ? list[line - 1] : NULL,
-                              last && view_is_text(layout.column[i]) ? 0 : layout.width[i], cell,
-                              sizeof cell);
+                              last && view_column_is_text(layout.column[i]) ? 0 : layout.width[i],
+                              cell, sizeof cell);
             fprintf(out, "%s%s", cell, last ? "\n" : "  ");
         }
     }
@@ -28,7 +28,7 @@ static void print_table(FILE *out, const struct view *view, const void **list, s
 static bool print_view_as_table(FILE *out, const struct snapshot *snapshot, enum view_name name) {
     const struct view *view = view_get(name);
     size_t count = 0;
-    const void **list = view_list(snapshot, name, &count);
+    const void **list = view_list_rows(snapshot, name, &count);
 
     if (list == NULL) {
         return false;

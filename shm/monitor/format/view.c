@@ -17,19 +17,19 @@ enum {
     CUT_MIN = 10,  /* minimum width to show a cut text */
 };
 
-bool view_is_text(const struct view_column *column) {
+bool view_column_is_text(const struct view_column *column) {
     return column->type == VIEW_CHARS || column->type == VIEW_STRING ||
            column->type == VIEW_MEMBER_TEXT;
 }
 
-const char *view_text(const struct view_column *column, const void *row) {
+const char *view_cell_text(const struct view_column *column, const void *row) {
     const void *place = (const char *)row + column->offset;
     return column->type == VIEW_MEMBER_TEXT ? field_text(*(json_t *const *)row, column->field)
            : column->type == VIEW_STRING    ? *(const char *const *)place
                                             : place;
 }
 
-int64_t view_number(const struct view_column *column, const void *row) {
+int64_t view_cell_number(const struct view_column *column, const void *row) {
     const void *place = (const char *)row + column->offset;
     const json_t *member = NULL;
 
@@ -57,12 +57,12 @@ static void print_cell(const struct view_column *column, const void *row, char *
         snprintf(out, size, "%s", column->title);
         return;
     }
-    if (view_is_text(column)) {
-        const char *text = view_text(column, row);
+    if (view_column_is_text(column)) {
+        const char *text = view_cell_text(column, row);
         (void)text_fit(out, size, text[0] != '\0' ? text : "-", (int)size, NULL);
         return;
     }
-    int64_t number = view_number(column, row);
+    int64_t number = view_cell_number(column, row);
     if ((number < 0 || number == INT64_MAX) && column->format != VIEW_PLAIN) {
         snprintf(out, size, "-");
     } else if (column->format == VIEW_TIME) {
@@ -80,8 +80,8 @@ void view_print_padded(const struct view_column *column, const void *row, int wi
     print_cell(column, row, cell, sizeof cell);
     const int more = width - text_width(cell);
     const int spaces = more > 0 ? more : 0;
-    (void)snprintf(out, size, "%*s%s%*s", view_is_text(column) ? 0 : spaces, "", cell,
-                   view_is_text(column) ? spaces : 0, "");
+    (void)snprintf(out, size, "%*s%s%*s", view_column_is_text(column) ? 0 : spaces, "", cell,
+                   view_column_is_text(column) ? spaces : 0, "");
 }
 
 static int column_width(const struct view_column *column, const void **list, size_t count) {
@@ -94,8 +94,8 @@ static int column_width(const struct view_column *column, const void **list, siz
     return width;
 }
 
-void view_lay_out(const struct view *view, unsigned where, const void **list, size_t count,
-                  int room, size_t skip, struct view_layout *out) {
+void view_lay_out_columns(const struct view *view, unsigned where, const void **list, size_t count,
+                          int room, size_t skip, struct view_layout *out) {
     const int name = column_width(&view->column[0], list, count);
     const int kept = name < room / NAME_PART ? name : room / NAME_PART;
 
@@ -110,7 +110,7 @@ void view_lay_out(const struct view *view, unsigned where, const void **list, si
         }
         int width = column_width(column, list, count);
         if (width + 1 > room) {
-            if (!view_is_text(column) || room - 1 < CUT_MIN) {
+            if (!view_column_is_text(column) || room - 1 < CUT_MIN) {
                 break;
             }
             width = room - 1;
@@ -122,7 +122,7 @@ void view_lay_out(const struct view *view, unsigned where, const void **list, si
     out->width[0] = name < room + kept ? name : room + kept;
 }
 
-const void **view_list(const struct snapshot *snapshot, enum view_name name, size_t *count) {
+const void **view_list_rows(const struct snapshot *snapshot, enum view_name name, size_t *count) {
     const char *rows = view_rows(snapshot, name, count);
     const void **list = calloc(*count + 1, sizeof *list);
 
@@ -140,11 +140,11 @@ struct sorting {
 };
 
 int view_compare(const struct view_column *column, const void *a, const void *b) {
-    if (view_is_text(column)) {
-        return strcmp(view_text(column, a), view_text(column, b));
+    if (view_column_is_text(column)) {
+        return strcmp(view_cell_text(column, a), view_cell_text(column, b));
     }
-    int64_t left = view_number(column, a);
-    int64_t right = view_number(column, b);
+    int64_t left = view_cell_number(column, a);
+    int64_t right = view_cell_number(column, b);
     return (left < right) - (left > right);
 }
 
@@ -174,7 +174,7 @@ void view_sort(const struct view *view, const void **list, size_t count, size_t 
     qsort_r(list, count, sizeof *list, compare_rows, &sorting);
 }
 
-bool view_matches(const struct view *view, const void *row, const char *text) {
+bool view_row_matches_filter(const struct view *view, const void *row, const char *text) {
     char cell[SLOTSHARE_COUNTER_MAX + 1];
 
     for (size_t i = 0; i < view->columns; i++) {
@@ -188,8 +188,8 @@ bool view_matches(const struct view *view, const void *row, const char *text) {
     return false;
 }
 
-__attribute__((format(printf, 4, 5))) static void add(struct view_facts *facts, bool bad,
-                                                      const char *label, const char *format, ...) {
+__attribute__((format(printf, 4, 5))) static void
+add_summary_field(struct view_facts *facts, bool bad, const char *label, const char *format, ...) {
     struct view_fact *fact = &facts->fact[facts->count++];
     va_list arguments;
 
@@ -221,7 +221,7 @@ static void add_peer_summary(struct view_facts *facts, const struct snapshot *sn
         }
     }
     if (length > 0) {
-        add(facts, false, "peers", "%s", text);
+        add_summary_field(facts, false, "peers", "%s", text);
     }
 }
 
@@ -232,33 +232,36 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
     const int64_t since = time(NULL) - (int64_t)stat->age_ms / 1000;
 
     out->count = 0;
-    add(out, false, "segment", "%s (%s)", stat->name, stat->path);
-    add(out, false, "layout", "%u, rule set %" PRIu64 ", up %s since %s", stat->layout, stat->rules,
-        text_age((int64_t)stat->age_ms).text, text_local(since, "%Y-%m-%d %H:%M").text);
-    add(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
-        stat->drained ? " (DRAINED: takes no new slots)" : "");
+    add_summary_field(out, false, "segment", "%s (%s)", stat->name, stat->path);
+    add_summary_field(out, false, "layout", "%u, rule set %" PRIu64 ", up %s since %s",
+                      stat->layout, stat->rules, text_age((int64_t)stat->age_ms).text,
+                      text_local(since, "%Y-%m-%d %H:%M").text);
+    add_summary_field(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
+                      stat->drained ? " (DRAINED: takes no new slots)" : "");
     if (snapshot->from != NULL) {
-        add(out, false, "from", "%s, by its latest report", snapshot->from);
+        add_summary_field(out, false, "from", "%s, by its latest report", snapshot->from);
     }
-    add(out, stat->clustered && !stat->bridge_alive, "bridge", "%s",
-        stat->clustered ? segment->bridge : single);
+    add_summary_field(out, stat->clustered && !stat->bridge_alive, "bridge", "%s",
+                      stat->clustered ? segment->bridge : single);
     if (stat->clustered && stat->session) {
-        add(out, false, "session", "valid, %s left", text_age(stat->session_left_ms).text);
+        add_summary_field(out, false, "session", "valid, %s left",
+                          text_age(stat->session_left_ms).text);
     } else {
-        add(out, stat->clustered, "session", "%s",
-            stat->clustered ? "none: only the reserve may be used" : single);
+        add_summary_field(out, stat->clustered, "session", "%s",
+                          stat->clustered ? "none: only the reserve may be used" : single);
     }
-    add(out, false, "coordinator", "%s",
-        stat->coordinator[0] != '\0' ? stat->coordinator
-        : stat->clustered            ? "none known"
-                                     : single);
+    add_summary_field(out, false, "coordinator", "%s",
+                      stat->coordinator[0] != '\0' ? stat->coordinator
+                      : stat->clustered            ? "none known"
+                                                   : single);
     add_peer_summary(out, snapshot);
-    add(out, false, "owners", segment->reaping > 0 ? "%u of %u, %u being reaped" : "%u of %u",
-        stat->owners_used, stat->owners_max, segment->reaping);
-    add(out, false, "slots", "%u of %u", stat->slots_used, stat->slots_max);
-    add(out, false, "counters", "%u of %u", stat->counters_used, stat->counters_max);
-    add(out, false, "reaped", "%" PRIu64 " owners, %" PRIu64 " slots", stat->reaps,
-        stat->slots_reaped);
+    add_summary_field(out, false, "owners",
+                      segment->reaping > 0 ? "%u of %u, %u being reaped" : "%u of %u",
+                      stat->owners_used, stat->owners_max, segment->reaping);
+    add_summary_field(out, false, "slots", "%u of %u", stat->slots_used, stat->slots_max);
+    add_summary_field(out, false, "counters", "%u of %u", stat->counters_used, stat->counters_max);
+    add_summary_field(out, false, "reaped", "%" PRIu64 " owners, %" PRIu64 " slots", stat->reaps,
+                      stat->slots_reaped);
 }
 
 void view_format_wait_reason(const json_t *wait, char *out, size_t size) {

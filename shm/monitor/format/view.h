@@ -81,11 +81,11 @@ const struct view_column *view_column(enum view_name name, const char *field);
 const void *view_rows(const struct snapshot *snapshot, enum view_name name, size_t *count);
 
 /** Return a number in a row, for all types except texts. */
-int64_t view_number(const struct view_column *column, const void *row);
+int64_t view_cell_number(const struct view_column *column, const void *row);
 
 /** Return a text in a row, for VIEW_CHARS and VIEW_STRING. */
-const char *view_text(const struct view_column *column, const void *row);
-bool view_is_text(const struct view_column *column);
+const char *view_cell_text(const struct view_column *column, const void *row);
+bool view_column_is_text(const struct view_column *column);
 
 /** Compare two rows by a column, to sort numbers from high to low, and texts from a to z. */
 int view_compare(const struct view_column *column, const void *a, const void *b);
@@ -110,14 +110,14 @@ struct view_layout {
  * @param room   columns of the terminal
  * @param skip   columns to leave out after the first one
  */
-void view_lay_out(const struct view *view, unsigned where, const void **list, size_t count,
-                  int room, size_t skip, struct view_layout *out);
+void view_lay_out_columns(const struct view *view, unsigned where, const void **list, size_t count,
+                          int room, size_t skip, struct view_layout *out);
 
 /** Return the addresses of all rows of a view, for view_sort(). free() it. NULL: out of memory */
-const void **view_list(const struct snapshot *snapshot, enum view_name name, size_t *count);
+const void **view_list_rows(const struct snapshot *snapshot, enum view_name name, size_t *count);
 
 /**
- * Sort a list from view_list().
+ * Sort a list from view_list_rows().
  * @param column  to sort by, as view_compare(). Equal rows are sorted by the first column, and then
  *                keep their order. In their initial order, counters that hold mail back are first
  * @param reverse in the opposite order
@@ -126,7 +126,7 @@ void view_sort(const struct view *view, const void **list, size_t count, size_t 
                bool reverse);
 
 /** Return whether a column that a filter searches contains `text`, ignoring case. */
-bool view_matches(const struct view *view, const void *row, const char *text);
+bool view_row_matches_filter(const struct view *view, const void *row, const char *text);
 
 /** Facts about the segment, at the top of every display. */
 struct view_facts {

@@ -13,7 +13,7 @@
 
 enum { FULL_PERCENT = 90, DAY_S = 86400 };
 
-static int64_t time_before(int64_t ms) {
+static int64_t wall_time_ms_ago(int64_t ms) {
     return time(NULL) - ms / 1000;
 }
 
@@ -30,11 +30,11 @@ int compare_counters_by_urgency(const void *one, const void *other) {
     if (a->overridden != b->overridden) {
         return a->overridden ? -1 : 1;
     }
-    return snapshot_by_use(one, other);
+    return snapshot_compare_by_usage(one, other);
 }
 
-void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
-                                     unsigned seconds, char *out, size_t size) {
+void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
+                                       unsigned seconds, char *out, size_t size) {
     const char *name = "";
     int64_t down = 0;
     size_t i;
@@ -56,13 +56,14 @@ void problem_write_reserved_for_down(const json_t *status_file, int unused, int 
     }
 }
 
-void problem_write_next_admission(FILE *out, int64_t retry_ms, int unused) {
+void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
     fprintf(out, "; the next can begin %s%s", text_ahead(retry_ms).text,
             unused > 0 ? ", unless another node has some left" : "");
 }
 
 /* Write "5 of 5 in use, override until 07:38". */
-static void write_limit(FILE *out, const struct snapshot *snapshot, const struct counter_row *row) {
+static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
+                              const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
     char kept[PROBLEM_PART_MAX];
     if (row->closed) {
@@ -83,8 +84,8 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
     if (row->held_since == 0 || stat->limit <= 0) {
         return;
     }
-    problem_write_reserved_for_down(snapshot->status_file, stat->limit - stat->cluster_in_use,
-                                    stat->reserve, stat->seconds, kept, sizeof kept);
+    problem_write_slots_of_down_nodes(snapshot->status_file, stat->limit - stat->cluster_in_use,
+                                      stat->reserve, stat->seconds, kept, sizeof kept);
     fputs(kept, out);
     if (kept[0] == '\0' && snapshot->segment.stat.clustered && stat->cluster_in_use < stat->limit) {
         fprintf(out, ", and %s ", snapshot->segment.stat.node);
@@ -95,7 +96,7 @@ static void write_limit(FILE *out, const struct snapshot *snapshot, const struct
         }
     }
     if (row->retry_ms > 0) {
-        problem_write_next_admission(out, row->retry_ms, stat->limit - stat->cluster_in_use);
+        problem_write_when_rate_admits(out, row->retry_ms, stat->limit - stat->cluster_in_use);
     }
 }
 
@@ -109,15 +110,15 @@ void problem_add_overridden(struct problem_list *out, const char *counter, const
     problem_add(out, &facts, "%s has another limit than in the file", counter);
 }
 
-static void add_limit(const struct snapshot *snapshot, const struct counter_row *row,
-                      int64_t wait_ms, struct problem_list *out) {
+static void add_limit_problems(const struct snapshot *snapshot, const struct counter_row *row,
+                               int64_t wait_ms, struct problem_list *out) {
     const char *name = row->stat.name;
     char cost[PROBLEM_PART_MAX] = "";
     char command[2 * PROBLEM_PART_MAX] = ""; /* so that problem_add() sees if it is too long */
     struct problem_facts facts = {.node = "", .about = name, .cost = cost, .command = command};
     FILE *text = fmemopen(cost, sizeof cost - 1, "w");
     if (text != NULL) {
-        write_limit(text, snapshot, row);
+        write_limit_usage(text, snapshot, row);
         (void)fclose(text);
     }
     if (row->held_since == 0) {
@@ -180,8 +181,8 @@ void problem_add_no_session(struct problem_list *out, int64_t since) {
     problem_add(out, &facts, "no session");
 }
 
-void problem_add_table(struct problem_list *out, const struct problem_table *table, uint32_t used,
-                       uint32_t max) {
+void problem_add_if_table_is_full(struct problem_list *out, const struct problem_table *table,
+                                  uint32_t used, uint32_t max) {
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {.kind = table->is_record ? PROBLEM_RECORD : PROBLEM_TABLE,
                                         .level = table->is_record ? PROBLEM_NOTE : PROBLEM_WARNING,
@@ -221,7 +222,7 @@ static const struct problem_table tables[SNAPSHOT_TABLES] = {
                                  .is_record = true},
 };
 
-static void add_tables(const struct snapshot *snapshot, struct problem_list *out) {
+static void add_segment_table_problems(const struct snapshot *snapshot, struct problem_list *out) {
     struct problem_facts facts = {.kind = "segment",
                                   .level = snapshot->apart ? PROBLEM_WARNING : PROBLEM_CRITICAL};
     if (snapshot->problem[0] != '\0') {
@@ -237,7 +238,8 @@ static void add_tables(const struct snapshot *snapshot, struct problem_list *out
         problem_add(out, &facts, "the segment is damaged");
     }
     for (size_t i = 0; i < SNAPSHOT_TABLES; i++) {
-        problem_add_table(out, &tables[i], snapshot->table[i].used, snapshot->table[i].max);
+        problem_add_if_table_is_full(out, &tables[i], snapshot->table[i].used,
+                                     snapshot->table[i].max);
     }
     if (snapshot->blocked_count >= SNAPSHOT_BLOCKED) {
         facts = (struct problem_facts){.kind = PROBLEM_TABLE,
@@ -249,24 +251,25 @@ static void add_tables(const struct snapshot *snapshot, struct problem_list *out
     }
 }
 
-static void add_blocked(const struct snapshot *snapshot, struct problem_list *out) {
+static void add_blocking_receiver_problems(const struct snapshot *snapshot,
+                                           struct problem_list *out) {
     for (size_t i = 0; i < snapshot->blocked_count; i++) {
         const struct slotshare_blocked_stat *blocked = &snapshot->blocked[i];
         const struct problem_facts facts = {
             .kind = "blocked",
             .level = PROBLEM_WARNING,
             .about = blocked->receiver,
-            .since = time_before((int64_t)blocked->age_ms),
+            .since = wall_time_ms_ago((int64_t)blocked->age_ms),
             .cost = blocked->reply,
             .advice = "no limit helps: ask the receiver, or send from another address"};
         problem_add(out, &facts, "%s blocks this host", blocked->receiver);
     }
 }
 
-static void add_without_slot(const json_t *found, struct problem_list *out) {
+static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     const char *address = json_string_value(json_array_get(json_object_get(first, "to"), 0));
-    const int count = without_slot_count(found);
+    const int count = bypass_connection_count(found);
     char holders[400];
     char cost[PROBLEM_PART_MAX];
     char command[128];
@@ -274,7 +277,7 @@ static void add_without_slot(const json_t *found, struct problem_list *out) {
     if (*facts.cost != '\0') {
         problem_add(out, &facts, "connections without a slot are unknown");
     } else if (count > 0) {
-        without_slot_print_holders(found, holders, sizeof holders);
+        bypass_format_processes(found, holders, sizeof holders);
         (void)snprintf(cost, sizeof cost, "%d connection%s no slot, so limits can be exceeded: %s",
                        count, count == 1 ? " has" : "s have", holders);
         (void)snprintf(command, sizeof command, "ignore_connections_to = %s",
@@ -291,7 +294,7 @@ static void add_without_slot(const json_t *found, struct problem_list *out) {
 
 /* Add slots without a connection. A mail server that sends through a proxy has these for a while,
  * so warn only of those that are stuck while mail waits. */
-static void add_idle(const json_t *found, struct problem_list *out) {
+static void add_idle_slots_problem(const json_t *found, struct problem_list *out) {
     const json_t *idle = json_object_get(found, "idle");
     const int64_t count = field_number(idle, "count");
     const bool waits = problem_list_find(out, PROBLEM_WAITS, NULL, NULL) != NULL;
@@ -305,30 +308,30 @@ static void add_idle(const json_t *found, struct problem_list *out) {
         .advice = "restart the program if it hangs; its slots, on that node",
         .command = "shmstat --once"};
     if (count > 0) {
-        without_slot_print_holders(idle, holders, sizeof holders);
+        bypass_format_processes(idle, holders, sizeof holders);
         (void)snprintf(cost, sizeof cost, "no other mail can use %" PRId64 " of them: %s", count,
                        holders);
         problem_add(out, &facts, "slots have no SMTP connection");
     }
 }
 
-void problem_add_segment(const struct snapshot *snapshot, int64_t wait_ms,
-                         struct problem_list *out) {
+void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms,
+                                struct problem_list *out) {
     for (size_t i = 0; snapshot->from == NULL && i < snapshot->counters; i++) {
         if (snapshot->counter[i].held_since != 0 || snapshot->counter[i].overridden) {
-            add_limit(snapshot, &snapshot->counter[i], wait_ms, out);
+            add_limit_problems(snapshot, &snapshot->counter[i], wait_ms, out);
         }
     }
-    add_blocked(snapshot, out);
-    add_without_slot(snapshot->without_slot, out);
-    add_idle(snapshot->without_slot, out);
+    add_blocking_receiver_problems(snapshot, out);
+    add_bypass_problem(snapshot->without_slot, out);
+    add_idle_slots_problem(snapshot->without_slot, out);
     problem_add_gate(&snapshot->gate, out);
-    add_tables(snapshot, out);
+    add_segment_table_problems(snapshot, out);
 }
 
 /* ---- the cluster ---- */
 
-static void add_drained(const char *name, struct problem_list *out) {
+static void add_drained_node_note(const char *name, struct problem_list *out) {
     const struct problem_facts facts = {.kind = "drained",
                                         .node = name,
                                         .cost = "it gets no new slots",
@@ -338,7 +341,7 @@ static void add_drained(const char *name, struct problem_list *out) {
 }
 
 /* Add the members that a bridge without a status file does not hear. */
-static void add_silent(const struct snapshot *snapshot, struct problem_list *out) {
+static void add_silent_member_problems(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->members; i++) {
         const struct slotshare_member_stat *member = &snapshot->member[i].stat;
         const int64_t silent_ms =
@@ -347,7 +350,7 @@ static void add_silent(const struct snapshot *snapshot, struct problem_list *out
             .kind = "down",
             .level = silent_ms < PROBLEM_SILENT_MS ? PROBLEM_NOTE : PROBLEM_WARNING,
             .node = member->name,
-            .since = time_before(silent_ms)};
+            .since = wall_time_ms_ago(silent_ms)};
         if (!member->connected && !member->self) {
             problem_add(out, &facts, "member %s is silent", member->name);
         }
@@ -384,22 +387,22 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     out->name = snapshot->name;
     out->directory = snapshot->directory;
     /* This is first, because a display of root knows more about programs than the bridge. */
-    add_without_slot(snapshot->without_slot, out);
-    add_idle(snapshot->without_slot, out);
+    add_bypass_problem(snapshot->without_slot, out);
+    add_idle_slots_problem(snapshot->without_slot, out);
     add_published_problems(snapshot, wait_ms, out);
     problem_add_gate(&snapshot->gate, out);
-    add_tables(snapshot, out);
+    add_segment_table_problems(snapshot, out);
     const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
     if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {
-        problem_add_segment(snapshot, wait_ms, out);
+        problems_detect_in_segment(snapshot, wait_ms, out);
     }
     for (size_t i = 0; i < snapshot->members; i++) {
         if (snapshot->member[i].stat.drained) {
-            add_drained(snapshot->member[i].stat.name, out);
+            add_drained_node_note(snapshot->member[i].stat.name, out);
         }
     }
     if (!stat->clustered && stat->drained) {
-        add_drained("", out);
+        add_drained_node_note("", out);
     }
     if (!stat->clustered || starts) {
         return;
@@ -412,6 +415,6 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
         problem_add_no_session(out, 0);
     }
     if (snapshot->status_file == NULL) {
-        add_silent(snapshot, out);
+        add_silent_member_problems(snapshot, out);
     }
 }

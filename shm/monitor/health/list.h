@@ -103,9 +103,9 @@ enum problem_level problem_worst_level(const struct problem_list *problems);
 /** Convert to a JSON array, as snapshot_json_help() describes it.
  * @param lines  with "text"
  * @return a new array; NULL: out of memory */
-json_t *problems_json_with(const struct problem_list *problems, bool lines);
+json_t *problems_to_json_array(const struct problem_list *problems, bool lines);
 static inline json_t *problems_json(const struct problem_list *problems) {
-    return problems_json_with(problems, true);
+    return problems_to_json_array(problems, true);
 }
 
 /* ---- detect.c ---- */
@@ -116,8 +116,8 @@ static inline json_t *problems_json(const struct problem_list *problems) {
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out);
 
 /** Add the problems that a segment shows: of limits, receivers, connections and tables. */
-void problem_add_segment(const struct snapshot *snapshot, int64_t wait_ms,
-                         struct problem_list *out);
+void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms,
+                                struct problem_list *out);
 
 /** Add the note that a counter has another limit than in the file. */
 void problem_add_overridden(struct problem_list *out, const char *counter, const char *cost);
@@ -133,8 +133,8 @@ struct problem_table {
 };
 
 /** Add a table if it is nearly full. */
-void problem_add_table(struct problem_list *out, const struct problem_table *table, uint32_t used,
-                       uint32_t max);
+void problem_add_if_table_is_full(struct problem_list *out, const struct problem_table *table,
+                                  uint32_t used, uint32_t max);
 
 /** Add the problem that this node has no session. */
 void problem_add_no_session(struct problem_list *out, int64_t since);
@@ -147,14 +147,14 @@ void problem_add_certificates(struct problem_list *out, int64_t end);
  * down"; "" if nothing is.
  * @param unused  slots that no node reports in use
  * @param seconds window of a rate limit; 0: not a rate limit */
-void problem_write_reserved_for_down(const json_t *status_file, int unused, int reserve,
-                                     unsigned seconds, char *out, size_t size);
+void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
+                                       unsigned seconds, char *out, size_t size);
 
 /** Write the command that loads this file on a single host. */
 void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]);
 
 /** Write when a rate limit admits the next event. unused: as above */
-void problem_write_next_admission(FILE *out, int64_t retry_ms, int unused);
+void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused);
 
 /** Compare struct counter_row for qsort(), by what an operator looks for: first those for which
  * mail waits, then those that refuse connections, then overrides, then the most used ones. */

@@ -77,7 +77,7 @@ static void print_refused_connections(json_t *refused) {
 /* Print that each connection has a slot. Otherwise it is among the trouble. */
 static void print_bypass_status(const json_t *status) {
     const json_t *found = json_object_get(status, "without_slot");
-    if (without_slot_count(found) == 0) {
+    if (bypass_connection_count(found) == 0) {
         printf("without slot none of %" PRId64 " SMTP connections to other hosts",
                field_number(found, "connections"));
         if (field_number(found, "local") > 0) {
@@ -182,7 +182,8 @@ static void find_bypassing_connections(const struct settings *settings, json_t *
     struct conf *conf = load_file_in_force(&settings->ask);
     json_t *found = bypass_detect_once(settings->ask.name, settings->ask.directory, conf);
     conf_free(conf);
-    if (known == NULL || without_slot_count(found) > 0 || json_object_get(found, "idle") != NULL) {
+    if (known == NULL || bypass_connection_count(found) > 0 ||
+        json_object_get(found, "idle") != NULL) {
         (void)json_object_set(status, "without_slot", found);
     }
     json_decref(found);
