@@ -152,9 +152,9 @@ static int run_bridge(struct arguments *arguments) {
                       strerror(result));
         return EXIT_START;
     }
-    notify_send("READY=1");
+    notify_systemd("READY=1");
     enum daemon_end end = daemon_run(daemon, &arguments->dog);
-    notify_send("STOPPING=1");
+    notify_systemd("STOPPING=1");
     daemon_close(daemon);
     log_event(&arguments->log, LOG_LEVEL_NOTICE, "stopped", NULL);
     return (int)end;

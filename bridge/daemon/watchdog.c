@@ -37,10 +37,10 @@ static void *run_wait_thread(void *arg) {
                                    .tv_nsec = (long)(alive_ms % 1000) * 1000000};
     int signal;
     while ((signal = sigtimedwait(&signals, NULL, &alive)) < 0) {
-        notify_send("WATCHDOG=1");
+        notify_systemd("WATCHDOG=1");
     }
     if (signal != SIGRTMIN) {
-        notify_send("STOPPING=1");
+        notify_systemd("STOPPING=1");
         _exit(0); /* no share is held yet, so there is nothing to hand back */
     }
     return arg;

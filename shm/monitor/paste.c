@@ -9,7 +9,7 @@
 void write_shell_quoted_option(FILE *out, const char *option, const char *value) {
     if (value != NULL && *value != '\0') {
         fprintf(out, " --%s ", option);
-        text_quote(out, value);
+        text_shell_quote(out, value);
     }
 }
 

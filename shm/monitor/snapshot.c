@@ -174,7 +174,7 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     row->cause = describe_cause_name(detail->cause);
     row->until = detail->until;
     if (detail->until != 0) {
-        describe_why_limit_differs(detail, text_when(detail->until).text, row->cause_text);
+        describe_why_limit_differs(detail, text_day_and_time(detail->until).text, row->cause_text);
     }
     row->scope = slotshare_scope_name(stat->scope);
     row->window_ms = stat->seconds != 0 ? (int64_t)stat->seconds * 1000 : -1;

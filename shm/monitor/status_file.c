@@ -20,8 +20,8 @@ int status_file_publish(const char *segment, const json_t *status_file, int *fd)
     char path[PATH_MAX];
     char next[PATH_MAX];
     char *text = json_dumps(status_file, JSON_COMPACT);
-    text_path_beside(segment, "bulletin", path);
-    text_path_beside(segment, "bulletin.new", next);
+    path_beside_segment(segment, "bulletin", path);
+    path_beside_segment(segment, "bulletin.new", next);
     (void)unlink(next);
     const int new = text != NULL ? open(next, O_WRONLY | O_CREAT | O_EXCL | O_CLOEXEC, 0600) : -1;
     const bool good = new >= 0 && flock(new, LOCK_EX | LOCK_NB) == 0 && fchmod(new, 0644) == 0 &&
@@ -43,7 +43,7 @@ json_t *status_file_read(const char *segment) {
     char path[PATH_MAX];
     json_t *out = NULL;
     struct stat file = {0};
-    text_path_beside(segment, "bulletin", path);
+    path_beside_segment(segment, "bulletin", path);
     /* A file without a name was replaced just now, and has lost its lock for that reason. */
     for (int tries = 0; tries < 3 && out == NULL && file.st_nlink == 0; tries++) {
         const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);

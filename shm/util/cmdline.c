@@ -148,7 +148,7 @@ int command_parse(const struct command *self, int argc, char **argv, void *setti
     return -1;
 }
 
-int command_begin(const struct command *self, int argc, char **argv, void *settings) {
+int command_parse_or_exit(const struct command *self, int argc, char **argv, void *settings) {
     int first = 0;
     const int status = command_parse(self, argc, argv, settings, &first);
     if (status >= 0) {
@@ -199,7 +199,7 @@ int command_help(const struct command *self) {
         self->more_help();
     }
     printf("\nExit status:\n%s\n", self->exits);
-    return command_flush(self->program, EX_OK);
+    return command_flush_stdout(self->program, EX_OK);
 }
 
 /* ---- messages and exit statuses ---- */
@@ -210,7 +210,7 @@ int command_usage(const struct command *self, const char *message) {
 }
 
 /* @return the exit status for an error of libslotshare; EX_TEMPFAIL: a limit or a table is full. */
-static int exit_of_result(int result) {
+static int exit_status_for_result(int result) {
     switch (result) {
     case SLOTSHARE_OK:
         return EX_OK;
@@ -244,10 +244,10 @@ int command_fail(const char *program, int result, const char *what) {
     } else {
         fprintf(stderr, "%s: %s\n", program, slotshare_strerror(result));
     }
-    return exit_of_result(result);
+    return exit_status_for_result(result);
 }
 
-int command_flush(const char *program, int status) {
+int command_flush_stdout(const char *program, int status) {
     if (fflush(stdout) != 0 || ferror(stdout)) {
         fprintf(stderr, "%s: cannot write to standard output: %s\n", program, strerror(errno));
         return status == EX_OK ? EX_OSERR : status;
@@ -266,5 +266,5 @@ int command_print_json(const char *program, json_t *root) {
         return EX_OSERR;
     }
     putchar('\n');
-    return command_flush(program, EX_OK);
+    return command_flush_stdout(program, EX_OK);
 }

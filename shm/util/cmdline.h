@@ -77,7 +77,7 @@ int command_parse(const struct command *self, int argc, char **argv, void *setti
 
 /** As command_parse(), but exit after --help and after an error.
  * @return the index of the first operand; argc: none */
-int command_begin(const struct command *self, int argc, char **argv, void *settings);
+int command_parse_or_exit(const struct command *self, int argc, char **argv, void *settings);
 
 /** Print --help. @return the exit status */
 int command_help(const struct command *self);
@@ -97,7 +97,7 @@ int command_fail(const char *program, int result, const char *what);
  * Flush stdout, so that a program whose output was lost does not exit with status 0.
  * @return status; EX_OSERR, after a message: something could not be written
  */
-int command_flush(const char *program, int status);
+int command_flush_stdout(const char *program, int status);
 
 /** Print an object on stdout, and release it. @return the exit status */
 int command_print_json(const char *program, json_t *root);

@@ -35,10 +35,10 @@ static void send_to_service_manager(const char *state, int fd, int flags) {
     (void)close(manager);
 }
 
-void notify_send(const char *state) {
+void notify_systemd(const char *state) {
     send_to_service_manager(state, -1, MSG_DONTWAIT);
 }
 
-void notify_manager(const char *state, int fd) {
+void notify_systemd_blocking(const char *state, int fd) {
     send_to_service_manager(state, fd, 0);
 }

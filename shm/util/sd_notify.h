@@ -7,8 +7,8 @@
 
 /** Send one state, such as "WATCHDOG=1". Never blocks; the manager's time-out notices a lost one.
  */
-void notify_send(const char *state);
+void notify_systemd(const char *state);
 
-/** As notify_send(), but block until the service manager can receive the message.
+/** As notify_systemd(), but block until the service manager can receive the message.
  * @param fd a descriptor to send with it; -1: none */
-void notify_manager(const char *state, int fd);
+void notify_systemd_blocking(const char *state, int fd);

@@ -54,7 +54,7 @@ int text_width(const char *in) {
     return total;
 }
 
-int text_fit(char *out, size_t size, const char *in, int columns, const char *more) {
+int text_truncate_to_width(char *out, size_t size, const char *in, int columns, const char *more) {
     mbstate_t state = {0};
     const bool cut = more != NULL && text_width(in) > columns;
     const char *end = cut ? more : "";
@@ -84,11 +84,11 @@ int text_fit(char *out, size_t size, const char *in, int columns, const char *mo
 }
 
 char *text_make_printable(char *text) {
-    (void)text_fit(text, strlen(text) + 1, text, INT_MAX, NULL);
+    (void)text_truncate_to_width(text, strlen(text) + 1, text, INT_MAX, NULL);
     return text;
 }
 
-struct short_text text_age(int64_t ms) {
+struct short_text text_duration_ms(int64_t ms) {
     struct short_text out;
     const int64_t s = ms > 0 ? ms / 1000 : 0;
 
@@ -116,12 +116,12 @@ static struct short_text format_time(const struct tm *time, const char *format) 
     return out;
 }
 
-struct short_text text_local(int64_t seconds, const char *format) {
+struct short_text text_local_time(int64_t seconds, const char *format) {
     struct tm local;
     return format_time(localtime_r(&(time_t){seconds}, &local), format);
 }
 
-struct short_text text_utc(int64_t seconds) {
+struct short_text text_utc_time(int64_t seconds) {
     struct tm utc;
     return format_time(gmtime_r(&(time_t){seconds}, &utc), "%Y-%m-%dT%H:%M:%SZ");
 }
@@ -187,7 +187,7 @@ const char *text_full_path(const char *path) {
     return length > 0 && (size_t)length < sizeof text - used ? text : path;
 }
 
-bool text_of_process(pid_t pid, const char *name, char *out, size_t size) {
+bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size) {
     char path[64];
     (void)snprintf(path, sizeof path, "/proc/%d/%s", (int)pid, name);
     const int fd = open(path, O_RDONLY | O_CLOEXEC);
@@ -197,7 +197,7 @@ bool text_of_process(pid_t pid, const char *name, char *out, size_t size) {
     return length > 0;
 }
 
-uint32_t text_socket_inode(int directory, const char *path) {
+uint32_t read_socket_inode_link(int directory, const char *path) {
     static const char start[] = "socket:[";
     char link[64] = "";
     return readlinkat(directory, path, link, sizeof link - 1) > 0 &&
@@ -206,14 +206,14 @@ uint32_t text_socket_inode(int directory, const char *path) {
                : 0;
 }
 
-void text_path_beside(const char *segment, const char *ending, char out[PATH_MAX]) {
+void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]) {
     const char *dot = strrchr(segment, '.');
     (void)snprintf(out, PATH_MAX, "%.*s.%s", dot != NULL ? (int)(dot - segment) : 0, segment,
                    ending);
 }
 
-struct short_text text_span(int64_t seconds) {
-    struct short_text out = text_age(seconds * 1000);
+struct short_text text_duration_seconds(int64_t seconds) {
+    struct short_text out = text_duration_ms(seconds * 1000);
     char *second = strchr(out.text, ' ');
     if (seconds < 60) {
         snprintf(out.text, sizeof out.text, "%" PRId64 "s", seconds > 0 ? seconds : 0);
@@ -229,25 +229,25 @@ static int64_t local_day_number(time_t seconds) {
     return localtime_r(&seconds, &local) != NULL ? (seconds + local.tm_gmtoff) / 86400 : 0;
 }
 
-struct short_text text_when(int64_t seconds) {
+struct short_text text_day_and_time(int64_t seconds) {
     const int64_t days = local_day_number(seconds) - local_day_number(time(NULL));
-    return text_local(seconds, days == 0    ? "%H:%M"
-                               : days == 1  ? "tomorrow %H:%M"
-                               : days == -1 ? "yesterday %H:%M"
-                                            : "%Y-%m-%d %H:%M");
+    return text_local_time(seconds, days == 0    ? "%H:%M"
+                                    : days == 1  ? "tomorrow %H:%M"
+                                    : days == -1 ? "yesterday %H:%M"
+                                                 : "%Y-%m-%d %H:%M");
 }
 
-struct short_text text_ahead(int64_t ms) {
+struct short_text text_time_from_now(int64_t ms) {
     const int64_t seconds = (ms + 999) / 1000;
     const int64_t then = time(NULL) + seconds + 59; /* the minute is not too early */
     const int64_t days = local_day_number(then) - local_day_number(time(NULL));
     struct short_text out;
     if (seconds >= 600) {
-        return text_local(then, days == 0   ? "at about %H:%M"
-                                : days == 1 ? "tomorrow, about %H:%M"
-                                            : "on %Y-%m-%d, about %H:%M");
+        return text_local_time(then, days == 0   ? "at about %H:%M"
+                                     : days == 1 ? "tomorrow, about %H:%M"
+                                                 : "on %Y-%m-%d, about %H:%M");
     }
-    snprintf(out.text, sizeof out.text, "in %.20s", text_span(seconds).text);
+    snprintf(out.text, sizeof out.text, "in %.20s", text_duration_seconds(seconds).text);
     return out;
 }
 
@@ -271,7 +271,7 @@ static void shell_quote_bytes(FILE *out, const char *word) {
     fputc('\'', out);
 }
 
-void text_quote(FILE *out, const char *word) {
+void text_shell_quote(FILE *out, const char *word) {
     static const char plain[] = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ0123456789"
                                 "._:-@%+/,";
     if (!is_printable(word)) {
@@ -286,7 +286,7 @@ void text_quote(FILE *out, const char *word) {
     fputs(quote, out);
 }
 
-int text_columns(FILE *out) {
+int terminal_width(FILE *out) {
     enum { USUAL = 80, LEAST = 40 };
     struct winsize size = {0};
     if (ioctl(fileno(out), TIOCGWINSZ, &size) != 0) {
@@ -295,7 +295,7 @@ int text_columns(FILE *out) {
     return size.ws_col == 0 ? USUAL : size.ws_col < LEAST ? LEAST : size.ws_col;
 }
 
-size_t text_line_length(const char *text, int columns) {
+size_t text_wrap_position(const char *text, int columns) {
     /* Count bytes, since no character needs more columns than bytes. */
     const size_t room = columns > 1 ? (size_t)columns : 1;
     if (strnlen(text, room + 1) <= room) {
@@ -307,7 +307,7 @@ size_t text_line_length(const char *text, int columns) {
 
 void text_wrap(FILE *out, const char *text, int columns, int first, int rest) {
     for (int indent = first; *text != '\0'; indent = rest) {
-        const size_t length = text_line_length(text, columns - indent);
+        const size_t length = text_wrap_position(text, columns - indent);
         fprintf(out, "%*s%.*s\n", indent, "", (int)length, text);
         text += length + strspn(text + length, " ");
     }

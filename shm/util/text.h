@@ -23,7 +23,7 @@ int text_error(char *out, size_t size, const char *format, ...)
  * @param more  one column to put at the end of a shortened text; NULL: nothing
  * @return columns used
  */
-int text_fit(char *out, size_t size, const char *in, int columns, const char *more);
+int text_truncate_to_width(char *out, size_t size, const char *in, int columns, const char *more);
 
 /** Replace the characters that are not printable. @return text */
 char *text_make_printable(char *text);
@@ -32,15 +32,15 @@ char *text_make_printable(char *text);
 int text_width(const char *in);
 
 /** Return the columns of the terminal that `out` is; 0: it is no terminal. */
-int text_columns(FILE *out);
+int terminal_width(FILE *out);
 
 /** Return how many bytes of a text go on a line of `columns`, which ends at a space if it can. */
-size_t text_line_length(const char *text, int columns);
+size_t text_wrap_position(const char *text, int columns);
 
 /** Print a printable text in lines of `columns`. first, rest: the indents of these lines */
 void text_wrap(FILE *out, const char *text, int columns, int first, int rest);
 
-/** A short text to print, as in printf("%s", text_age(1000).text). */
+/** A short text to print, as in printf("%s", text_duration_ms(1000).text). */
 struct short_text {
     char text[40];
 };
@@ -53,37 +53,37 @@ struct short_text text_hex(uint64_t number);
 
 /** Write a duration with at most two units: "0.4s", "12s", "3m 12s", "5h 2m", "12d 3h". Below 0: as
  * 0 */
-struct short_text text_age(int64_t ms);
+struct short_text text_duration_ms(int64_t ms);
 
 /** Write a time, in seconds since 1970: as strftime() does it in the local time zone, or as
  * "2027-01-31T23:59:59Z". "?": it has no year */
-struct short_text text_local(int64_t seconds, const char *format);
-struct short_text text_utc(int64_t seconds);
+struct short_text text_local_time(int64_t seconds, const char *format);
+struct short_text text_utc_time(int64_t seconds);
 
 /** Read the beginning of a file in /proc/PID. @return false: the process has ended */
-bool text_of_process(pid_t pid, const char *name, char *out, size_t size);
+bool read_proc_pid_file(pid_t pid, const char *name, char *out, size_t size);
 
 /** Read a link in /proc/PID/fd, as readlinkat() does. @return the inode; 0: it is no socket */
-uint32_t text_socket_inode(int directory, const char *path);
+uint32_t read_socket_inode_link(int directory, const char *path);
 
 /** Write the path of a file next to a segment.
  * @param segment  path of the segment, or of its admin socket
  * @param ending   such as "gate", for NAME.gate */
-void text_path_beside(const char *segment, const char *ending, char out[PATH_MAX]);
+void path_beside_segment(const char *segment, const char *ending, char out[PATH_MAX]);
 
 /** Write whole seconds as people say them: "40s", "32m", "5h 2m", "1d". Below 0: as 0 */
-struct short_text text_span(int64_t seconds);
+struct short_text text_duration_seconds(int64_t seconds);
 
 /** Write a time, in seconds since 1970, in the local time zone: "05:27" if it is today, else
  * "yesterday 05:27", "tomorrow 05:27" or "2027-01-31 05:27". */
-struct short_text text_when(int64_t seconds);
+struct short_text text_day_and_time(int64_t seconds);
 
 /** Format a time that lies `ms` in the future: "in 40s", "at about 05:27", "tomorrow, about
  * 05:27". */
-struct short_text text_ahead(int64_t ms);
+struct short_text text_time_from_now(int64_t ms);
 
 /** Print a word, in quotes if a shell needs them. */
-void text_quote(FILE *out, const char *word);
+void text_shell_quote(FILE *out, const char *word);
 
 /** If the text is not valid UTF-8, replace all bytes that are not ASCII by '?'. */
 void text_make_utf8(char *text);

@@ -117,7 +117,7 @@ static int run(const struct settings *settings) {
     if (result != 0) {
         fprintf(stderr, "%s: %s\n", program, bench.error);
     }
-    return command_flush(program, result == 0 ? EXIT_SUCCESS : EX_OSERR);
+    return command_flush_stdout(program, result == 0 ? EXIT_SUCCESS : EX_OSERR);
 }
 
 static const struct command command = {
@@ -148,7 +148,7 @@ int main(int argc, char **argv) {
         for (size_t i = 0; i < CASES; i++) {
             printf("%-12s %s\n", cases[i].name, cases[i].what);
         }
-        return command_flush(program, EXIT_SUCCESS);
+        return command_flush_stdout(program, EXIT_SUCCESS);
     }
     return run(&settings);
 }

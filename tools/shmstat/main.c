@@ -98,7 +98,7 @@ static int show_snapshot(struct snapshot *snapshot, const struct settings *setti
         fprintf(stderr, "shmstat: out of memory, or standard output cannot be written\n");
         return EX_OSERR;
     }
-    return command_flush(program, EX_OK);
+    return command_flush_stdout(program, EX_OK);
 }
 
 /* Print readings until the end. If the segment disappears, print that once, and retry. */
@@ -152,7 +152,7 @@ static int print_metrics(struct segment_reader *source, enum metrics_format form
         fputs(format == METRICS_OPEN ? "# EOF\n" : "", stdout);
     }
     snapshot_free(&snapshot);
-    return result == SLOTSHARE_OK ? command_flush(program, EX_OK)
+    return result == SLOTSHARE_OK ? command_flush_stdout(program, EX_OK)
                                   : command_fail(program, result, source->error);
 }
 
@@ -185,7 +185,7 @@ static int run_command(const struct command *self, int argc, char **argv) {
     }
     if (settings.version) {
         printf("shmstat %s (libslotshare %s)\n", SLOTSHARE_VERSION, slotshare_version());
-        return command_flush(program, EX_OK);
+        return command_flush_stdout(program, EX_OK);
     }
     if ((settings.openmetrics || settings.prometheus) &&
         (settings.json || settings.counter != NULL || settings.count > 1 || settings.from != NULL ||

@@ -73,7 +73,7 @@ static int report_differences(const struct snapshot *snapshot, json_t *suspects)
     }
     json_object_foreach(suspects, line, changes) {
         char text[SLOTSHARE_COUNTER_MAX + 100];
-        (void)text_fit(text, sizeof text, line, (int)sizeof text, NULL);
+        (void)text_truncate_to_width(text, sizeof text, line, (int)sizeof text, NULL);
         puts(text);
     }
     puts(snapshot->damaged ? "damaged: invalid entries were left out"
@@ -111,7 +111,7 @@ static int run_verify(struct segment_reader *source) {
 static int run_command(const struct command *self, int argc, char **argv) {
     struct segment_reader source = {0};
     const int status = command_parse(self, argc, argv, &source, NULL);
-    return status >= 0 ? status : command_flush(program, run_verify(&source));
+    return status >= 0 ? status : command_flush_stdout(program, run_verify(&source));
 }
 
 const struct command command_verify = {

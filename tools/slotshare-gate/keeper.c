@@ -171,7 +171,7 @@ static void dismiss_previous_keeper(void) {
 
 static void remove_from_fd_store(void) {
     if (is_stored) {
-        notify_manager("FDSTOREREMOVE=1\n" STORED_NAME, -1);
+        notify_systemd_blocking("FDSTOREREMOVE=1\n" STORED_NAME, -1);
     }
     is_stored = false;
 }
@@ -197,7 +197,7 @@ void keeper_abandon(void) {
 void keeper_start(int kept, bool outlives) {
     int pipe[2];
     if (!is_stored) {
-        notify_manager("FDSTORE=1\nFDPOLL=0\n" STORED_NAME, kept);
+        notify_systemd_blocking("FDSTORE=1\nFDPOLL=0\n" STORED_NAME, kept);
         is_stored = true;
     }
     child = -1;

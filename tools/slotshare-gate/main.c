@@ -145,7 +145,7 @@ void gate_name_binding(const union address *source, char out[SLOTSHARE_BINDING_M
 }
 
 void gate_path(const char *ending, char out[PATH_MAX]) {
-    text_path_beside(segment, ending, out);
+    path_beside_segment(segment, ending, out);
 }
 
 /* Other users can write to the directory, so use only a file of this user. */
@@ -280,7 +280,7 @@ static int await_stop(int status) {
     const sigset_t ends = block_signals();
     if (status == EX_USAGE) { /* no further start mends that */
         service_log("mail waits; correct the options and restart the gate, or stop it");
-        notify_manager("READY=1\nSTATUS=Wrong options, so mail waits: see the log", -1);
+        notify_systemd_blocking("READY=1\nSTATUS=Wrong options, so mail waits: see the log", -1);
     }
     int got;
     do {
@@ -334,7 +334,7 @@ static int read_settings(int argc, char **argv) {
     }
     if (settings.version) {
         printf("%s %s\n", service_program, slotshare_version());
-        return command_flush(service_program, EX_OK);
+        return command_flush_stdout(service_program, EX_OK);
     }
     settings.place.config = text_full_path(settings.place.config);
     settings.holds = strcmp(settings.if_ended, "wait") == 0;
@@ -414,7 +414,7 @@ int main(int argc, char **argv) {
         return was_holding ? await_stop(EX_OSERR) : EX_OSERR;
     }
     publish_extra_ports(true);
-    notify_manager("READY=1", -1);
+    notify_systemd_blocking("READY=1", -1);
     service_log("on; %sif this process is killed, mail %s", settings.relay ? "it is a relay; " : "",
                 settings.holds ? "waits" : "passes");
     status = run_event_loop();

@@ -42,7 +42,7 @@ static bool may_own_socket(uid_t user, const struct question *question) {
 /* Return the descriptor of the next socket in /proc/PID/fd, and set its inode. -1: there is none */
 static int next_socket_of_process(DIR *files, uint32_t *inode) {
     for (const struct dirent *file; files != NULL && (file = readdir(files)) != NULL;) {
-        *inode = text_socket_inode(dirfd(files), file->d_name);
+        *inode = read_socket_inode_link(dirfd(files), file->d_name);
         if (*inode != 0) {
             return (int)strtol(file->d_name, NULL, 10);
         }

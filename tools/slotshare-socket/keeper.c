@@ -27,9 +27,9 @@ enum {
 
 /* Replace the descriptor that systemd stores. -1: by none. Does nothing without systemd. */
 static void store_in_systemd(int keep) {
-    notify_manager("FDSTOREREMOVE=1\nFDNAME=" STORED_NAME, -1);
+    notify_systemd_blocking("FDSTOREREMOVE=1\nFDNAME=" STORED_NAME, -1);
     if (keep >= 0) {
-        notify_manager("FDSTORE=1\nFDPOLL=0\nFDNAME=" STORED_NAME, keep);
+        notify_systemd_blocking("FDSTORE=1\nFDPOLL=0\nFDNAME=" STORED_NAME, keep);
     }
 }
 

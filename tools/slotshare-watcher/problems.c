@@ -30,8 +30,8 @@ static void write_to_postlog(enum problem problem) {
     if (problems[problem].is_due && postlog >= 0 && problems[problem].text[0] != '\0') {
         (void)gethostname(host, sizeof host - 1);
         const int length = snprintf(line, sizeof line, "%s %s slotshare-watcher[%d]: warning: %s",
-                                    text_local(time(NULL), "%b %d %H:%M:%S").text, host, getpid(),
-                                    problems[problem].text);
+                                    text_local_time(time(NULL), "%b %d %H:%M:%S").text, host,
+                                    getpid(), problems[problem].text);
         problems[problem].is_due =
             send(postlog, line, (size_t)length, MSG_DONTWAIT | MSG_NOSIGNAL) < 0;
     }

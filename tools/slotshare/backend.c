@@ -32,7 +32,7 @@ bool is_connection_given(const struct slotshare_connection *connection) {
 
 void print_text(const char *text) {
     char line[2048];
-    (void)text_fit(line, sizeof line, text, (int)sizeof line, NULL);
+    (void)text_truncate_to_width(line, sizeof line, text, (int)sizeof line, NULL);
     fputs(line, stdout);
 }
 
@@ -51,7 +51,7 @@ void print_wrapped(int indent, const char *format, ...) {
     va_start(values, format);
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
-    const int columns = text_columns(stdout);
+    const int columns = terminal_width(stdout);
     text_wrap(stdout, text_make_printable(text), columns > 0 ? columns : INT_MAX, 0, indent);
 }
 
@@ -354,7 +354,7 @@ static int print_uncommitted_change(const json_t *status, const struct edition *
     }
     puts(field_number(pending, "promised") != 0 ? "promised" : "proposed");
     print_waits(pending);
-    if (edition->version == 0 && !edition->pushed && text_columns(stdout) > 0 &&
+    if (edition->version == 0 && !edition->pushed && terminal_width(stdout) > 0 &&
         field_number(pending, "promised") == 0 && a_member_lacks(status, edition->digest)) {
         puts("Load the same limits on the other members, or add --all to send them this file.");
     }
@@ -447,7 +447,7 @@ static void print_interim_limit(const struct ask *ask, const struct conf_overrid
                override->limit == 0 ? "mail is stopped"
                : from != NULL       ? "the new limit applies"
                                     : "if the limit is lower, it applies",
-               text_when((int64_t) override->until).text);
+               text_day_and_time((int64_t) override->until).text);
     }
 }
 
@@ -465,7 +465,7 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
                    "cost: none if all members run, with version 0.3.0 or later, and none has lost "
                    "its state lately; otherwise the cluster cannot use %s's part of each rate "
                    "limit for up to %s, because mail that was sent with it may still count",
-                   node, text_span(conf_longest_window(conf)).text);
+                   node, text_duration_seconds(conf_longest_window(conf)).text);
     }
     conf_free(conf);
 }

@@ -70,7 +70,7 @@ static void inspect_descriptors(struct walk *walk, pid_t pid) {
     }
     for (const struct dirent *entry; (entry = readdir(directory)) != NULL;) {
         errno = 0;
-        const uint32_t inode = text_socket_inode(dirfd(directory), entry->d_name);
+        const uint32_t inode = read_socket_inode_link(dirfd(directory), entry->d_name);
         if (inode != 0 && inode != walk->ignored) {
             (void)snprintf(path, sizeof path, "/proc/%d/fd/%s", (int)pid, entry->d_name);
             inspect_socket(walk, path, inode, strtol(entry->d_name, NULL, 10) <= STDERR_FILENO);
@@ -120,7 +120,8 @@ static bool add_children(struct walk *walk, pid_t pid) {
 /* Return the letter of proc_pid_stat(5); 'X' if the process has ended. */
 static int read_process_state(pid_t pid) {
     char text[128];
-    const char *end = text_of_process(pid, "stat", text, sizeof text) ? strrchr(text, ')') : NULL;
+    const char *end =
+        read_proc_pid_file(pid, "stat", text, sizeof text) ? strrchr(text, ')') : NULL;
     return end != NULL && end[1] == ' ' ? (unsigned char)end[2] : 'X';
 }
 

@@ -95,7 +95,7 @@ static void print_throttle_cause(const char *before, const json_t *lowered) {
         print_line(stdout, "%s%s %s; at %s a receiver replied to %s: %s", before,
                    field_is_true(lowered, "climbs") ? "climbs back to" : "was",
                    text_limit(field_number(lowered, "from")).text,
-                   text_when(field_number(lowered, "at")).text, field_text(lowered, "node"),
+                   text_day_and_time(field_number(lowered, "at")).text, field_text(lowered, "node"),
                    field_text(lowered, "reply"));
     }
 }
@@ -128,7 +128,8 @@ bool print_changes(const char *before, const json_t *changes) {
         const int64_t end = field_number(item, "until");
         printf("%s%-9s ", before, text_limit(field_number(item, "limit")).text);
         print_text(field_text(item, "of"));
-        printf(" until %s, %s left", text_when(end).text, text_span(end - time(NULL)).text);
+        printf(" until %s, %s left", text_day_and_time(end).text,
+               text_duration_seconds(end - time(NULL)).text);
         print_change_footer(item, below);
         print_throttle_cause(below, json_object_get(item, "lowered"));
     }

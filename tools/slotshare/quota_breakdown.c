@@ -38,7 +38,7 @@ static void write_reasons(FILE *out, const json_t *quota, const char *kind) {
         if (field_equals(reason, "kind", kind) && named++ < REASONS_NAMED) {
             fprintf(out, "%s%s", named > 1 ? ", and " : ", because ", field_text(reason, "why"));
             if (until != 0) {
-                fprintf(out, " (until %s at most)", text_when(until).text);
+                fprintf(out, " (until %s at most)", text_day_and_time(until).text);
             }
         }
     }

@@ -416,7 +416,7 @@ void daemon_audit_pushed(struct daemon *daemon) {
  * @return (uid_t)-1: it has no login, or has ended */
 static uid_t login_user_of(uint32_t pid) {
     char text[40];
-    return text_of_process((pid_t)pid, "loginuid", text, sizeof text)
+    return read_proc_pid_file((pid_t)pid, "loginuid", text, sizeof text)
                ? (uid_t)strtoul(text, NULL, 10)
                : (uid_t)-1;
 }

@@ -15,7 +15,7 @@ int64_t daemon_quota_end(uint64_t left_ms) {
 }
 
 static struct short_text time_in(uint64_t ms) {
-    return text_utc(daemon_quota_end(ms));
+    return text_utc_time(daemon_quota_end(ms));
 }
 
 /* All members know these parts, so the entries are of the cluster. */

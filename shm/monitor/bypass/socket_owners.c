@@ -31,7 +31,7 @@ static void print_user(uid_t user, char out[USER_SIZE]) {
  * @return -1: the process has ended, or is hidden */
 static long read_proc_status_number(pid_t pid, const char *key, int skip) {
     char text[2048];
-    char *at = text_of_process(pid, "status", text, sizeof text) ? strstr(text, key) : NULL;
+    char *at = read_proc_pid_file(pid, "status", text, sizeof text) ? strstr(text, key) : NULL;
     long number = -1;
     at = at != NULL ? at + strlen(key) : NULL;
     for (int i = 0; at != NULL && i <= skip; i++) {
@@ -41,7 +41,7 @@ static long read_proc_status_number(pid_t pid, const char *key, int skip) {
 }
 
 static void read_process_name(pid_t pid, char out[16]) {
-    (void)text_of_process(pid, "comm", out, 16);
+    (void)read_proc_pid_file(pid, "comm", out, 16);
     out[strcspn(out, "\n")] = '\0';
 }
 
@@ -115,8 +115,8 @@ static void find_processes_of_sockets(struct connections *connections) {
     (void)glob("/proc/[0-9]*/fd/*", GLOB_NOSORT, NULL, &files);
     for (size_t i = 0; i < files.gl_pathc; i++) {
         const pid_t pid = (pid_t)strtol(files.gl_pathv[i] + strlen("/proc/"), NULL, 10);
-        const struct connection_row wanted = {.inode =
-                                                  text_socket_inode(AT_FDCWD, files.gl_pathv[i])};
+        const struct connection_row wanted = {
+            .inode = read_socket_inode_link(AT_FDCWD, files.gl_pathv[i])};
         struct connection_row *found =
             bsearch(&wanted, connections->row, connections->count, sizeof wanted, by_inode);
         if (wanted.inode != 0 && found != NULL && (found->pid == 0 || pid < found->pid)) {

@@ -69,7 +69,7 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
 
 void tables_show_problem(FILE *out, const struct problem_list *problems) {
     static const char *const labels[] = {"note", "WARNING", "CRITICAL"};
-    const int columns = text_columns(out);
+    const int columns = terminal_width(out);
     char text[PROBLEM_TEXT_MAX];
 
     for (size_t i = 0; i < problems->count; i++) {

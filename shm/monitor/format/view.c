@@ -59,16 +59,16 @@ static void print_cell(const struct view_column *column, const void *row, char *
     }
     if (view_column_is_text(column)) {
         const char *text = view_cell_text(column, row);
-        (void)text_fit(out, size, text[0] != '\0' ? text : "-", (int)size, NULL);
+        (void)text_truncate_to_width(out, size, text[0] != '\0' ? text : "-", (int)size, NULL);
         return;
     }
     int64_t number = view_cell_number(column, row);
     if ((number < 0 || number == INT64_MAX) && column->format != VIEW_PLAIN) {
         snprintf(out, size, "-");
     } else if (column->format == VIEW_TIME) {
-        snprintf(out, size, "%s", text_local(number / 1000, "%m-%d %H:%M:%S").text);
+        snprintf(out, size, "%s", text_local_time(number / 1000, "%m-%d %H:%M:%S").text);
     } else if (column->format == VIEW_AGE) {
-        snprintf(out, size, "%s", text_age(number).text);
+        snprintf(out, size, "%s", text_duration_ms(number).text);
     } else {
         snprintf(out, size, "%" PRId64, number);
     }
@@ -217,7 +217,7 @@ static void add_peer_summary(struct view_facts *facts, const struct snapshot *sn
                 snprintf(text + length, sizeof text - (size_t)length, "%s%s%s%s%s%s",
                          length > 0 ? ", " : "", row->stat.name, row->stat.connected ? "" : " ",
                          row->stat.connected ? "" : row->state, silent_ms >= 0 ? " " : "",
-                         silent_ms >= 0 ? text_age(silent_ms).text : "");
+                         silent_ms >= 0 ? text_duration_ms(silent_ms).text : "");
         }
     }
     if (length > 0) {
@@ -234,8 +234,8 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
     out->count = 0;
     add_summary_field(out, false, "segment", "%s (%s)", stat->name, stat->path);
     add_summary_field(out, false, "layout", "%u, rule set %" PRIu64 ", up %s since %s",
-                      stat->layout, stat->rules, text_age((int64_t)stat->age_ms).text,
-                      text_local(since, "%Y-%m-%d %H:%M").text);
+                      stat->layout, stat->rules, text_duration_ms((int64_t)stat->age_ms).text,
+                      text_local_time(since, "%Y-%m-%d %H:%M").text);
     add_summary_field(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
                       stat->drained ? " (DRAINED: takes no new slots)" : "");
     if (snapshot->from != NULL) {
@@ -245,7 +245,7 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
                       stat->clustered ? segment->bridge : single);
     if (stat->clustered && stat->session) {
         add_summary_field(out, false, "session", "valid, %s left",
-                          text_age(stat->session_left_ms).text);
+                          text_duration_ms(stat->session_left_ms).text);
     } else {
         add_summary_field(out, stat->clustered, "session", "%s",
                           stat->clustered ? "none: only the reserve may be used" : single);
@@ -267,7 +267,7 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
 void view_format_wait_reason(const json_t *wait, char *out, size_t size) {
     const int64_t until_ms = field_number(wait, "until_ms");
     snprintf(out, size, "%s%s",
-             until_ms > 0 ? text_local(until_ms / 1000, "until %H:%M:%S: ").text : "",
+             until_ms > 0 ? text_local_time(until_ms / 1000, "until %H:%M:%S: ").text : "",
              field_text(wait, "what"));
     text_make_printable(out);
 }

@@ -57,7 +57,7 @@ void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, in
 }
 
 void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
-    fprintf(out, "; the next can begin %s%s", text_ahead(retry_ms).text,
+    fprintf(out, "; the next can begin %s%s", text_time_from_now(retry_ms).text,
             unused > 0 ? ", unless another node has some left" : "");
 }
 
@@ -74,7 +74,7 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
         fprintf(out, "%d in use, no limit", stat->cluster_in_use);
     } else if (stat->seconds != 0) {
         fprintf(out, "%d of %d used within %s", stat->cluster_in_use, stat->limit,
-                text_span(stat->seconds).text);
+                text_duration_seconds(stat->seconds).text);
     } else {
         fprintf(out, "%d of %d in use", stat->cluster_in_use, stat->limit);
     }
@@ -128,7 +128,7 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
     text = fmemopen(command, sizeof command - 1, "w");
     if (text != NULL) {
         fputs("slotshare explain ", text);
-        text_quote(text, name);
+        text_shell_quote(text, name);
         (void)fclose(text);
     }
     facts.advice = "why";
@@ -148,7 +148,7 @@ void problem_write_reload_command(const char *path, char out[PROBLEM_PART_MAX]) 
     FILE *text = fmemopen(out, PROBLEM_PART_MAX - 1, "w");
     if (text != NULL) {
         fputs("slotshare reload --config ", text);
-        text_quote(text, path);
+        text_shell_quote(text, path);
         (void)fclose(text);
     }
 }

@@ -17,7 +17,7 @@ void problem_add_override(struct problem_list *out, const struct conf_override *
         (void)snprintf(number, sizeof number, "%d", override->limit);
     }
     (void)snprintf(cost, sizeof cost, "the limit is %s, override until %s%s%s", number,
-                   text_when((int64_t) override->until).text,
+                   text_day_and_time((int64_t) override->until).text,
                    override->note.reason[0] != '\0' ? ": " : "", override->note.reason);
     problem_add_overridden(out, counter, cost);
 }

@@ -319,7 +319,7 @@ static bool read_destination(char *text) {
 
 int main(int argc, char **argv) {
     stdio_guard_open();
-    const int first = command_begin(&command, argc, argv, &options);
+    const int first = command_parse_or_exit(&command, argc, argv, &options);
     if (options.session.binding == NULL || first == argc) {
         return command_usage(&command, "--binding and a destination are needed");
     }

@@ -46,8 +46,8 @@ static int64_t start_of_day(int days) {
 }
 
 static struct short_text format_change_time(int64_t at) {
-    return at >= start_of_day(0) && at < start_of_day(1) ? text_local(at, "today %H:%M")
-                                                         : text_when(at);
+    return at >= start_of_day(0) && at < start_of_day(1) ? text_local_time(at, "today %H:%M")
+                                                         : text_day_and_time(at);
 }
 
 /* Print who made a change, and where. */
@@ -90,7 +90,7 @@ static void print_change(const json_t *change) {
 static int run_changes(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = 0};
     json_t *answer = NULL;
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
         return command_usage(self, "takes one NAME");
     }
@@ -120,7 +120,7 @@ static int run_changes(const struct command *self, int argc, char **argv) {
         fputs(i > 1 ? "\n" : "", stdout);
     }
     json_decref(answer);
-    return command_flush(self->program, EX_OK);
+    return command_flush_stdout(self->program, EX_OK);
 }
 
 const struct command command_changes = {

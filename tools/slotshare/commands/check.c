@@ -118,7 +118,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct conf_errors errors = {0};
     struct conf *conf = NULL;
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first != 1) {
         return command_usage(self, "name one configuration file");
     }
@@ -132,7 +132,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
             warn_of_files(conf, argv[first]);
         }
         print_config_summary(conf);
-        status = command_flush(self->program, EX_OK);
+        status = command_flush_stdout(self->program, EX_OK);
         if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&
             !conf_is_empty(conf, argv[first])) {
             status = EXIT_NO_BRIDGE;

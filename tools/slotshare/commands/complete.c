@@ -168,5 +168,5 @@ int complete(int words, char **word) {
             complete_from_description(&ask, given->operands, typed);
         }
     }
-    return command_flush("slotshare", EX_OK);
+    return command_flush_stdout("slotshare", EX_OK);
 }

@@ -27,13 +27,13 @@ static const struct option_row option_rows[] = {
 /* Scripts keep the first headings, which people misread as messages and as a receiver's refusals.
  */
 static void print_figure_headings(void) {
-    const bool terminal = text_columns(stdout) > 0;
+    const bool terminal = terminal_width(stdout) > 0;
     printf("%8s  %8s  %7s  %7s\n", terminal ? "ADMITTED" : "SENT", terminal ? "HELD" : "REFUSED",
            "LONGEST", "FULL");
 }
 
 static void print_legend(void) {
-    if (text_columns(stdout) > 0) {
+    if (terminal_width(stdout) > 0) {
         print_wrapped(0, "ADMITTED: connections of this host, or the messages or recipients that a "
                          "counter is named for. "
                          "HELD: attempts that slotshare held back here. LONGEST: the wait of a "
@@ -46,8 +46,8 @@ static void print_history_figures(const json_t *item) {
     const int64_t wait_ms = field_number(item, "longest_wait_ms");
     const int64_t full_s = field_number(item, "full_s");
     printf("%8" PRId64 "  %8" PRId64 "  %7s  %7s\n", field_number(item, "sent"),
-           field_number(item, "refused"), wait_ms > 0 ? text_age(wait_ms).text : "-",
-           full_s > 0 ? text_age(full_s * 1000).text : "-");
+           field_number(item, "refused"), wait_ms > 0 ? text_duration_ms(wait_ms).text : "-",
+           full_s > 0 ? text_duration_ms(full_s * 1000).text : "-");
 }
 
 /* Say which limits matter: those that were full, and those that never were. */
@@ -67,7 +67,7 @@ static void print_summary(const json_t *answer) {
         0,
         "since %s; limits in use: %zu, full for more than half of the time: %zu, never reached: "
         "%zu",
-        text_local(field_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
+        text_local_time(field_number(answer, "since"), "%Y-%m-%d %H:%M %Z").text,
         json_array_size(counters), mostly, never);
 }
 
@@ -79,7 +79,8 @@ static void print_counters(const json_t *answer) {
     printf("%-*s  %6s  ", NAME_WIDTH, "COUNTER", "LIMIT");
     print_figure_headings();
     json_array_foreach(json_object_get(answer, "counters"), i, item) {
-        const int width = text_fit(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
+        const int width =
+            text_truncate_to_width(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
         printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", field_number(item, "limit"));
         print_history_figures(item);
     }
@@ -92,7 +93,7 @@ static void print_hourly_history(const json_t *counter) {
     printf("%-16s  ", "HOUR FROM");
     print_figure_headings();
     json_array_foreach(json_object_get(counter, "hours"), i, item) {
-        printf("%s  ", text_local(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
+        printf("%s  ", text_local_time(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
         print_history_figures(item);
     }
     print_legend();
@@ -125,7 +126,7 @@ static int ask_bridge_for_history(const struct command *self, const struct ask *
 static int run_history(const struct command *self, int argc, char **argv) {
     struct settings settings = {.hours = HOURS};
     json_t *answer = NULL;
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first > 1) {
         return command_usage(self, "takes one COUNTER");
     }
@@ -149,7 +150,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
         status = EX_NOHOST;
     }
     json_decref(answer);
-    return command_flush(self->program, status);
+    return command_flush_stdout(self->program, status);
 }
 
 const struct command command_history = {

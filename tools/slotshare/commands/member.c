@@ -282,7 +282,7 @@ static int change_members(const struct command *self, const struct settings *set
 
 static int run_member(const struct command *self, int argc, char **argv) {
     struct settings settings = {.ask.wait_ms = 2000};
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
     int operands = argc - first;
     bool adding = operands > 0 && strcmp(operand[0], "add") == 0;
@@ -299,7 +299,7 @@ static int run_member(const struct command *self, int argc, char **argv) {
         return command_usage(self, "--dead needs the bridge, so it excludes --config");
     }
     ask_init(&settings.ask, self);
-    return command_flush(self->program, change_members(self, &settings, operand, adding));
+    return command_flush_stdout(self->program, change_members(self, &settings, operand, adding));
 }
 
 const struct command command_member = {

@@ -107,14 +107,14 @@ static int show_mx_hosts(const char *program, const struct settings *settings, c
     }
     print_mx_table(list, domain, hosts);
     json_decref(hosts);
-    return command_flush(program, EX_OK);
+    return command_flush_stdout(program, EX_OK);
 }
 
 static int run_mx(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct limits limits;
     struct mx_list list = {0};
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (argc - first != 1) {
         return command_usage(self, "takes one domain");
     }

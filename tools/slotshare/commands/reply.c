@@ -69,13 +69,13 @@ static int run_reply(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct ruleset rules = {0};
     struct reply_rule rule;
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     if (settings.list) {
         for (size_t i = 0; reply_get_built_in_rule(i, &rule) != REPLY_UNKNOWN; i++) {
             printf("%s = %s ; %s\n", reply_option[reply_get_built_in_rule(i, &rule)], rule.text,
                    rule.source);
         }
-        return command_flush(self->program, EX_OK);
+        return command_flush_stdout(self->program, EX_OK);
     }
     int status =
         settings.config != NULL ? load_rules(self->program, settings.config, &rules) : EX_OK;
@@ -87,7 +87,7 @@ static int run_reply(const struct command *self, int argc, char **argv) {
         classify_standard_input(used);
     }
     unload_rules(&rules);
-    return status == EX_OK ? command_flush(self->program, EX_OK) : status;
+    return status == EX_OK ? command_flush_stdout(self->program, EX_OK) : status;
 }
 
 const struct command command_reply = {

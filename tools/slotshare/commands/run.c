@@ -299,7 +299,7 @@ static int run_in_slot(const struct command *self, slotshare *handle,
 
 static int run_command_with_slot(const struct command *self, int argc, char **argv) {
     struct settings settings = {.recipients = 1};
-    const int first = command_begin(self, argc, argv, &settings);
+    const int first = command_parse_or_exit(self, argc, argv, &settings);
     char error[4096] = "";
     slotshare *handle = NULL;
     if (first >= argc) {

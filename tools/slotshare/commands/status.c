@@ -54,7 +54,7 @@ static void print_uncommitted_config(const json_t *status) {
 static void print_certificates(int64_t end) {
     const int64_t days = (end - time(NULL)) / 86400;
     if (end != 0) { /* else, there is no TLS */
-        printf("certificate  until %.10s, %" PRId64 " days left\n", text_utc(end).text, days);
+        printf("certificate  until %.10s, %" PRId64 " days left\n", text_utc_time(end).text, days);
     }
 }
 
@@ -148,7 +148,7 @@ static void print_member(const json_t *status, const json_t *member,
                          const struct problem_list *problems) {
     const json_t *silent_ms = json_object_get(member, "silent_ms");
     char name[200];
-    (void)text_fit(name, sizeof name, field_text(member, "name"), 20, NULL);
+    (void)text_truncate_to_width(name, sizeof name, field_text(member, "name"), 20, NULL);
     printf("%-20s ", name);
     if (field_is_true(member, "self")) {
         printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ", "here", field_number(status, "epoch"), SHORT,
@@ -156,7 +156,7 @@ static void print_member(const json_t *status, const json_t *member,
                field_text(json_object_get(status, "pending"), "digest"));
     } else {
         printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ",
-               silent_ms != NULL ? text_age(json_integer_value(silent_ms)).text : "never",
+               silent_ms != NULL ? text_duration_ms(json_integer_value(silent_ms)).text : "never",
                field_number(member, "epoch"), SHORT, field_text(member, "digest"), SHORT,
                field_text(member, "proposed"));
     }
@@ -323,7 +323,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     } else {
         print_status(status, &problems, known, single);
         json_decref(status);
-        result = command_flush(ask->program, EX_OK);
+        result = command_flush_stdout(ask->program, EX_OK);
     }
     return settings->check && result == EX_OK ? monitoring_exit_status(&problems, known) : result;
 }

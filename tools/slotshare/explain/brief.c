@@ -30,7 +30,7 @@ static void print_mail_queue_size(const struct found *found, int columns) {
     }
     if (backlog->messages > 0) {
         (void)snprintf(oldest, sizeof oldest, "; the oldest is %s old",
-                       text_span(backlog->oldest_s).text);
+                       text_duration_seconds(backlog->oldest_s).text);
     }
     (void)snprintf(text, sizeof text, "%s on this host has %s%zu message%s for %s in its queue%s.",
                    backlog->server, backlog->partial ? "at least " : "", backlog->messages,
@@ -46,7 +46,7 @@ static void print_waiting_processes(const struct found *found, int columns) {
     if (stat != NULL && stat->waiting > 0) {
         (void)snprintf(text, sizeof text, "%d delivery %s here for a slot, the longest for %s.%s",
                        stat->waiting, stat->waiting == 1 ? "process waits" : "processes wait",
-                       text_age(stat->longest_wait_ms).text,
+                       text_duration_ms(stat->longest_wait_ms).text,
                        found->backlog.server == NULL
                            ? " The queue of the mail server can hold many more messages."
                            : "");
@@ -66,13 +66,13 @@ static void print_limit_usage(const struct found *found, const struct slotshare_
     }
     if (limit->seconds != 0) {
         (void)snprintf(what, sizeof what, "%s%d %s in %s", used, limit->limit, unit,
-                       text_span(limit->seconds).text);
+                       text_duration_seconds(limit->seconds).text);
     } else {
         (void)snprintf(what, sizeof what, "%s%d open connections", used, limit->limit);
     }
     (void)snprintf(text, sizeof text, "%*s%-28s %s%s", INDENT, "", what, limit->counter,
                    limit->observed ? " (only observed)" : "");
-    (void)text_fit(fitted, sizeof fitted, text, columns, "~");
+    (void)text_truncate_to_width(fitted, sizeof fitted, text, columns, "~");
     puts(fitted);
 }
 

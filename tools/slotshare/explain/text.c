@@ -48,7 +48,8 @@ static void print_slot_holders(const struct snapshot *snapshot) {
     for (size_t i = 0; i < snapshot->slots && i < HOLDERS_SHOWN; i++) {
         const struct slot_row *row = &snapshot->slot[i];
         print_line(stdout, "%-16s %s, process %d, for %s", i == 0 ? "held here by" : "",
-                   row->command, (int)row->stat.pid, text_age((int64_t)row->stat.age_ms).text);
+                   row->command, (int)row->stat.pid,
+                   text_duration_ms((int64_t)row->stat.age_ms).text);
     }
     if (snapshot->slots > HOLDERS_SHOWN) {
         printf("%-16s and %zu more\n", "", snapshot->slots - HOLDERS_SHOWN);
