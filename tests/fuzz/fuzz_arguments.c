@@ -59,7 +59,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     words[length] = '\0';
     if (choice % (COMMANDS + 1) == COMMANDS) {
         struct connection_ends ends;
-        (void)connection_read(&ends, words);
+        (void)connection_parse_endpoints(&ends, words);
     } else {
         parse(commands[choice % (COMMANDS + 1)], words, length);
     }

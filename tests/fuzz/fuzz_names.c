@@ -16,8 +16,8 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct names names;
 
     dns_cache_learn(&facts, input.at, (int)first);
-    (first % 2 == 0 ? dns_cache_learn : dns_cache_learn_remote)(&facts, input.at + first,
-                                                                (int)(input.left - first));
+    (first % 2 == 0 ? dns_cache_learn : dns_cache_learn_from_any_program)(
+        &facts, input.at + first, (int)(input.left - first));
     dns_cache_find(&facts, (const struct sockaddr *)&v4, &names, 1);
     must(names.host[0] != '\0' && memchr(names.host, '\0', NAME_BYTES) != NULL, "no host");
     must(memchr(names.domain, '\0', NAME_BYTES) != NULL, "a domain without an end");

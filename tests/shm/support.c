@@ -166,7 +166,7 @@ slotshare *place_watch(struct place *place) {
     return open_or_fail(place, false, true);
 }
 
-int bridge_try(struct place *place, struct control **out, const char *name) {
+int bridge_ask_quietly(struct place *place, struct control **out, const char *name) {
     *out = NULL;
     struct conf *conf = NULL;
     struct conf_errors errors;
@@ -185,7 +185,7 @@ int bridge_try(struct place *place, struct control **out, const char *name) {
 
 struct control *bridge_open(struct place *place) {
     struct control *control = NULL;
-    if (bridge_try(place, &control, NULL) != SLOTSHARE_OK) {
+    if (bridge_ask_quietly(place, &control, NULL) != SLOTSHARE_OK) {
         print_error("%s\n", place->error);
     }
     assert_non_null(control);

@@ -18,7 +18,7 @@ static const char changed[] =
 static bool serve(struct place *place, int argument) {
     struct control *control = NULL;
     uint32_t index;
-    CHECK(bridge_try(place, &control, NULL) == SLOTSHARE_OK);
+    CHECK(bridge_ask_quietly(place, &control, NULL) == SLOTSHARE_OK);
     CHECK(control_counter_find_or_create(control, "host:edge", &index) == SLOTSHARE_OK);
     CHECK(control_share_set(control, index, argument, 40 + (uint64_t)argument) >= 0);
     board_add(place, 0, 1);
@@ -30,13 +30,14 @@ PLACE_TEST(a_second_bridge_is_refused, clustered) {
     struct control *control;
     const pid_t pid = child_start(place, serve, 9);
     board_await(place, 0, 1);
-    assert_int_equal(bridge_try(place, &control, NULL), SLOTSHARE_EBUSY);
+    assert_int_equal(bridge_ask_quietly(place, &control, NULL), SLOTSHARE_EBUSY);
     assert_null(control);
     assert_says(place, "another slotshare-bridge serves this segment");
     assert_int_equal(child_kill(place, pid, SIGKILL), -SIGKILL);
     control = bridge_open(place);
     struct control *second;
-    assert_int_equal(bridge_try(place, &second, NULL), SLOTSHARE_EBUSY); /* nor in this process */
+    assert_int_equal(bridge_ask_quietly(place, &second, NULL),
+                     SLOTSHARE_EBUSY); /* nor in this process */
     bridge_close(control);
     bridge_close(bridge_open(place));
     control_close(NULL);
@@ -111,7 +112,7 @@ PLACE_TEST(another_configuration, clustered) {
     bridge_close(control);
     slotshare *handle = place_join(place);
     place_config(place, changed);
-    assert_int_equal(bridge_try(place, &control, NULL), SLOTSHARE_EBUSY);
+    assert_int_equal(bridge_ask_quietly(place, &control, NULL), SLOTSHARE_EBUSY);
     assert_says(place, "another configuration");
     assert_says(place, "shmstat lists them");
     assert_true(segment_of(handle).incarnation == before); /* it is unchanged */

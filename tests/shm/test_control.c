@@ -49,7 +49,7 @@ PLACE_TEST(the_opening_allocation_adds_up, clustered) {
                        node);
         place_config(place, text);
         struct control *control = NULL;
-        assert_int_equal(bridge_try(place, &control, name), SLOTSHARE_OK);
+        assert_int_equal(bridge_ask_quietly(place, &control, name), SLOTSHARE_OK);
         for (int i = 0; i < 20; i++) {
             char domain[32];
             uint32_t index;

@@ -15,7 +15,7 @@
 
 enum { VERSION = 1, ANSWER_MAX = 4 * 1024 * 1024 };
 
-void bridge_path(char out[BRIDGE_PATH_MAX], const char *name, const char *directory) {
+void bridge_socket_path(char out[BRIDGE_PATH_MAX], const char *name, const char *directory) {
     if (directory == NULL || *directory == '\0') {
         directory = getenv("SLOTSHARE_DIR");
     }
@@ -133,7 +133,7 @@ enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms
     return BRIDGE_SILENT;
 }
 
-json_t *bridge_try(const char *path, json_t *question) {
+json_t *bridge_ask_quietly(const char *path, json_t *question) {
     char ignored[1];
     json_t *answer = NULL;
     (void)bridge_ask(path, question, BRIDGE_ANSWER_MS, &answer, ignored, sizeof ignored);

@@ -18,7 +18,7 @@ enum {
 
 /** Make the path of the socket; "": too long, so no bridge serves it. name, directory: of the
  * segment; NULL: the defaults. */
-void bridge_path(char out[BRIDGE_PATH_MAX], const char *name, const char *directory);
+void bridge_socket_path(char out[BRIDGE_PATH_MAX], const char *name, const char *directory);
 
 /** Result of a request. */
 enum bridge_result {
@@ -38,4 +38,4 @@ enum bridge_result bridge_ask(const char *path, json_t *question, int timeout_ms
 
 /** As bridge_ask(), for a caller that can do without a bridge and wants no error message.
  * @return the answer; NULL: there is none */
-json_t *bridge_try(const char *path, json_t *question);
+json_t *bridge_ask_quietly(const char *path, json_t *question);

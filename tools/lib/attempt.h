@@ -32,14 +32,14 @@ struct message_rates {
         can_wait; /**< counting can wait for the greeting: there is room, and nobody waits for it */
     uint32_t count;
     struct message_rate {
-        uint64_t counter; /**< as counter_key() */
+        uint64_t counter; /**< as hash_of_limit_counter() */
         bool of_recipients;
         int room; /**< messages or recipients that this host can still send */
     } rate[SLOTSHARE_COUNTERS_MAX];
 };
 
 /** Return a hash of the name of a limit's counter. */
-static inline uint64_t counter_key(const struct slotshare_limit *limit) {
+static inline uint64_t hash_of_limit_counter(const struct slotshare_limit *limit) {
     return XXH3_64bits(limit->counter, strlen(limit->counter));
 }
 
@@ -71,13 +71,13 @@ static inline void message_rates_read(slotshare *handle,
         if (limit->seconds == 0 || limit->observed || limit->limit == SLOTSHARE_UNLIMITED) {
             continue;
         }
-        const enum slotshare_unit unit = limit_detail(handle, limit, NULL).unit;
+        const enum slotshare_unit unit = get_limit_details(handle, limit, NULL).unit;
         if (unit != SLOTSHARE_UNIT_CONNECTIONS) {
             out->rate[out->count++] =
-                (struct message_rate){.counter = counter_key(limit),
+                (struct message_rate){.counter = hash_of_limit_counter(limit),
                                       .of_recipients = unit == SLOTSHARE_UNIT_RECIPIENTS,
                                       .room = limit->share - limit->in_use};
-            out->key = (out->key + counter_key(limit)) | 1;
+            out->key = (out->key + hash_of_limit_counter(limit)) | 1;
             out->can_wait = out->can_wait && limit->waiting == 0 && rate_admits_soon(handle, limit);
         }
     }
@@ -85,7 +85,8 @@ static inline void message_rates_read(slotshare *handle,
 
 /** Find a counter for which waiting is in vain: its limit is 0, or it refuses although it has no
  * limit, as on a drained node. @return NULL: there is none */
-static inline const struct slotshare_limit *find_closed(const struct slotshare_explanation *why) {
+static inline const struct slotshare_limit *
+find_closed_limit(const struct slotshare_explanation *why) {
     for (uint32_t i = 0; i < why->count; i++) {
         if (why->counter[i].limit <= 0 && !why->counter[i].would_admit) {
             return &why->counter[i];
@@ -99,7 +100,7 @@ static inline const struct slotshare_limit *find_closed(const struct slotshare_e
  * its message against the operator's commands, so it is only a few for each slot.
  * @param least  the number for queue runners
  */
-static inline int64_t max_burst_waiters(const struct slotshare_limit *limit, int64_t least) {
+static inline int64_t max_waiters_for_new_mail(const struct slotshare_limit *limit, int64_t least) {
     enum { PER_SLOT = 5, MOST = 100 };
     const int64_t most = limit->limit < MOST / PER_SLOT ? PER_SLOT * (int64_t)limit->limit : MOST;
     return most > least ? most : least;
@@ -155,8 +156,9 @@ static inline bool host_has_own_section(slotshare *handle, struct slotshare_conn
  * instead, if a section applies to it by name, and none to the target.
  * @param alias  the configured name; NULL or "": none
  */
-static inline void prefer_alias(slotshare *handle, struct slotshare_connection *connection,
-                                const char *alias) {
+static inline void use_host_alias_if_it_has_limits(slotshare *handle,
+                                                   struct slotshare_connection *connection,
+                                                   const char *alias) {
     if (alias != NULL && alias[0] != '\0' && host_has_own_section(handle, *connection, alias) &&
         !host_has_own_section(handle, *connection, connection->host)) {
         connection->host = alias;

@@ -219,7 +219,8 @@ void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int l
     cache_dns_answer(facts, answer, length, false);
 }
 
-void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length) {
+void dns_cache_learn_from_any_program(struct dns_cache *facts, const unsigned char *answer,
+                                      int length) {
     cache_dns_answer(facts, answer, length, true);
 }
 
@@ -236,8 +237,8 @@ void dns_cache_learn_address(struct dns_cache *facts, const char *host, int fami
     errno = why;
 }
 
-void dns_cache_renew(struct dns_cache *facts, const struct sockaddr *address,
-                     const struct names *names) {
+void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *address,
+                             const struct names *names) {
     char text[INET6_ADDRSTRLEN];
     ip_write(address->sa_family, ip_bytes(address), text);
     (void)pthread_mutex_lock(&mutex);

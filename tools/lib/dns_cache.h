@@ -47,15 +47,16 @@ void dns_cache_learn(struct dns_cache *facts, const unsigned char *answer, int l
 /** As dns_cache_learn(), for a caller that sees all answers of a host and chooses among several
  * names. It also stores the targets of CNAME records, but no addresses in 127/8, which block lists
  * answer with. */
-void dns_cache_learn_remote(struct dns_cache *facts, const unsigned char *answer, int length);
+void dns_cache_learn_from_any_program(struct dns_cache *facts, const unsigned char *answer,
+                                      int length);
 
 /** Store the address of a host. */
 void dns_cache_learn_address(struct dns_cache *facts, const char *host, int family,
                              const void *address);
 
 /** Store the names of an address again, so that they are the last to be replaced. */
-void dns_cache_renew(struct dns_cache *facts, const struct sockaddr *address,
-                     const struct names *names);
+void dns_cache_refresh_entry(struct dns_cache *facts, const struct sockaddr *address,
+                             const struct names *names);
 
 /**
  * Find the names for a connection to this address. Those of the newest answers are the first.

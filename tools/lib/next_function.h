@@ -11,7 +11,8 @@
 typedef void any_function(void);
 
 /** Find the next function of this name. cache: stores it for the next time */
-static inline any_function *next_function(any_function *_Atomic *cache, const char *name) {
+static inline any_function *find_interposed_function(any_function *_Atomic *cache,
+                                                     const char *name) {
     /* relaxed: each thread would find the same address */
     any_function *next = atomic_load_explicit(cache, memory_order_relaxed);
     if (next == NULL) {
@@ -29,5 +30,5 @@ static inline any_function *next_function(any_function *_Atomic *cache, const ch
 #define NEXT(name)                                                                                 \
     __extension__({                                                                                \
         static any_function *_Atomic found_next;                                                   \
-        (__typeof__(&(name)))next_function(&found_next, #name);                                    \
+        (__typeof__(&(name)))find_interposed_function(&found_next, #name);                         \
     })

@@ -14,8 +14,8 @@ static uint64_t hash_string(const char *text) {
     return text != NULL ? XXH3_64bits(text, strlen(text)) | 1 : 0;
 }
 
-struct refusal *refusal_next(struct refusals *all, const char *message,
-                             const struct refusal *last) {
+struct refusal *refused_hosts_next(struct refusals *all, const char *message,
+                                   const struct refusal *last) {
     const uint64_t wanted = hash_string(message);
     for (size_t i = last != NULL ? (size_t)(last - all->row) + 1 : 0;
          wanted != 0 && i < REFUSALS_MAX && i < atomic_load(&all->count); i++) {
@@ -26,18 +26,19 @@ struct refusal *refusal_next(struct refusals *all, const char *message,
     return NULL;
 }
 
-struct refusal *refusal_awaited(struct refusals *all, const char *message, const char *recipient) {
+struct refusal *refused_hosts_find_awaited(struct refusals *all, const char *message,
+                                           const char *recipient) {
     const uint64_t wanted = hash_string(recipient);
-    struct refusal *refusal = wanted != 0 ? refusal_next(all, message, NULL) : NULL;
+    struct refusal *refusal = wanted != 0 ? refused_hosts_next(all, message, NULL) : NULL;
     while (refusal != NULL && refusal->recipient != wanted) {
-        refusal = refusal_next(all, message, refusal);
+        refusal = refused_hosts_next(all, message, refusal);
     }
     return refusal;
 }
 
-void refusal_add(struct refusals *all, const char *message, const char *recipient, const char *host,
-                 int seconds) {
-    const bool waits = refusal_awaited(all, message, recipient) == NULL;
+void refused_hosts_record(struct refusals *all, const char *message, const char *recipient,
+                          const char *host, int seconds) {
+    const bool waits = refused_hosts_find_awaited(all, message, recipient) == NULL;
     struct refusal *refusal = &all->row[atomic_fetch_add(&all->count, 1) % REFUSALS_MAX];
     atomic_store(&refusal->message, 0);
     refusal->recipient = waits ? hash_string(recipient) : 0;

@@ -54,7 +54,7 @@ static void check_segment_is_current(struct supervisor *self, int64_t now) {
     }
 }
 
-bool supervisor_tend(struct supervisor *self, int64_t now) {
+bool supervisor_open_or_check_segment(struct supervisor *self, int64_t now) {
     const struct supervisor_policy *policy = self->policy;
     if (now < self->due_at) {
         return false;
@@ -70,7 +70,7 @@ bool supervisor_tend(struct supervisor *self, int64_t now) {
     return true;
 }
 
-void supervisor_retire(struct supervisor *self, int result, int64_t now) {
+void supervisor_retire_segment(struct supervisor *self, int result, int64_t now) {
     record_segment_state(self, result, "", now);
 }
 

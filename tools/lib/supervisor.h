@@ -6,9 +6,10 @@
  * knows why it gives no slots. It is a state machine for one thread:
  *
  *   state      handle   result          next state
- *   closed     NULL     why it failed   serving, when supervisor_tend() can open the segment
- *   serving    set      SLOTSHARE_OK    retiring, when a call or a check finds the segment obsolete
- *   retiring   set      why             closed, when the service calls supervisor_close()
+ *   closed     NULL     why it failed   serving, when supervisor_open_or_check_segment() can open
+ * the segment serving    set      SLOTSHARE_OK    retiring, when a call or a check finds the
+ * segment obsolete retiring   set      why             closed, when the service calls
+ * supervisor_close()
  *
  * The service decides when to close, because only it knows what becomes of its connections.
  */
@@ -53,16 +54,16 @@ static inline bool supervisor_is_retiring(const struct supervisor *self) {
 }
 
 /** Does this result of the library mean that the segment was removed, replaced or damaged? */
-static inline bool supervisor_is_loss(int result) {
+static inline bool result_means_segment_is_lost(int result) {
     return result == SLOTSHARE_EGONE || result == SLOTSHARE_EDAMAGED;
 }
 
 /** Open the segment, or check whether another version needs a new one. Call this often.
  * @return false: neither was due */
-bool supervisor_tend(struct supervisor *self, int64_t now);
+bool supervisor_open_or_check_segment(struct supervisor *self, int64_t now);
 
 /** Stop serving, because a call of the library has returned this result. */
-void supervisor_retire(struct supervisor *self, int result, int64_t now);
+void supervisor_retire_segment(struct supervisor *self, int result, int64_t now);
 
 /** Close the segment, which releases all slots. `result` stays until the next attempt to open. */
 void supervisor_close(struct supervisor *self);

@@ -28,7 +28,7 @@ static size_t parse_endpoint(const char *text, int family, void *address, in_por
     return number > 0 && number <= UINT16_MAX ? (size_t)length : 0;
 }
 
-bool connection_read(struct connection_ends *out, const char *text) {
+bool connection_parse_endpoints(struct connection_ends *out, const char *text) {
     struct inet_diag_sockid *id = &out->id;
     *out = (struct connection_ends){.family = ip_family(text),
                                     .id.idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}};
@@ -69,7 +69,7 @@ enum connection_state connection_state(const struct connection_ends *ends) {
                : CONNECTION_UNKNOWN;
 }
 
-bool connection_is_ours(const char *remote) {
+bool process_has_connection_to(const char *remote) {
     enum { DESCRIPTORS = 1024 }; /* a mail server that asks this has fewer */
     const int family = ip_family(remote);
     struct in6_addr address;

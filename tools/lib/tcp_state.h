@@ -20,7 +20,7 @@ struct connection_ends {
  * commas.
  * @return false: another format, or different families.
  */
-bool connection_read(struct connection_ends *out, const char *text);
+bool connection_parse_endpoints(struct connection_ends *out, const char *text);
 
 /** Result of connection_state(). */
 enum connection_state {
@@ -34,4 +34,4 @@ enum connection_state {
 enum connection_state connection_state(const struct connection_ends *ends);
 
 /** Does this process have a TCP socket that is connected to "ADDRESS PORT"? */
-bool connection_is_ours(const char *remote);
+bool process_has_connection_to(const char *remote);

@@ -13,7 +13,7 @@ static json_t *query_bridge(const struct settings *settings, json_t *question,
     char path[BRIDGE_PATH_MAX];
     json_t *answer = NULL;
 
-    bridge_path(path, settings->name, settings->directory);
+    bridge_socket_path(path, settings->name, settings->directory);
     *result = bridge_ask(path, question, settings->patience_ms, &answer, error, size);
     if (*result == BRIDGE_REFUSED) {
         const char *why = json_string_value(json_array_get(json_object_get(answer, "errors"), 0));
@@ -55,9 +55,10 @@ enum bridge_result cluster_ask(const struct settings *settings, unsigned views, 
 
 json_t *cluster_find_without_slot(const char *name, const char *directory) {
     char path[BRIDGE_PATH_MAX];
-    bridge_path(path, name, directory);
-    json_t *answer =
-        access(path, F_OK) == 0 ? bridge_try(path, json_pack("{s:s}", "command", "status")) : NULL;
+    bridge_socket_path(path, name, directory);
+    json_t *answer = access(path, F_OK) == 0
+                         ? bridge_ask_quietly(path, json_pack("{s:s}", "command", "status"))
+                         : NULL;
     json_t *found = json_incref(json_object_get(answer, "without_slot"));
     json_decref(answer);
     return found != NULL ? found : bypass_detect_once(name, directory, NULL);

@@ -78,7 +78,7 @@ static int count_message(struct flow *flow, enum smtp_step step) {
     }
     if (flow->has_recipient_limit) {
         result = slotshare_message_for(gate_segment.handle, flow->state.slot,
-                                       recipients_counted(smtp->recipients), NULL);
+                                       clamp_recipient_count(smtp->recipients), NULL);
     } else if (!inspection->is_paid && flow->booking.paid_at == 0) {
         result = slotshare_message(gate_segment.handle, flow->state.slot, NULL);
     }
@@ -127,7 +127,7 @@ static void pass_admitted_commands(struct flow *flow) {
     inspection->paused_at = inspection->paused_at != 0 ? inspection->paused_at : clock_ms();
     if (result == SLOTSHARE_ERECIPIENTS && can_inject_421(flow)) {
         char reason[256];
-        explain_recipients(gate_segment.handle, reason, sizeof reason);
+        explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
         flow_reset(flow, reason, true);
     } else if (clock_ms() - inspection->paused_at >= settings.wait_ms && can_inject_421(flow)) {
         flow_reset(flow, "a limit for messages or recipients is exhausted, try again later", true);

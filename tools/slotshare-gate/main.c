@@ -216,7 +216,7 @@ static int run_event_loop(void) {
 
 static void publish_extra_ports(bool are_limited) {
     for (uint32_t i = 0; i < settings.further.count; i++) {
-        note_port(segment, settings.further.port[i], are_limited);
+        publish_limited_port(segment, settings.further.port[i], are_limited);
     }
 }
 
@@ -328,7 +328,7 @@ static bool add_binding(void *arg, const char *word) {
 static int read_settings(int argc, char **argv) {
     enum { IDLE_MS = 1000 };
     const int parsed = command_parse(&command, argc, argv, &settings, NULL);
-    bridge_path(segment, settings.place.name, settings.place.directory);
+    bridge_socket_path(segment, settings.place.name, settings.place.directory);
     if (parsed >= 0) {
         return parsed;
     }

@@ -375,14 +375,14 @@ static void forward_from_server(struct relayed *relayed) {
 /* Count a message, unless a limit has no room for it. */
 static bool count_message(struct relayed *relayed) {
     const unsigned recipients =
-        recipients_counted(relayed->needs_recipients ? relayed->smtp.recipients : 0);
+        clamp_recipient_count(relayed->needs_recipients ? relayed->smtp.recipients : 0);
     const int result = slotshare_message_for(gate_segment.handle, relayed->slot, recipients, NULL);
     char reason[256];
     relayed->needs_at = relayed->is_paused ? relayed->needs_at : clock_ms();
     relayed->is_counted = result == SLOTSHARE_OK;
     relayed->is_paused = !relayed->is_counted;
     if (result == SLOTSHARE_ERECIPIENTS) {
-        explain_recipients(gate_segment.handle, reason, sizeof reason);
+        explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
         interrupt_connection(relayed, reason);
     }
     return relayed->is_counted;

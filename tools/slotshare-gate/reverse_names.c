@@ -130,7 +130,7 @@ static void cache_dns_packet(uint8_t *bytes, size_t size, const char *prefix) {
     const unsigned char *answer = payload != NULL ? dns_find_answer(payload, &size) : NULL;
     (void)prefix;
     if (answer != NULL) {
-        dns_cache_learn_remote(&known->received, answer, (int)size);
+        dns_cache_learn_from_any_program(&known->received, answer, (int)size);
     }
 }
 
@@ -215,10 +215,10 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
     }
     *out = all[best];
     if (best < received) {
-        dns_cache_renew(&known->received, &to->any, out);
+        dns_cache_refresh_entry(&known->received, &to->any, out);
     }
     if (best < count && most > 1) {
-        dns_cache_renew(&known->limited, &to->any, out);
+        dns_cache_refresh_entry(&known->limited, &to->any, out);
     }
     return true;
 }

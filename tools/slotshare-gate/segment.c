@@ -83,8 +83,8 @@ void gate_segment_hand_over(void) {
 }
 
 void gate_segment_note_result(int result) {
-    if (gate_segment.result == SLOTSHARE_OK && supervisor_is_loss(result)) {
-        supervisor_retire(&gate_segment, result, clock_ms());
+    if (gate_segment.result == SLOTSHARE_OK && result_means_segment_is_lost(result)) {
+        supervisor_retire_segment(&gate_segment, result, clock_ms());
     }
 }
 
@@ -99,7 +99,8 @@ bool gate_segment_maintain(const struct mode *chosen) {
             return false;
         }
     }
-    if (supervisor_tend(&gate_segment, now) && gate_segment.result == SLOTSHARE_OK) {
+    if (supervisor_open_or_check_segment(&gate_segment, now) &&
+        gate_segment.result == SLOTSHARE_OK) {
         const int result = slotshare_stat_segment(gate_segment.handle, &stat);
         gate_segment_note_result(result);
         if (result == SLOTSHARE_OK) {

@@ -202,7 +202,7 @@ static bool is_throttled_by_reply(struct service *service, const struct slotshar
     struct slotshare_explanation why;
     const bool known = slotshare_explain(service->segment.handle, to, &why) == SLOTSHARE_OK;
     for (uint32_t i = 0; known && i < why.count; i++) {
-        if (limit_detail(service->segment.handle, &why.counter[i], NULL).cause ==
+        if (get_limit_details(service->segment.handle, &why.counter[i], NULL).cause ==
             SLOTSHARE_CAUSE_REPLY) {
             return true;
         }

@@ -38,7 +38,7 @@ static const struct supervisor_policy policy = {.open_every_ms = 100,
 struct supervisor segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
 
 void segment_check(void) {
-    if (supervisor_is_retiring(&segment) || !supervisor_tend(&segment, now)) {
+    if (supervisor_is_retiring(&segment) || !supervisor_open_or_check_segment(&segment, now)) {
         return;
     }
     if (segment.handle == NULL) {
@@ -62,7 +62,7 @@ bool segment_is_absent(void) {
 int segment_note(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {
-        supervisor_retire(&segment, result, now);
+        supervisor_retire_segment(&segment, result, now);
     }
     return result;
 }

@@ -254,7 +254,7 @@ void ask_init(struct ask *ask, const struct command *command) {
     struct slotshare_segment_stat stat;
 
     ask->program = command->program;
-    bridge_path(ask->path, ask->name, ask->directory);
+    bridge_socket_path(ask->path, ask->name, ask->directory);
     ask->single = read_segment_stat(ask->name, ask->directory, &stat) && !stat.clustered;
 }
 
@@ -302,8 +302,9 @@ int ask_bridge_status(const struct ask *ask, json_t **answer) {
 }
 
 json_t *ask_status(const struct ask *ask) {
-    return bridge_has_run(ask) ? bridge_try(ask->path, json_pack("{s:s}", "command", "status"))
-                               : NULL;
+    return bridge_has_run(ask)
+               ? bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "status"))
+               : NULL;
 }
 
 /* A change that the bridge has accepted, to be committed. */

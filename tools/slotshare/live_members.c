@@ -31,7 +31,7 @@ static void add_change(struct conf_changes *changes, const char *name, enum conf
 /* List how the members in `status` differ from those in the bridge's own file. */
 static void list_changes(const struct ask *ask, const json_t *status, const struct conf *own,
                          struct conf_changes *out) {
-    json_t *roles = bridge_try(ask->path, json_pack("{s:s}", "command", "nodes"));
+    json_t *roles = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "nodes"));
     const json_t *members = json_object_get(status, "members");
     size_t i;
     const json_t *member;
@@ -74,7 +74,7 @@ static struct conf *load_with(const struct conf *conf, const struct conf_changes
 struct conf *live_members_load(const struct conf *conf) {
     struct ask ask = {.name = conf->segment, .directory = conf->directory};
     struct conf_changes changes = {.version = 1};
-    bridge_path(ask.path, ask.name, ask.directory);
+    bridge_socket_path(ask.path, ask.name, ask.directory);
     json_t *status = conf->clustered ? ask_status(&ask) : NULL;
     struct conf *own =
         field_number(status, "epoch") > 0 && field_equals(status, "cluster", conf->cluster)

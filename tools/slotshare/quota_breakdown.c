@@ -11,7 +11,7 @@ enum { REASONS_NAMED = 3 };
 
 /* Send a request, and take one field of its answer. @return false: no bridge answers */
 static bool ask_for_field(const struct ask *ask, json_t *request, const char *field, json_t **out) {
-    json_t *answer = bridge_try(ask->path, request);
+    json_t *answer = bridge_ask_quietly(ask->path, request);
     const bool answered = answer != NULL;
     *out = json_incref(json_object_get(answer, field));
     json_decref(answer);

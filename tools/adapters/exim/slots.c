@@ -58,9 +58,9 @@ void refused_hosts_init(void) {
 
 /* Return the first refusal of this host; NULL: none. */
 static const struct refusal *find_refused_host(const char *host) {
-    const struct refusal *refusal = refusal_next(shared, message, NULL);
+    const struct refusal *refusal = refused_hosts_next(shared, message, NULL);
     while (refusal != NULL && strcasecmp(refusal->host, host) != 0) {
-        refusal = refusal_next(shared, message, refusal);
+        refusal = refused_hosts_next(shared, message, refusal);
     }
     return refusal;
 }
@@ -71,7 +71,7 @@ void refused_hosts_add(const char *host, const char *recipient) {
         refused_hosts_init();
     }
     /* Call-outs run in the parent, and may ask the backup. */
-    refusal_add(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
+    refused_hosts_record(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
     if (is_transport_process() && first_refusal[0] == '\0') {
         (void)snprintf(first_refusal, sizeof first_refusal, "%s", host);
     }
@@ -90,13 +90,13 @@ bool host_was_refused(const char *host) {
 }
 
 bool waits_for_other_host(const char *host, const char *recipient) {
-    const struct refusal *refusal = refusal_awaited(shared, message, recipient);
+    const struct refusal *refusal = refused_hosts_find_awaited(shared, message, recipient);
     const char *awaited = refusal != NULL ? refusal->host : skipped;
     return awaited[0] != '\0' && strcasecmp(awaited, host) != 0;
 }
 
 void refused_clear(const char *recipient) {
-    struct refusal *refusal = refusal_awaited(shared, message, recipient);
+    struct refusal *refusal = refused_hosts_find_awaited(shared, message, recipient);
     if (refusal != NULL) {
         refusal->recipient = 0;
     }
@@ -107,9 +107,9 @@ const char *refused_hosts_pattern(void) {
     enum { HOSTS = 64 /* at least so many fit */, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
     static char text[HOSTS * HOST_MAX + END];
     size_t length = 0;
-    for (const struct refusal *refusal = refusal_next(shared, message, NULL);
+    for (const struct refusal *refusal = refused_hosts_next(shared, message, NULL);
          refusal != NULL && length + HOST_MAX + END < sizeof text;
-         refusal = refusal_next(shared, message, refusal)) {
+         refusal = refused_hosts_next(shared, message, refusal)) {
         if (find_refused_host(refusal->host) != refusal) {
             continue; /* refused before */
         }
@@ -230,8 +230,9 @@ static bool has_too_many_waiters(const struct settings *settings,
                                  const struct slotshare_explanation *why) {
     const struct slotshare_limit *limit = &why->counter[why->decisive];
     return !why->would_admit &&
-           limit->waiting >= (settings->immediate ? max_burst_waiters(limit, settings->waiters)
-                                                  : settings->waiters);
+           limit->waiting >= (settings->immediate
+                                  ? max_waiters_for_new_mail(limit, settings->waiters)
+                                  : settings->waiters);
 }
 
 int slot_peek(const struct settings *settings, const struct slotshare_connection *connection,
@@ -241,7 +242,7 @@ int slot_peek(const struct settings *settings, const struct slotshare_connection
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (find_closed(&call.why) != NULL) {
+    if (find_closed_limit(&call.why) != NULL) {
         return SLOTSHARE_FULL;
     }
     const struct slotshare_limit *rate = find_rate_beyond_timeout(&call.why, settings->wait_ms);
@@ -263,7 +264,8 @@ struct attempt_call {
 };
 
 static int call_resolve_alias(struct call *call) {
-    prefer_alias(call->handle, &call->connection, ((struct attempt_call *)call)->alias);
+    use_host_alias_if_it_has_limits(call->handle, &call->connection,
+                                    ((struct attempt_call *)call)->alias);
     return SLOTSHARE_OK;
 }
 
@@ -297,7 +299,7 @@ static int call_count_takes(struct call *call) {
 
 static int call_count_message(struct call *call) {
     return slotshare_message_for(call->handle, call->held.slot,
-                                 recipients_counted(call->recipients),
+                                 clamp_recipient_count(call->recipients),
                                  &((struct attempt_call *)call)->retry_ms);
 }
 
@@ -349,7 +351,8 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
     }
     /* The first check can have let this mail pass because of a later host. */
     const bool crowded = !again && settings->waiters != 0 && has_too_many_waiters(settings, why);
-    return wait_ms <= 0 || rate != NULL || crowded || find_closed(why) != NULL ? 0 : (int)wait_ms;
+    return wait_ms <= 0 || rate != NULL || crowded || find_closed_limit(why) != NULL ? 0
+                                                                                     : (int)wait_ms;
 }
 
 /* Wait for a slot as new mail does: see BURST_SLICE_MS. */
@@ -371,7 +374,7 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
         result = segment_call(settings, call, function);
         if (result == SLOTSHARE_FULL &&
             segment_call(settings, call, call_explain) == SLOTSHARE_OK &&
-            find_closed(&call->why) != NULL) {
+            find_closed_limit(&call->why) != NULL) {
             break;
         }
     }
@@ -456,7 +459,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
 int slot_greeted(const struct settings *settings, const struct slotshare_connection *connection) {
     enum { WAIT_MS = 5000, POLL_MS = 20 };
     const struct slot *slot = attempt.unused;
-    if (slot == NULL || !connection_is_ours(slot->remote)) {
+    if (slot == NULL || !process_has_connection_to(slot->remote)) {
         /* smtp:ehlo follows smtp:connect in each session. Any other event has no connection yet. */
         attempt.is_early = attempt.is_early || (is_transport_process() && !attempt.is_open);
         return SLOTSHARE_OK;
@@ -516,8 +519,8 @@ static void wait_for_receiver_to_close(const struct slot *slot, const char *clos
     struct connection_ends ends;
     (void)snprintf(text, sizeof text, "%.*s%s", (int)(find_remote_endpoint(closed) - closed),
                    closed, slot->remote);
-    while (connection_read(&ends, text) && connection_state(&ends) == CONNECTION_CLOSING &&
-           clock_ms() < end) {
+    while (connection_parse_endpoints(&ends, text) &&
+           connection_state(&ends) == CONNECTION_CLOSING && clock_ms() < end) {
         (void)nanosleep(&pause, NULL);
     }
 }
@@ -525,7 +528,7 @@ static void wait_for_receiver_to_close(const struct slot *slot, const char *clos
 void slots_release_closed(const struct settings *settings,
                           const struct slotshare_connection *connection, const char *closed) {
     for (struct slot *slot = slots; slot < slots + SLOTS_MAX; slot++) {
-        if (slot->held.keep == 0 || connection_is_ours(slot->remote)) {
+        if (slot->held.keep == 0 || process_has_connection_to(slot->remote)) {
             continue;
         }
         struct call call = {.connection = *connection};

@@ -209,7 +209,8 @@ static int socket_of(const struct ssl_st *ssl) {
  * reach, as the client of a table has in a Postfix without TLS. */
 static any_function *find_in_openssl(any_function *_Atomic *cache, const char *name) {
     static const char *const libraries[] = {"libssl.so.4", "libssl.so.3", "libssl.so.1.1"};
-    any_function *next = atomic_load_explicit(cache, memory_order_relaxed); /* as next_function() */
+    any_function *next =
+        atomic_load_explicit(cache, memory_order_relaxed); /* as find_interposed_function() */
     void *found = next == NULL ? dlsym(RTLD_NEXT, name) : NULL;
     for (size_t i = 0; next == NULL && found == NULL && i < sizeof libraries / sizeof *libraries;
          i++) {

@@ -156,7 +156,7 @@ void session_closing(int fd) {
         getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
     if (session.verdict != VERDICT_UNCOUNTED) {
         (void)watcher_tell(ending == ENDING_QUIT || ending == ENDING_IDLE ? fd : -1, "left %s",
-                           ending_word(ending));
+                           session_ending_name(ending));
     }
     session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
     session.fd = -1;

@@ -217,7 +217,7 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
 
 void segment_note_port(uint16_t port) {
     struct call call = {.port = port};
-    (void)call_outside_chroot(&call, call_note_port);
+    (void)call_outside_chroot(&call, call_publish_limited_port);
 }
 
 void segment_release(const struct connection *connection) {

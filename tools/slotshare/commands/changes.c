@@ -26,7 +26,7 @@ static const struct option_row option_rows[] = {
 void sign_change(const struct ask *ask, const char *kind, const struct conf_override *of) {
     char section[CONF_SECTION_TEXT];
     /* A single host need not have a bridge. */
-    json_decref(bridge_try(
+    json_decref(bridge_ask_quietly(
         ask->path, json_pack("{s:s, s:s, s:o, s:o, s:o}", "command", "sign", "kind", kind, "of",
                              text_json(of != NULL ? conf_override_format_target(of, section) : ""),
                              "user", text_json(user_name()), "reason",
