@@ -24,8 +24,9 @@ static json_t *query_bridge(const struct settings *settings, json_t *question,
     return answer;
 }
 
-enum bridge_result cluster_ask(const struct settings *settings, unsigned views, const char *counter,
-                               struct snapshot *snapshot, char *error, size_t size) {
+enum bridge_result cluster_fetch_from_bridge(const struct settings *settings, unsigned views,
+                                             const char *counter, struct snapshot *snapshot,
+                                             char *error, size_t size) {
     enum bridge_result result = BRIDGE_ANSWERED;
     bool good = true;
 

@@ -78,7 +78,7 @@ static unsigned selected_views(const struct settings *settings) {
 
 static int show_snapshot(struct snapshot *snapshot, const struct settings *settings) {
     char problem[1024] = "";
-    const enum bridge_result result = cluster_ask(
+    const enum bridge_result result = cluster_fetch_from_bridge(
         settings, selected_views(settings), settings->counter, snapshot, problem, sizeof problem);
 
     /* The segment is shown anyway, unless only data of the bridge was requested. */

@@ -25,7 +25,7 @@ static bool is_nonempty(const char *name) {
     return name != NULL && *name != '\0';
 }
 
-bool is_connection_given(const struct slotshare_connection *connection) {
+bool connection_has_any_name(const struct slotshare_connection *connection) {
     return is_nonempty(connection->binding) || is_nonempty(connection->domain) ||
            is_nonempty(connection->host);
 }
@@ -106,7 +106,7 @@ static void warn_if_quota_needs_bridge(const struct conf *conf) {
 }
 
 void print_conf_warnings(const struct conf *conf) {
-    struct conf *live = live_members_load(conf);
+    struct conf *live = load_config_with_live_members(conf);
     const struct conf_errors *warnings = live != NULL ? &live->warnings : &conf->warnings;
     for (size_t i = 0; i < warnings->count; i++) {
         fprintf(stderr, "warning: %s\n", warnings->line[i]);
@@ -208,8 +208,8 @@ int limits_explain(const struct limits *limits, const struct slotshare_connectio
     return result;
 }
 
-void limits_detail(const struct limits *limits, const char *counter, const char *binding,
-                   struct slotshare_detail *out) {
+void limits_get_details(const struct limits *limits, const char *counter, const char *binding,
+                        struct slotshare_detail *out) {
     struct ruleset_match match;
     *out = (struct slotshare_detail){0};
     if (limits->source.handle != NULL) {
@@ -228,7 +228,7 @@ void find_file_in_force(const struct ask *ask, char *path, size_t size) {
     }
     segment_reader_close(&source);
     if (path[0] != '/') { /* there is no segment yet */
-        json_t *status = ask_status(ask);
+        json_t *status = ask_bridge_status_quietly(ask);
         (void)snprintf(path, size, "%s", field_text(status, "file"));
         json_decref(status);
     }
@@ -250,7 +250,7 @@ struct conf *load_file_in_force(const struct ask *ask) {
 
 enum { POLL_MS = 100 };
 
-void ask_init(struct ask *ask, const struct command *command) {
+void init_bridge_client(struct ask *ask, const struct command *command) {
     struct slotshare_segment_stat stat;
 
     ask->program = command->program;
@@ -258,11 +258,12 @@ void ask_init(struct ask *ask, const struct command *command) {
     ask->single = read_segment_stat(ask->name, ask->directory, &stat) && !stat.clustered;
 }
 
-bool bridge_has_run(const struct ask *ask) {
+bool cluster_bridge_has_run(const struct ask *ask) {
     return !ask->single && access(ask->path, F_OK) == 0;
 }
 
-static int ask_bridge_within(const struct ask *ask, int ms, json_t *question, json_t **answer) {
+static int ask_bridge_with_timeout(const struct ask *ask, int ms, json_t *question,
+                                   json_t **answer) {
     char error[1024] = "";
     size_t i;
     json_t *line;
@@ -286,12 +287,12 @@ static int ask_bridge_within(const struct ask *ask, int ms, json_t *question, js
 }
 
 int ask_bridge(const struct ask *ask, json_t *question, json_t **answer) {
-    return ask_bridge_within(ask, BRIDGE_ANSWER_MS, question, answer);
+    return ask_bridge_with_timeout(ask, BRIDGE_ANSWER_MS, question, answer);
 }
 
 /* Return how long to wait for an answer, of a command that has so much time left. A change makes
  * the bridge write to its disk, which can stall it. */
-static int answer_timeout(int64_t left_ms) {
+static int bridge_answer_timeout_ms(int64_t left_ms) {
     return left_ms < BRIDGE_ANSWER_MS ? BRIDGE_ANSWER_MS
            : left_ms < INT_MAX        ? (int)left_ms
                                       : INT_MAX;
@@ -301,8 +302,8 @@ int ask_bridge_status(const struct ask *ask, json_t **answer) {
     return ask_bridge(ask, json_pack("{s:s}", "command", "status"), answer);
 }
 
-json_t *ask_status(const struct ask *ask) {
-    return bridge_has_run(ask)
+json_t *ask_bridge_status_quietly(const struct ask *ask) {
+    return cluster_bridge_has_run(ask)
                ? bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "status"))
                : NULL;
 }
@@ -321,7 +322,7 @@ static bool reload_is_postponed(const json_t *status, const struct edition *edit
            !field_equals(pending, "digest", edition->digest);
 }
 
-void print_waits(const json_t *pending) {
+void print_what_change_waits_for(const json_t *pending) {
     const char *waits = field_text(pending, "waits_for");
     size_t i;
     json_t *item;
@@ -336,7 +337,7 @@ void print_waits(const json_t *pending) {
 }
 
 /* Return whether a member that is in contact has not loaded this configuration. */
-static bool a_member_lacks(const json_t *status, const char *digest) {
+static bool some_member_lacks_config(const json_t *status, const char *digest) {
     size_t i;
     json_t *member;
     json_array_foreach(json_object_get(status, "members"), i, member) {
@@ -354,9 +355,10 @@ static int print_uncommitted_change(const json_t *status, const struct edition *
              "after it. That one is");
     }
     puts(field_number(pending, "promised") != 0 ? "promised" : "proposed");
-    print_waits(pending);
+    print_what_change_waits_for(pending);
     if (edition->version == 0 && !edition->pushed && terminal_width(stdout) > 0 &&
-        field_number(pending, "promised") == 0 && a_member_lacks(status, edition->digest)) {
+        field_number(pending, "promised") == 0 &&
+        some_member_lacks_config(status, edition->digest)) {
         puts("Load the same limits on the other members, or add --all to send them this file.");
     }
     return EX_TEMPFAIL;
@@ -411,8 +413,8 @@ static int wait_until_committed(const struct ask *ask, const struct edition *edi
     const int64_t end = clock_ms() + ask->wait_ms;
     for (;;) {
         json_t *status = NULL;
-        int result = ask_bridge_within(ask, answer_timeout(end - clock_ms()),
-                                       json_pack("{s:s}", "command", "status"), &status);
+        int result = ask_bridge_with_timeout(ask, bridge_answer_timeout_ms(end - clock_ms()),
+                                             json_pack("{s:s}", "command", "status"), &status);
         if (result != EX_OK) {
             return result;
         }
@@ -429,11 +431,11 @@ static int wait_until_committed(const struct ask *ask, const struct edition *edi
 }
 
 /* Say what applies until an override is committed. from: the limit before it; NULL: unknown */
-static void print_interim_limit(const struct ask *ask, const struct conf_override *override,
-                                const json_t *from) {
+static void print_limit_until_commit(const struct ask *ask, const struct conf_override *override,
+                                     const json_t *from) {
     const int64_t before = from != NULL ? json_integer_value(from) : SLOTSHARE_UNLIMITED;
     const bool rises = before >= 0 && (override->limit < 0 || override->limit > before);
-    json_t *status = rises ? ask_status(ask) : NULL;
+    json_t *status = rises ? ask_bridge_status_quietly(ask) : NULL;
     const bool raised = field_is_true(json_object_get(status, "pending"), "raised");
     json_decref(status);
     if (raised) {
@@ -471,7 +473,7 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
     conf_free(conf);
 }
 
-int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
+int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, bool all) {
     const bool node = new->nodes > 0;
     json_t *answer = NULL;
     new->version = 1;
@@ -486,7 +488,8 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
         fprintf(stderr, "%s: a name or the reason is not plain text (UTF-8)\n", ask->program);
         return EX_USAGE;
     }
-    int status = ask_bridge_within(ask, answer_timeout(ask->wait_ms), question, &answer);
+    int status =
+        ask_bridge_with_timeout(ask, bridge_answer_timeout_ms(ask->wait_ms), question, &answer);
     if (status != EX_OK) {
         return status;
     }
@@ -503,13 +506,13 @@ int ask_change(const struct ask *ask, struct conf_changes *new, bool all) {
         status = wait_until_committed(ask, &edition);
     }
     if (status == EX_TEMPFAIL && !node && !new->override->over) {
-        print_interim_limit(ask, new->override, json_object_get(answer, "from"));
+        print_limit_until_commit(ask, new->override, json_object_get(answer, "from"));
     }
     json_decref(answer);
     return status;
 }
 
-void print_reload(const char *file, const char *changes, bool differs) {
+void print_config_differences(const char *file, const char *changes, bool differs) {
     print_line(stdout, "%s: %s", file, differs ? changes : "no limit changes");
 }
 
@@ -530,23 +533,25 @@ static void print_proposed_config(const json_t *answer) {
     const bool differs = json_object_get(answer, "differences") != NULL
                              ? field_number(answer, "differences") > 0 || *changes == '\0'
                              : strcmp(changes, "nothing") != 0;
-    print_reload(field_text(answer, "file"),
-                 *changes != '\0'                     ? changes
-                 : field_number(answer, "epoch") != 0 ? "as it is in force now"
-                                                      : "the cluster's first configuration",
-                 differs);
+    print_config_differences(field_text(answer, "file"),
+                             *changes != '\0' ? changes
+                             : field_number(answer, "epoch") != 0
+                                 ? "as it is in force now"
+                                 : "the cluster's first configuration",
+                             differs);
 }
 
-int ask_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all, bool force) {
+int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bool all,
+                         bool force) {
     json_t *answer = NULL;
     /* A command of its own, because an earlier bridge would ignore a new argument, and reload. */
-    int status =
-        ask_bridge_within(ask, answer_timeout(ask->wait_ms),
-                          json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command",
-                                    dry_run ? "reload-dry-run" : "reload", "no_limits", no_limits,
-                                    "all", all, "force", force, "user", text_json(user_name()),
-                                    "reason", text_json(ask->reason != NULL ? ask->reason : "")),
-                          &answer);
+    int status = ask_bridge_with_timeout(
+        ask, bridge_answer_timeout_ms(ask->wait_ms),
+        json_pack("{s:s,s:b,s:b,s:b,s:o,s:o}", "command", dry_run ? "reload-dry-run" : "reload",
+                  "no_limits", no_limits, "all", all, "force", force, "user",
+                  text_json(user_name()), "reason",
+                  text_json(ask->reason != NULL ? ask->reason : "")),
+        &answer);
     if (status != EX_OK) {
         return status;
     }

@@ -6,7 +6,7 @@
 
 #include "tools/slotshare/commands.h"
 
-static const json_t *find_named(const json_t *list, const char *name) {
+static const json_t *find_entry_by_name(const json_t *list, const char *name) {
     size_t i;
     const json_t *entry;
     json_array_foreach(list, i, entry) {
@@ -17,8 +17,8 @@ static const json_t *find_named(const json_t *list, const char *name) {
     return NULL;
 }
 
-static void add_change(struct conf_changes *changes, const char *name, enum conf_listed listed,
-                       const char *url) {
+static void add_member_change(struct conf_changes *changes, const char *name,
+                              enum conf_listed listed, const char *url) {
     if (changes->nodes < CONF_MEMBERS_MAX) {
         struct conf_node *node = &changes->node[changes->nodes++];
         *node = (struct conf_node){.listed = listed, .last.version = changes->version};
@@ -29,32 +29,33 @@ static void add_change(struct conf_changes *changes, const char *name, enum conf
 }
 
 /* List how the members in `status` differ from those in the bridge's own file. */
-static void list_changes(const struct ask *ask, const json_t *status, const struct conf *own,
-                         struct conf_changes *out) {
+static void list_member_changes(const struct ask *ask, const json_t *status, const struct conf *own,
+                                struct conf_changes *out) {
     json_t *roles = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "nodes"));
     const json_t *members = json_object_get(status, "members");
     size_t i;
     const json_t *member;
     json_array_foreach(members, i, member) {
         const char *name = field_text(member, "name");
-        const json_t *node = find_named(json_object_get(roles, "nodes"), name);
+        const json_t *node = find_entry_by_name(json_object_get(roles, "nodes"), name);
         if (field_is_true(member, "member_now") && conf_member_find(own, name) == NULL) {
-            add_change(out, name,
-                       field_equals(node, "role", "witness") ? CONF_LISTED_WITNESS
-                                                             : CONF_LISTED_MEMBER,
-                       field_text(member, "url"));
+            add_member_change(out, name,
+                              field_equals(node, "role", "witness") ? CONF_LISTED_WITNESS
+                                                                    : CONF_LISTED_MEMBER,
+                              field_text(member, "url"));
         }
     }
     for (uint32_t m = 0; m < own->members; m++) {
-        member = find_named(members, own->member[m].name);
+        member = find_entry_by_name(members, own->member[m].name);
         if (!field_is_true(member, "member_now") && !field_is_true(member, "member_then")) {
-            add_change(out, own->member[m].name, CONF_LISTED_REMOVED, "");
+            add_member_change(out, own->member[m].name, CONF_LISTED_REMOVED, "");
         }
     }
     json_decref(roles);
 }
 
-static struct conf *load_with(const struct conf *conf, const struct conf_changes *changes) {
+static struct conf *load_config_with_changes(const struct conf *conf,
+                                             const struct conf_changes *changes) {
     struct conf *out = NULL;
     char *file = NULL;
     char *whole = NULL;
@@ -71,19 +72,19 @@ static struct conf *load_with(const struct conf *conf, const struct conf_changes
     return out;
 }
 
-struct conf *live_members_load(const struct conf *conf) {
+struct conf *load_config_with_live_members(const struct conf *conf) {
     struct ask ask = {.name = conf->segment, .directory = conf->directory};
     struct conf_changes changes = {.version = 1};
     bridge_socket_path(ask.path, ask.name, ask.directory);
-    json_t *status = conf->clustered ? ask_status(&ask) : NULL;
+    json_t *status = conf->clustered ? ask_bridge_status_quietly(&ask) : NULL;
     struct conf *own =
         field_number(status, "epoch") > 0 && field_equals(status, "cluster", conf->cluster)
             ? load_file(field_text(status, "file"))
             : NULL;
     if (own != NULL) {
-        list_changes(&ask, status, own, &changes);
+        list_member_changes(&ask, status, own, &changes);
     }
     conf_free(own);
     json_decref(status);
-    return changes.nodes > 0 ? load_with(conf, &changes) : NULL;
+    return changes.nodes > 0 ? load_config_with_changes(conf, &changes) : NULL;
 }

@@ -6,4 +6,4 @@
 
 /** Read the file of `conf` again, with the members that this host's bridge has added or removed.
  * @return conf_free() it; NULL: there are none, or no bridge of that cluster answers */
-struct conf *live_members_load(const struct conf *conf);
+struct conf *load_config_with_live_members(const struct conf *conf);

@@ -10,7 +10,8 @@
 enum { REASONS_NAMED = 3 };
 
 /* Send a request, and take one field of its answer. @return false: no bridge answers */
-static bool ask_for_field(const struct ask *ask, json_t *request, const char *field, json_t **out) {
+static bool ask_bridge_for_field(const struct ask *ask, json_t *request, const char *field,
+                                 json_t **out) {
     json_t *answer = bridge_ask_quietly(ask->path, request);
     const bool answered = answer != NULL;
     *out = json_incref(json_object_get(answer, field));
@@ -18,14 +19,14 @@ static bool ask_for_field(const struct ask *ask, json_t *request, const char *fi
     return answered;
 }
 
-bool quota_ask_one(const struct ask *ask, const char *counter, json_t **out) {
+bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **out) {
     json_t *request = json_pack("{s:s, s:o}", "command", "nodes", "counter", text_json(counter));
-    return ask_for_field(ask, request, "quota", out);
+    return ask_bridge_for_field(ask, request, "quota", out);
 }
 
-json_t *quota_ask_list(const struct ask *ask) {
+json_t *quota_fetch_breakdowns(const struct ask *ask) {
     json_t *list = NULL;
-    (void)ask_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
+    (void)ask_bridge_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
     return list;
 }
 
@@ -47,7 +48,7 @@ static void write_reasons(FILE *out, const json_t *quota, const char *kind) {
     }
 }
 
-void quota_write_clauses(FILE *out, const json_t *quota) {
+void quota_write_breakdown(FILE *out, const json_t *quota) {
     const int64_t assumed = field_number(quota, "assumed");
     const int64_t set_aside = field_number(quota, "set_aside");
     if (assumed == 0 && set_aside == 0) {
@@ -73,7 +74,7 @@ static void print_quota(const json_t *quota) {
     }
     fprintf(out, "quota        %s, with a limit of %" PRId64, field_text(quota, "counter"),
             field_number(quota, "limit"));
-    quota_write_clauses(out, quota);
+    quota_write_breakdown(out, quota);
     char *rest = fclose(out) == 0 ? text : NULL;
     for (const char *line = NULL; (line = strsep(&rest, "\n")) != NULL;) {
         print_line(stdout, "%s%s", line == text ? "" : "  ", line);

@@ -13,15 +13,15 @@ struct ask;
 /** Ask the bridge for the breakdown of one counter, without printing errors.
  * @param out  gets a new object; NULL: the bridge has none
  * @return false: no bridge answers */
-bool quota_ask_one(const struct ask *ask, const char *counter, json_t **out);
+bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **out);
 
 /** Return a new array with the breakdowns of the most used quotas of which a part is assumed or set
  * aside. NULL: no bridge answers, or it has an earlier version. */
-json_t *quota_ask_list(const struct ask *ask);
+json_t *quota_fetch_breakdowns(const struct ask *ask);
 
 /** Write a breakdown as clauses that each begin with a newline. Write nothing if all that counts
  * was sent, or if `quota` is NULL. */
-void quota_write_clauses(FILE *out, const json_t *quota);
+void quota_write_breakdown(FILE *out, const json_t *quota);
 
 /** Print such a list as lines of `slotshare status`. */
 void quota_print_list(const json_t *list);

@@ -23,7 +23,8 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-void sign_change(const struct ask *ask, const char *kind, const struct conf_override *of) {
+void report_change_author_to_bridge(const struct ask *ask, const char *kind,
+                                    const struct conf_override *of) {
     char section[CONF_SECTION_TEXT];
     /* A single host need not have a bridge. */
     json_decref(bridge_ask_quietly(
@@ -96,7 +97,7 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     }
     const int64_t since =
         settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(-1);
-    ask_init(&settings.ask, self);
+    init_bridge_client(&settings.ask, self);
     const int status =
         ask_bridge(&settings.ask,
                    json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,

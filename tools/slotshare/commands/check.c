@@ -85,7 +85,7 @@ static void print_config_summary(const struct conf *conf) {
 }
 
 /* Warn of what only this host can know. */
-static void warn_of_host(const struct conf *conf) {
+static void warn_of_local_host_problems(const struct conf *conf) {
     char name[CONF_URL_MAX + 1];
     char address[ADDRESS_TEXT];
     if (address_is_loopback_alias(conf, name, sizeof name, address)) {
@@ -99,7 +99,7 @@ static void warn_of_host(const struct conf *conf) {
 }
 
 /* Warn of files that are empty or missing. Only root may be able to see those of TLS. */
-static void warn_of_files(const struct conf *conf, const char *path) {
+static void warn_of_empty_or_missing_files(const struct conf *conf, const char *path) {
     const char *const tls[] = {conf->certificate, conf->key, conf->ca};
     if (conf_is_empty(conf, path)) {
         fprintf(stderr, "warning: %s: the file is empty, so it limits nothing\n", conf->file);
@@ -127,9 +127,9 @@ static int run_check(const struct command *self, int argc, char **argv) {
         print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
     } else if (conf != NULL) {
         print_conf_warnings(conf);
-        warn_of_host(conf);
+        warn_of_local_host_problems(conf);
         if (!settings.bridge) { /* the bridge reports these itself */
-            warn_of_files(conf, argv[first]);
+            warn_of_empty_or_missing_files(conf, argv[first]);
         }
         print_config_summary(conf);
         status = command_flush_stdout(self->program, EX_OK);

@@ -159,7 +159,7 @@ int complete(int words, char **word) {
     } else if (given != NULL) {
         const struct option_row *before = find_option(given, word[words - 2]);
         struct ask ask = {0};
-        ask_init(&ask, given);
+        init_bridge_client(&ask, given);
         if (words > 2 && before != NULL && before->argument != NULL) {
             complete_option_value(&ask, before->name, typed);
         } else if (*typed == '-') {

@@ -131,7 +131,7 @@ static int run_history(const struct command *self, int argc, char **argv) {
         return command_usage(self, "takes one COUNTER");
     }
     const char *counter = first < argc ? argv[first] : "";
-    ask_init(&settings.ask, self);
+    init_bridge_client(&settings.ask, self);
     int status = ask_bridge_for_history(self, &settings.ask, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;

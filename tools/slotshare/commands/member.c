@@ -212,7 +212,7 @@ static int change_cluster_membership(const struct settings *settings, char **ope
         print_line(stderr, "%s: %s", operand[1], problem);
         return EX_CONFIG;
     }
-    return ask_change(&settings->ask, &new, false);
+    return ask_bridge_to_apply_change(&settings->ask, &new, false);
 }
 
 /* Members remember the change, but a person reads the file. So change it, too, if it can be. */
@@ -298,7 +298,7 @@ static int run_member(const struct command *self, int argc, char **argv) {
     if (settings.dead && settings.config != NULL) {
         return command_usage(self, "--dead needs the bridge, so it excludes --config");
     }
-    ask_init(&settings.ask, self);
+    init_bridge_client(&settings.ask, self);
     return command_flush_stdout(self->program, change_members(self, &settings, operand, adding));
 }
 

@@ -68,7 +68,7 @@ static void fill_forwarded_signal_set(sigset_t *set) {
 }
 
 /* Start a child that the kernel kills if this process dies. @return as fork() */
-static pid_t fork_dying_with_parent(const char *program) {
+static pid_t fork_with_parent_death_signal(const char *program) {
     const pid_t parent = getpid();
     const pid_t child = fork();
     if (child < 0 || (child == 0 && prctl(PR_SET_PDEATHSIG, SIGKILL) != 0)) {
@@ -84,7 +84,8 @@ static pid_t fork_dying_with_parent(const char *program) {
 }
 
 /* Become the command. It inherits `keep`, which keeps the slot if the keeper is killed. */
-_Noreturn static void become(const char *program, char **command, int keep, const sigset_t *mask) {
+_Noreturn static void exec_command(const char *program, char **command, int keep,
+                                   const sigset_t *mask) {
     if (fcntl(keep, F_DUPFD, OUT_OF_THE_WAY) < 0) {
         (void)fcntl(keep, F_SETFD, 0); /* cannot fail */
     }
@@ -149,7 +150,7 @@ enum {
 };
 
 /* Return whether a process is left that needs the slot. */
-static bool slot_is_needed(struct watch *watch) {
+static bool some_descendant_needs_slot(struct watch *watch) {
     pid_t done;
     do {
         done = waitpid(-1, NULL, WNOHANG);
@@ -182,9 +183,9 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
     const pid_t parent = getppid();
     bool killed;
     (void)prctl(PR_SET_CHILD_SUBREAPER, 1);
-    const pid_t child = fork_dying_with_parent(program);
+    const pid_t child = fork_with_parent_death_signal(program);
     if (child == 0) {
-        become(program, command, keep, mask);
+        exec_command(program, command, keep, mask);
     }
     const int status = child < 0 ? EX_OSERR : wait_for_command(program, child, parent, &killed);
     struct stat own = {0};
@@ -193,7 +194,7 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
         .inherited = (uint32_t)own.st_ino, .began = clock_ms(), .needed = clock_ms()};
     /* Wait a moment, so that the slot of an idle daemon is free when `run` returns. */
     do {
-        if (!slot_is_needed(&watch)) {
+        if (!some_descendant_needs_slot(&watch)) {
             release_inherited_slot_lock(keep);
             return status;
         }
@@ -207,7 +208,7 @@ static int run_keeper(const char *program, char **command, slotshare *handle, in
     (void)close(STDERR_FILENO);
     (void)syscall(SYS_close_range, 1U, ~0U, 0);
     (void)sigqueue(parent, SIGNAL_STAYS, (union sigval){.sival_int = status});
-    while (slot_is_needed(&watch)) {
+    while (some_descendant_needs_slot(&watch)) {
         (void)poll(NULL, 0, POLL_MS);
     }
     release_inherited_slot_lock(0);
@@ -227,7 +228,7 @@ static int start_command(const char *program, char **command, slotshare *handle,
     (void)sigaction(SIGCHLD, &usual, NULL);
     (void)sigprocmask(SIG_BLOCK, &watched, &before);
     (void)fflush(NULL);
-    const pid_t keeper = fork_dying_with_parent(program);
+    const pid_t keeper = fork_with_parent_death_signal(program);
     if (keeper == 0) {
         _exit(run_keeper(program, command, handle, keep, &before));
     }
@@ -305,7 +306,7 @@ static int run_command_with_slot(const struct command *self, int argc, char **ar
     if (first >= argc) {
         return command_usage(self, "name the command to run");
     }
-    if (!is_connection_given(&settings.to)) {
+    if (!connection_has_any_name(&settings.to)) {
         return command_usage(self, "name the connection: --binding, --domain, --host");
     }
     settings.place.config = text_full_path(settings.place.config);

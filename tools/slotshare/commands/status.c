@@ -48,7 +48,7 @@ static void print_uncommitted_config(const json_t *status) {
         puts("proposed");
     }
     print_wrapped(LABEL_WIDTH, "  changes    %s", field_text(pending, "changes"));
-    print_waits(pending);
+    print_what_change_waits_for(pending);
 }
 
 static void print_certificates(int64_t end) {
@@ -191,8 +191,9 @@ static void find_bypassing_connections(const struct settings *settings, json_t *
 
 /* Without a bridge, nobody else notices that the file has changed, or was cut off when it was
  * loaded. */
-static void compare_file(const struct settings *settings, const struct segment_reader *source,
-                         struct problem_list *out) {
+static void warn_if_file_differs_from_segment(const struct settings *settings,
+                                              const struct segment_reader *source,
+                                              struct problem_list *out) {
     char path[PATH_MAX];
     char changes[PROBLEM_PART_MAX] = "";
     find_file_in_force(&settings->ask, path, sizeof path);
@@ -223,7 +224,7 @@ static void compare_file(const struct settings *settings, const struct segment_r
 }
 
 /* Add the overrides whose mail has not had a counter yet, as a bridge would. */
-static void add_overrides(const struct segment_reader *source, struct problem_list *out) {
+static void add_override_notes(const struct segment_reader *source, struct problem_list *out) {
     struct conf_changes changes = {0};
     const bool known = changes_read(source->handle, &changes) == SLOTSHARE_OK;
     for (size_t i = 0; known && i < changes.overrides && i < PROBLEMS_MAX; i++) {
@@ -290,7 +291,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
             ask_bridge(ask, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
     }
     if (result == EX_OK && known) {
-        (void)json_object_set_new(status, "quotas", quota_ask_list(ask));
+        (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(ask));
         find_bypassing_connections(settings, status);
         snapshot->without_slot = json_incref(json_object_get(status, "without_slot"));
     }
@@ -309,10 +310,10 @@ static int show_status(const struct settings *settings, const struct segment_rea
         return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
     }
     if (single && snapshot->status_file == NULL) {
-        add_overrides(source, &problems);
+        add_override_notes(source, &problems);
     }
     if (single) {
-        compare_file(settings, source, &problems);
+        warn_if_file_differs_from_segment(settings, source, &problems);
     } else {
         known = known || problems.count > 0;
     }
@@ -328,7 +329,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     return settings->check && result == EX_OK ? monitoring_exit_status(&problems, known) : result;
 }
 
-static void note_refusing(const struct slotshare_counter_stat *stat, void *arg) {
+static void detect_refusing_counter(const struct slotshare_counter_stat *stat, void *arg) {
     bool *found = arg;
     *found = *found || (stat->refusals > 0 && stat->waiting == 0 && stat->share >= 0 &&
                         stat->in_use >= stat->share);
@@ -339,7 +340,7 @@ static void note_refusing(const struct slotshare_counter_stat *stat, void *arg) 
 static bool read_segment(struct segment_reader *source, struct snapshot *out) {
     bool refuses = false;
     const struct snapshot_choice choice = {
-        .problem = true, .visit = note_refusing, .arg = &refuses};
+        .problem = true, .visit = detect_refusing_counter, .arg = &refuses};
     int result = snapshot_read(source, &choice, out);
     if (result == SLOTSHARE_OK && refuses && out->status_file == NULL) {
         (void)poll(NULL, 0, WATCH_MS);
@@ -356,7 +357,7 @@ static int run_status(const struct command *self, int argc, char **argv) {
     if (result >= 0) {
         return result == EX_OK || !settings.check ? result : EXIT_UNKNOWN;
     }
-    ask_init(&settings.ask, self);
+    init_bridge_client(&settings.ask, self);
     struct segment_reader source = {.name = settings.ask.name, .directory = settings.ask.directory};
     const bool known = read_segment(&source, &snapshot);
     result = show_status(&settings, &source, &snapshot, known);

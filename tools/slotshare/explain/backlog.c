@@ -76,7 +76,7 @@ struct lister {
     void (*parse)(FILE *list, const char *domain, struct backlog *out);
 };
 
-_Noreturn static void become(const struct lister *lister, int out) {
+_Noreturn static void exec_queue_lister(const struct lister *lister, int out) {
     char path[64];
     const int nothing = open("/dev/null", O_RDWR | O_CLOEXEC);
     (void)dup2(nothing, STDIN_FILENO);
@@ -107,7 +107,7 @@ static void run_queue_listing(const struct lister *lister, const char *domain,
     }
     const pid_t child = fork();
     if (child == 0) {
-        become(lister, ends[1]);
+        exec_queue_lister(lister, ends[1]);
     }
     (void)close(ends[1]);
     FILE *list = child > 0 ? fdopen(ends[0], "r") : NULL;

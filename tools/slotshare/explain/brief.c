@@ -8,7 +8,7 @@
 enum { LIMITS_SHOWN = 5, INDENT = 2, LINE_BYTES = 1024 };
 
 static void print_verdict(const struct found *found, int columns) {
-    char *clauses = explain_clauses(found);
+    char *clauses = explain_summary_for_terminal(found);
     char *rest = clauses;
     for (int indent = 0; rest != NULL; indent = INDENT) {
         char *command = strsep(&rest, "\n");

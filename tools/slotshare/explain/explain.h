@@ -27,48 +27,49 @@ struct found {
     struct snapshot snapshot;            /* of the decisive counter alone */
     json_t *changes;                     /* changes_list() */
     json_t *status;                      /* of the bridge; NULL: it does not answer */
-    json_t *quota[SLOTSHARE_LIMITS_MAX]; /* of why.counter: found_quota() */
+    json_t *quota[SLOTSHARE_LIMITS_MAX]; /* of why.counter: explain_quota_breakdown_of() */
     char problem[1024];                  /* error of the request to the bridge; "": none */
 };
 
 /** Return the limit that the reason is about. */
-static inline const struct slotshare_limit *found_decisive(const struct found *found) {
+static inline const struct slotshare_limit *explain_decisive_limit(const struct found *found) {
     return &found->why.counter[found->why.decisive];
 }
 
 /** Return the facts about a limit of found->why. */
-static inline const struct slotshare_detail *found_detail(const struct found *found,
-                                                          const struct slotshare_limit *limit) {
+static inline const struct slotshare_detail *
+explain_details_of_limit(const struct found *found, const struct slotshare_limit *limit) {
     return &found->detail[limit - found->why.counter];
 }
 
 /** Return what of a rate limit was sent, is assumed, and is set aside; NULL: no bridge has said. */
-static inline json_t *found_quota(const struct found *found, const struct slotshare_limit *limit) {
+static inline json_t *explain_quota_breakdown_of(const struct found *found,
+                                                 const struct slotshare_limit *limit) {
     return found->quota[limit - found->why.counter];
 }
 
 /** Return whether the limit is of this node alone. It has no shares. */
-static inline bool limit_is_of_node(const struct slotshare_limit *limit) {
+static inline bool limit_is_per_node(const struct slotshare_limit *limit) {
     return conf_is_per_node(find_limit_option_by_name(limit->option));
 }
 
 /** Return the limit whose scope wins; NULL: there is none. All others are of a [limit], or of
  * another option. */
-const struct slotshare_limit *found_winner(const struct found *found);
+const struct slotshare_limit *explain_limit_of_winning_scope(const struct found *found);
 
 /** Return the next override of the limit, that of its counter first; NULL: there are no more.
  * @param at  0 at first */
-const json_t *found_override(const struct found *found, const struct slotshare_limit *limit,
-                             size_t *at);
+const json_t *explain_next_override_of_limit(const struct found *found,
+                                             const struct slotshare_limit *limit, size_t *at);
 
 /** Write why the decisive limit admits or refuses, with times as people say them. */
-void found_reason(const struct found *found, char *out, size_t size);
+void explain_format_reason(const struct found *found, char *out, size_t size);
 
 /** Return the line that answers whether mail flows. free() it. NULL: out of memory */
-char *explain_answer(const struct found *found);
+char *explain_summary_line(const struct found *found);
 
-/** As explain_answer(), with a newline between clauses and a tab before a command. */
-char *explain_clauses(const struct found *found);
+/** As explain_summary_line(), with a newline between clauses and a tab before a command. */
+char *explain_summary_for_terminal(const struct found *found);
 
 /** Print the answer and the limits in a few lines of so many columns. */
 void explain_show_brief(const struct found *found, int columns);

@@ -7,7 +7,7 @@
 
 enum { FORMAT_VERSION = 1 };
 
-static json_t *line_json(unsigned line) {
+static json_t *line_number_json(unsigned line) {
     return line != 0 ? json_integer(line) : json_null();
 }
 
@@ -17,7 +17,7 @@ static json_t *scopes_json(const struct found *found) {
     for (size_t i = 0; found->target.counter[0] == '\0' && i < SLOTSHARE_STEPS; i++) {
         const struct slotshare_step *step = &found->step[i];
         json_t *place = !step->set            ? json_null()
-                        : found->file != NULL ? line_json(found->step_line[i])
+                        : found->file != NULL ? line_number_json(found->step_line[i])
                                               : text_json(step->source);
         (void)json_array_append_new(
             list,
@@ -30,9 +30,9 @@ static json_t *scopes_json(const struct found *found) {
 }
 
 /* Fields that only a limit in force has. */
-static json_t *use_json(const struct found *found, const struct slotshare_limit *limit) {
+static json_t *limit_usage_json(const struct found *found, const struct slotshare_limit *limit) {
     size_t at = 0;
-    json_t *lowered = json_object_get(found_override(found, limit, &at), "lowered");
+    json_t *lowered = json_object_get(explain_next_override_of_limit(found, limit, &at), "lowered");
     return json_pack("{s:i, s:i, s:i, s:b, s:O*}", "share", limit->share, "in_use", limit->in_use,
                      "cluster_in_use", limit->cluster_in_use, "would_admit", limit->would_admit,
                      "lowered", lowered);
@@ -44,11 +44,11 @@ static json_t *rate_json(const struct found *found, const struct slotshare_limit
                         ? json_null()
                         : json_integer((json_int_t)limit->retry_ms);
     return json_pack("{s:I, s:o, s:O*}", "seconds", (json_int_t)limit->seconds, "retry_ms", retry,
-                     "quota", found_quota(found, limit));
+                     "quota", explain_quota_breakdown_of(found, limit));
 }
 
 static json_t *limit_json(const struct found *found, const struct slotshare_limit *limit) {
-    const struct slotshare_detail *detail = found_detail(found, limit);
+    const struct slotshare_detail *detail = explain_details_of_limit(found, limit);
     const char *file = detail->file;
     json_t *json = json_pack("{s:o, s:s, s:i, s:b, s:i, s:s, s:o, s:o, s:o, s:o}", "counter",
                              text_json(limit->counter), "scope", slotshare_scope_name(limit->scope),
@@ -56,14 +56,14 @@ static json_t *limit_json(const struct found *found, const struct slotshare_limi
                              limit->reserve, "option", limit->option, "section",
                              *limit->section != '\0' ? text_json(limit->section) : json_null(),
                              "file", *file != '\0' ? text_json(file) : json_null(), "line",
-                             line_json(detail->line), "source", text_json(limit->source));
+                             line_number_json(detail->line), "source", text_json(limit->source));
 
     (void)json_object_update_new(
         json, json_pack("{s:s, s:I, s:i}", "cause", describe_cause_name(detail->cause), "until",
                         (json_int_t)detail->until, "base_limit", detail->base_limit));
     (void)json_object_update_new(json, found->file != NULL
                                            ? json_pack("{s:i}", "opening_share", limit->share)
-                                           : use_json(found, limit));
+                                           : limit_usage_json(found, limit));
     if (limit->seconds != 0) {
         (void)json_object_update_new(json, rate_json(found, limit));
     }
@@ -90,7 +90,7 @@ static json_t *details_json(const struct found *found) {
     return json_pack(
         "{s:s, s:b, s:b, s:o, s:o, s:o, s:b, s:o, s:o}", "from", "segment", "session", why->session,
         "would_admit", why->would_admit, "reason", text_json(why->reason), "decided_by",
-        text_json(found_decisive(found)->counter), "holders",
+        text_json(explain_decisive_limit(found)->counter), "holders",
         snapshot_rows_json(&found->snapshot, VIEW_SLOTS), "answered", (int)found->snapshot.answered,
         "nodes", snapshot_rows_json(&found->snapshot, VIEW_NODES), "waits",
         waits != NULL ? json_incref(waits) : json_array());
@@ -99,8 +99,8 @@ static json_t *details_json(const struct found *found) {
 /* The winning scope's limit, and all limits as `counters`. */
 json_t *explain_json(const struct found *found) {
     const struct slotshare_connection *connection = &found->connection;
-    const struct slotshare_limit *winner = found_winner(found);
-    char *answer = explain_answer(found);
+    const struct slotshare_limit *winner = explain_limit_of_winning_scope(found);
+    char *answer = explain_summary_line(found);
     json_t *root = json_pack(
         "{s:i, s:o, s:o, s:o, s:o, s:b, s:o, s:o}", "format", FORMAT_VERSION, "answer",
         text_json(answer != NULL ? answer : ""), "binding", text_json(connection->binding),
@@ -109,7 +109,7 @@ json_t *explain_json(const struct found *found) {
 
     free(answer);
     (void)json_object_update_new(
-        root, limit_json(found, winner != NULL ? winner : found_decisive(found)));
+        root, limit_json(found, winner != NULL ? winner : explain_decisive_limit(found)));
     (void)json_object_update_new(root, details_json(found));
     return root;
 }

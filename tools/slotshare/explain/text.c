@@ -61,7 +61,7 @@ static void print_limit_overrides(const struct found *found, const struct slotsh
     json_t *list = json_array();
     json_t *changes = json_pack("{s:o}", "overrides", list);
     const json_t *override;
-    for (size_t at = 0; (override = found_override(found, limit, &at)) != NULL;) {
+    for (size_t at = 0; (override = explain_next_override_of_limit(found, limit, &at)) != NULL;) {
         (void)json_array_append_new(list, json_copy((json_t *) override));
     }
     (void)print_changes("override         ", changes);
@@ -104,7 +104,7 @@ static void print_limit_details(const struct found *found, const struct slotshar
     if (clustered) {
         print_number_field("in the cluster", limit->cluster_in_use);
     }
-    const json_t *quota = found_quota(found, limit);
+    const json_t *quota = explain_quota_breakdown_of(found, limit);
     if (json_array_size(json_object_get(quota, "reasons")) > 0) {
         print_number_field("known as sent", (int)field_number(quota, "sent"));
         print_number_field("only assumed", (int)field_number(quota, "assumed"));
@@ -121,9 +121,9 @@ static void print_current_usage(const struct found *found) {
     }
     print_text_field("would be", why->would_admit ? "admitted" : "refused");
     if (why->count > 1) {
-        print_text_field("decided by", found_decisive(found)->counter);
+        print_text_field("decided by", explain_decisive_limit(found)->counter);
     }
-    found_reason(found, reason, sizeof reason);
+    explain_format_reason(found, reason, sizeof reason);
     print_text_field("because", reason);
     print_slot_holders(&found->snapshot);
     if (!tables_show_views(stdout, &found->snapshot, 1U << VIEW_NODES, found->problem)) {
@@ -133,7 +133,7 @@ static void print_current_usage(const struct found *found) {
 
 void explain_show(const struct found *found) {
     const struct slotshare_explanation *why = &found->why;
-    char *answer = explain_answer(found);
+    char *answer = explain_summary_line(found);
 
     print_line(stdout, "%s", answer != NULL ? answer : "out of memory");
     free(answer);
