@@ -16,9 +16,9 @@ static void log_refused_message(struct daemon *daemon, struct member *member,
     member->refused[result]++;
     if (log_rate_ok(rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "message_refused", "member", member->name, "url",
-                  member->url, "reason", wire_reason(result), "size", log_uint(size).text, "count",
-                  log_uint(member->refused[result]).text, "suppressed", log_uint(rate->before).text,
-                  NULL);
+                  member->url, "reason", wire_strerror(result), "size", log_uint(size).text,
+                  "count", log_uint(member->refused[result]).text, "suppressed",
+                  log_uint(rate->before).text, NULL);
     }
 }
 

@@ -112,7 +112,7 @@ void publisher_allow_member(struct net *net, const char *name);
 void publisher_refuse_revoked(struct net *net);
 /** Note that a node is no longer a member, so that its open connections do not count as requests to
  * join. */
-void publisher_dismiss(struct net *net, const char *name);
+void publisher_forget_join_request(struct net *net, const char *name);
 
 /** Free the last message that net_receive() returned. */
 void subscriber_drop_message(struct subscriber *subscriber);

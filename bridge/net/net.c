@@ -32,7 +32,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
         errno = why;
         return NET_RENEWAL_BAD;
     }
-    const bool same = net_has_tls(net) && net_tls_same(&files, &net->files);
+    const bool same = net_has_tls(net) && net_tls_files_are_equal(&files, &net->files);
     net->certificates_end = tls_side_expiry(side);
     net_tls_free(&net->files); /* the paths may have changed */
     net->files = files;
@@ -85,8 +85,8 @@ static void copy_auto_join_patterns(struct net *net, const struct conf *conf) {
     net->joins = conf->joins;
 }
 
-enum net_renewal net_renew(struct net *net, const struct conf *conf, char *error,
-                           size_t error_size) {
+enum net_renewal net_reload_certificates(struct net *net, const struct conf *conf, char *error,
+                                         size_t error_size) {
     const char *const path[TLS_FILES] = {conf->certificate, conf->key, conf->ca};
     error[0] = '\0';
     copy_auto_join_patterns(net, conf);
@@ -267,7 +267,7 @@ const char *net_address(const struct net *net) {
     return net->address;
 }
 
-json_t *net_refusals(const struct net *net) {
+json_t *net_refusal_counts_json(const struct net *net) {
     json_t *out = json_object();
     for (size_t i = 0; i < REFUSALS; i++) {
         const uint64_t count = net != NULL ? net->book.count[i] : 0;

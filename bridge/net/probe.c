@@ -83,7 +83,7 @@ static bool fail_with_tls_io_error(struct net_probe *probe, int code) {
     if (code == 0 || code == MBEDTLS_ERR_SSL_CONN_EOF || code == MBEDTLS_ERR_NET_CONN_RESET) {
         return fail_with_socket_error(probe, ECONNRESET);
     }
-    result->why = tls_refusal(&probe->session, code);
+    result->why = tls_handshake_failure_reason(&probe->session, code);
     if (result->why == REFUSAL_LEFT) {
         result->why = REFUSAL_REFUSES_US;
     }

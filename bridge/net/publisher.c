@@ -54,7 +54,7 @@ int net_publish(struct net *net, const uint8_t *bytes, size_t size) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
         if (c->admitted && !c->ended) {
-            connection_queue(c, message);
+            connection_enqueue_message(c, message);
             connection_send(c);
         }
     }
@@ -72,14 +72,14 @@ static void close_ended_connections(struct net *net, uint64_t now) {
             continue;
         }
         if (c->refusal != REFUSALS) {
-            refusal_note(&net->book, c->refusal, c->address, c->name, now);
+            refusal_count_and_log(&net->book, c->refusal, c->address, c->name, now);
         }
         connection_close(c);
         net->connection[i] = net->connection[--net->connections];
     }
 }
 
-static size_t count_in_handshake(const struct net *net, const char *address) {
+static size_t count_connections_in_handshake(const struct net *net, const char *address) {
     size_t count = 0;
     for (size_t i = 0; i < net->connections; i++) {
         const struct connection *c = net->connection[i];
@@ -95,7 +95,7 @@ static bool evict_oldest_handshake(struct net *net, uint64_t now) {
     size_t most = 0;
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
-        const size_t count = c->admitted ? 0 : count_in_handshake(net, c->address);
+        const size_t count = c->admitted ? 0 : count_connections_in_handshake(net, c->address);
         if (count > most || (count == most && count > 0 && c->since_ms < worst->since_ms)) {
             worst = c;
             most = count;
@@ -112,7 +112,7 @@ static bool evict_oldest_handshake(struct net *net, uint64_t now) {
 
 /* Notice what the other side has sent after its greeting, or its end, and send what waits. */
 static void serve_admitted_connection(struct connection *c) {
-    connection_check(c);
+    connection_check_for_disconnect(c);
     if (!c->ended) {
         connection_send(c);
     }
@@ -139,7 +139,7 @@ static void admit_subscriber(struct net *net, struct connection *c, uint64_t now
     }
     c->admitted = true;
     c->since_ms = now;
-    connection_queue(c, net->greeting);
+    connection_enqueue_message(c, net->greeting);
     serve_admitted_connection(c); /* there may be no other event */
 }
 
@@ -154,11 +154,12 @@ static void identify_member_by_certificate(struct net *net, struct connection *c
     for (size_t i = 0;
          i < NET_NAMES_MAX && net->known[i].name[0] != '\0' && c->member == CONNECTION_NO_MEMBER;
          i++) {
-        if (tls_names(certificate, net->known[i].name)) {
+        if (tls_certificate_matches_name(certificate, net->known[i].name)) {
             c->member = (int)i;
         }
     }
-    for (size_t i = 0; c->visitor[0] == '\0' && tls_name(certificate, i, name); i++) {
+    for (size_t i = 0; c->visitor[0] == '\0' && tls_certificate_name_at(certificate, i, name);
+         i++) {
         if (strlen(name) < sizeof c->visitor && strchr(name, '*') == NULL &&
             conf_node_may_auto_join(net->join, net->joins, name, NULL)) {
             memcpy(c->visitor, name, strlen(name) + 1);
@@ -185,7 +186,7 @@ static void continue_handshake(struct net *net, struct connection *c, uint64_t n
             return;
         }
     }
-    if (connection_greet(c)) {
+    if (connection_read_greeting(c)) {
         admit_subscriber(net, c, now);
     }
 }
@@ -223,7 +224,7 @@ static bool accept_one_connection(struct net *net, uint64_t now) {
                code == EINTR;
     }
     format_peer_address(&from, address);
-    if (count_in_handshake(net, NULL) >= GREETING_MAX) {
+    if (count_connections_in_handshake(net, NULL) >= GREETING_MAX) {
         (void)evict_oldest_handshake(net, now);
     }
     if (net->connections == NET_CONNECTIONS_MAX) {
@@ -448,9 +449,9 @@ static bool have_same_local_address(const struct connection *a, const struct con
 /* Several nodes can share a certificate with several names, or with a pattern. */
 static bool certificate_names_one_node(const struct net *net, const struct connection *c) {
     const mbedtls_x509_crt *certificate = mbedtls_ssl_get_peer_cert(&c->session);
-    size_t names = tls_names(certificate, net->conf->node);
+    size_t names = tls_certificate_matches_name(certificate, net->conf->node);
     for (size_t i = 0; i < NET_NAMES_MAX && net->known[i].name[0] != '\0'; i++) {
-        names += tls_names(certificate, net->known[i].name);
+        names += tls_certificate_matches_name(certificate, net->known[i].name);
     }
     return names == 1 && strchr(c->name, '*') == NULL;
 }
@@ -490,7 +491,7 @@ void publisher_allow_member(struct net *net, const char *name) {
     net->known[i].member = true;
 }
 
-bool net_join_candidate(const struct net *net, size_t i, char *name) {
+bool net_get_node_wanting_to_join(const struct net *net, size_t i, char *name) {
     name[0] = '\0';
     for (size_t at = 0; at < net->connections && name[0] == '\0'; at++) {
         const struct connection *c = net->connection[at];
@@ -510,7 +511,7 @@ void publisher_refuse_revoked(struct net *net) {
     }
 }
 
-void publisher_dismiss(struct net *net, const char *name) {
+void publisher_forget_join_request(struct net *net, const char *name) {
     for (size_t i = 0; i < net->connections; i++) {
         struct connection *c = net->connection[i];
         if (c->admitted && strcmp(c->visitor, name) == 0) {

@@ -132,12 +132,12 @@ bool connection_handshake(struct connection *c) {
     }
     int code = mbedtls_ssl_handshake(&c->session);
     if (code != 0 && !tls_would_block(code)) {
-        connection_refuse(c, tls_refusal(&c->session, code));
+        connection_refuse(c, tls_handshake_failure_reason(&c->session, code));
     }
     return code == 0;
 }
 
-bool connection_greet(struct connection *c) {
+bool connection_read_greeting(struct connection *c) {
     while (c->greeting_size < sizeof c->greeting) {
         int got =
             receive_bytes(c, c->greeting + c->greeting_size, sizeof c->greeting - c->greeting_size);
@@ -158,7 +158,7 @@ bool connection_greet(struct connection *c) {
 
 /* ---- the queue ---- */
 
-void connection_queue(struct connection *c, struct message *message) {
+void connection_enqueue_message(struct connection *c, struct message *message) {
     if (c->queued == CONNECTION_QUEUE) {
         const unsigned second = (c->first + 1) % CONNECTION_QUEUE;
         message_drop(c->queue[second]);
@@ -197,7 +197,7 @@ void connection_send(struct connection *c) {
     c->ended = done <= 0 && !tls_would_block(done);
 }
 
-void connection_check(struct connection *c) {
+void connection_check_for_disconnect(struct connection *c) {
     unsigned char byte;
     int got = receive_bytes(c, &byte, 1);
     if (got > 0) {

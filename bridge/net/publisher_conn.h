@@ -74,12 +74,12 @@ void connection_refuse(struct connection *connection, enum refusal why);
 /** Continue the TLS handshake. @return true: complete, and the certificate is signed by our CA */
 bool connection_handshake(struct connection *connection);
 /** Receive the greeting of nng's subscribers as far as it is there. @return true: complete */
-bool connection_greet(struct connection *connection);
+bool connection_read_greeting(struct connection *connection);
 
 /** Add a message to the queue; if the queue is full, drop the oldest message. */
-void connection_queue(struct connection *connection, struct message *message);
+void connection_enqueue_message(struct connection *connection, struct message *message);
 /** Send as much of the queue as the socket takes now. */
 void connection_send(struct connection *connection);
 /** Check that a subscriber sends nothing after its greeting, and notice when it has disconnected.
  */
-void connection_check(struct connection *connection);
+void connection_check_for_disconnect(struct connection *connection);

@@ -61,8 +61,8 @@ static struct refusal_place *find_rate_limit_entry(struct refusal_stats *book, e
     return oldest;
 }
 
-void refusal_note(struct refusal_stats *book, enum refusal why, const char *address,
-                  const char *name, uint64_t now_ms) {
+void refusal_count_and_log(struct refusal_stats *book, enum refusal why, const char *address,
+                           const char *name, uint64_t now_ms) {
     struct log_rate *rate = &find_rate_limit_entry(book, why, address)->rate;
     book->count[why]++;
     if (log_rate_ok(rate, now_ms, REFUSAL_EVERY_MS)) {

@@ -167,8 +167,8 @@ static bool reuse_subscriber_entry(struct net *net, const struct conf_member *me
     return false;
 }
 
-int net_add(struct net *net, const struct conf_member *member, uint32_t *index, char *error,
-            size_t error_size) {
+int net_add_member(struct net *net, const struct conf_member *member, uint32_t *index, char *error,
+                   size_t error_size) {
     const char *const path[TLS_FILES] = {net->conf->certificate, net->conf->key, net->conf->ca};
     uint32_t i = 0;
     if (reuse_subscriber_entry(net, member, index)) {
@@ -189,20 +189,20 @@ int net_add(struct net *net, const struct conf_member *member, uint32_t *index, 
     }
     int rc = open_subscriber(net, &net->subscriber[i], member, error, error_size);
     if (rc != 0) {
-        net_remove(net, i);
+        net_remove_member(net, i);
     }
     *index = i;
     return rc;
 }
 
-void net_remove(struct net *net, uint32_t index) {
+void net_remove_member(struct net *net, uint32_t index) {
     struct subscriber *subscriber = &net->subscriber[index];
     if (!subscriber->used) {
         return;
     }
     subscriber->used = false;
     subscriber->leaving = true; /* until the next net_maintain() finds no connection */
-    publisher_dismiss(net, subscriber->member.name);
+    publisher_forget_join_request(net, subscriber->member.name);
     mark_dialer_outdated(subscriber, true);
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
@@ -364,7 +364,7 @@ void net_maintain(struct net *net, uint64_t now_ms) {
     publisher_rebind_if_moved(net, now_ms);
 }
 
-bool net_stuck(const struct net *net) {
+bool net_is_stuck(const struct net *net) {
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         if (net->subscriber[i].lost >= LOST_MAX) {
             return true;

@@ -44,7 +44,7 @@ struct series {
 
 struct history {
     struct history_storage storage;
-    _Atomic uint32_t limits; /* history_limits(). Relaxed, because it is only displayed */
+    _Atomic uint32_t limits; /* history_count_limits(). Relaxed, because it is only displayed */
     pthread_mutex_t storing; /* held while the text is made and stored, so the latest one stays */
     pthread_mutex_t lock;    /* guards what follows */
     uint64_t since, now,
@@ -88,7 +88,7 @@ static void sum_retention_score(struct series *series) {
     }
 }
 
-void history_begin(struct history *history, uint64_t now_s) {
+void history_begin_sample(struct history *history, uint64_t now_s) {
     if (now_s + HOUR_S < history->now) { /* the clock was wrong, and so are all hours */
         for (size_t i = 0; i < history->count; i++) {
             memset(history->series[i]->hour, 0, sizeof history->series[i]->hour);
@@ -132,7 +132,8 @@ static struct series *find_series(const struct history *history, const char *nam
     return found != NULL ? *found : NULL;
 }
 
-static uint64_t rank_of(const struct history *history, const struct series *series) {
+static uint64_t eviction_rank_of_series(const struct history *history,
+                                        const struct series *series) {
     const bool is_new = history->now / HOUR_S < series->added + NEW_HOURS;
     return series->limit < 0                         ? 0
            : is_new && series->prior > series->worth ? series->prior
@@ -142,7 +143,8 @@ static uint64_t rank_of(const struct history *history, const struct series *seri
 static struct series *find_eviction_victim(struct history *history) {
     struct series *least = &history->room[0];
     for (size_t i = 1; i < HISTORY_COUNTERS; i++) {
-        const uint64_t rank = rank_of(history, &history->room[i]), lowest = rank_of(history, least);
+        const uint64_t rank = eviction_rank_of_series(history, &history->room[i]),
+                       lowest = eviction_rank_of_series(history, least);
         if (rank < lowest || (rank == lowest && history->room[i].used < least->used)) {
             least = &history->room[i];
         }
@@ -164,7 +166,7 @@ static struct series *make_series(struct history *history, uint64_t worth) {
     }
     struct series *least = history->least =
         history->least != NULL ? history->least : find_eviction_victim(history);
-    const uint64_t rank = rank_of(history, least);
+    const uint64_t rank = eviction_rank_of_series(history, least);
     if (rank >= worth && (rank >= retention_score(1, 0) || least->used >= history->now / HOUR_S)) {
         return NULL;
     }
@@ -181,7 +183,7 @@ static bool is_full(const struct slotshare_counter_stat *stat, uint32_t refused)
 }
 
 /* Tell a counter from the one that had its index before. */
-static uint32_t fingerprint(const char *name) {
+static uint32_t hash_counter_name(const char *name) {
     uint32_t sum = 0;
     for (; *name != '\0'; name++) {
         sum = 31 * sum + (unsigned char)*name;
@@ -193,7 +195,7 @@ static uint32_t fingerprint(const char *name) {
 static struct series *add_series(struct history *history,
                                  const struct slotshare_counter_stat *stat) {
     const bool limited = stat->limit >= 0;
-    const struct seen now = {fingerprint(stat->name), (uint32_t)stat->takes,
+    const struct seen now = {hash_counter_name(stat->name), (uint32_t)stat->takes,
                              (uint32_t)stat->refusals};
     struct seen *seen = &history->seen[stat->index % SEEN];
     const struct seen before = seen->name == now.name ? *seen : (struct seen){0};
@@ -334,7 +336,7 @@ void history_store(struct history *history) {
     free(text);
 }
 
-struct history *week_open(struct history_storage storage) {
+struct history *history_open(struct history_storage storage) {
     struct history *history = history_create();
     if (history != NULL) {
         history->storage = storage;
@@ -345,9 +347,9 @@ struct history *week_open(struct history_storage storage) {
 
 /* ---- samples ---- */
 
-void week_sample_begin(struct history *history, const struct problem_list *cluster) {
+void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster) {
     (void)pthread_mutex_lock(&history->lock);
-    history_begin(history, (uint64_t)time(NULL));
+    history_begin_sample(history, (uint64_t)time(NULL));
     history->waits = 0;
     for (const struct problem *row = cluster->row; row < cluster->row + cluster->count; row++) {
         if (strcmp(row->kind, PROBLEM_WAITS) == 0) {
@@ -358,7 +360,7 @@ void week_sample_begin(struct history *history, const struct problem_list *clust
     }
 }
 
-void week_sample_counter(struct history *history, const struct slotshare_counter_stat *stat) {
+void history_sample_counter(struct history *history, const struct slotshare_counter_stat *stat) {
     for (struct cluster_wait *wait = history->wait; wait < history->wait + history->waits; wait++) {
         if (strcmp(wait->counter, stat->name) == 0) {
             struct slotshare_counter_stat held = *stat;
@@ -372,7 +374,7 @@ void week_sample_counter(struct history *history, const struct slotshare_counter
     history_add(history, stat);
 }
 
-void week_sample_end(struct history *history, slotshare *segment) {
+void history_end_sample_and_unlock(struct history *history, slotshare *segment) {
     struct slotshare_explanation found;
     /* Add the counters that only other nodes have. */
     for (size_t i = 0; segment != NULL && i < history->waits; i++) {
@@ -397,7 +399,7 @@ void week_sample_end(struct history *history, slotshare *segment) {
     }
 }
 
-uint32_t history_limits(const struct history *history) {
+uint32_t history_count_limits(const struct history *history) {
     return history != NULL ? atomic_load_explicit(&history->limits, memory_order_relaxed) : 0;
 }
 
@@ -434,7 +436,7 @@ struct sum {
     struct hour hour;
 };
 
-static int by_refused(const void *one, const void *other) {
+static int compare_by_refusals(const void *one, const void *other) {
     const struct hour *a = &((const struct sum *)one)->hour;
     const struct hour *b = &((const struct sum *)other)->hour;
     return a->refused != b->refused ? (a->refused < b->refused ? 1 : -1)
@@ -465,7 +467,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
             sum[count++].hour = sum_hours(history->series[i], first, last, by_hour);
         }
     }
-    qsort(sum, count, sizeof *sum, by_refused);
+    qsort(sum, count, sizeof *sum, compare_by_refusals);
     for (size_t i = 0; i < count; i++) {
         json_t *item = hour_json(&sum[i].hour);
         (void)json_object_set_new(item, "name", text_json(sum[i].series->name));
@@ -498,7 +500,8 @@ static json_t *recent_json(const struct history *history, const struct series *s
                      list[2]);
 }
 
-static void add_recent(const struct history *history, const char *counter, json_t *counters) {
+static void add_recent_samples_json(const struct history *history, const char *counter,
+                                    json_t *counters) {
     char name[TEXT_ESCAPED(SLOTSHARE_COUNTER_MAX)];
     const struct series *series = find_series(history, counter);
     if (series != NULL) {
@@ -513,9 +516,9 @@ json_t *history_recent_json(struct history *history, const struct snapshot *snap
     if (history != NULL) {
         (void)pthread_mutex_lock(&history->lock);
         for (size_t i = 0; i < snapshot->counters && i < RECENT_COUNTERS; i++) {
-            add_recent(history, snapshot->counter[i].stat.name, counters);
+            add_recent_samples_json(history, snapshot->counter[i].stat.name, counters);
         }
-        add_recent(history, counter, counters);
+        add_recent_samples_json(history, counter, counters);
         (void)pthread_mutex_unlock(&history->lock);
     }
     return json_pack("{s:i, s:o}", "interval_ms", (int)WEEK_SAMPLE_MS, "counters", counters);

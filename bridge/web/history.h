@@ -23,25 +23,25 @@ struct history;
 
 /** How the history is stored across restarts of the bridge. */
 struct history_storage {
-    const char
-        *text; /**< what was stored last, not trusted; NULL: nothing. Only week_open() reads it */
+    const char *
+        text; /**< what was stored last, not trusted; NULL: nothing. Only history_open() reads it */
     void (*store)(void *arg, const char *text); /**< called on any thread, but on one at a time */
     void *arg;
 };
 
 /** Continue the stored history. @return NULL: out of memory */
-struct history *week_open(struct history_storage storage);
+struct history *history_open(struct history_storage storage);
 
 /** Add a sample: begin it, pass each counter of the segment, and end it. Readers wait meanwhile.
  * @param cluster  the problems of all nodes, which say for which limits mail waits elsewhere
  * @param segment  for the limits of these; NULL: it is not open */
-void week_sample_begin(struct history *history, const struct problem_list *cluster);
-void week_sample_counter(struct history *history, const struct slotshare_counter_stat *stat);
-void week_sample_end(struct history *history, slotshare *segment);
+void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster);
+void history_sample_counter(struct history *history, const struct slotshare_counter_stat *stat);
+void history_end_sample_and_unlock(struct history *history, slotshare *segment);
 
 /** Return how many limits it had after the last sample, without waiting for the next one. NULL: 0
  */
-uint32_t history_limits(const struct history *history);
+uint32_t history_count_limits(const struct history *history);
 
 /** Store the hours now. NULL: do nothing */
 void history_store(struct history *history);
@@ -77,5 +77,5 @@ char *history_text(struct history *history);
 void history_restore(struct history *history, const char *text);
 
 /** Begin a sample. Then call history_add() for each counter. */
-void history_begin(struct history *history, uint64_t now_s);
+void history_begin_sample(struct history *history, uint64_t now_s);
 void history_add(struct history *history, const struct slotshare_counter_stat *stat);

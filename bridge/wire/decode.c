@@ -26,7 +26,7 @@ struct wire_decoder {
     uint32_t whole_next, whole_count; /* next 0: there is none */
 };
 
-const char *wire_reason(enum wire_result result) {
+const char *wire_strerror(enum wire_result result) {
     static const char *const text[WIRE_RESULTS] = {
         [WIRE_OK] = "no error",
         [WIRE_MORE] = "more parts will follow",
@@ -125,8 +125,9 @@ static bool version_is_supported(const Wire__Envelope *envelope) {
 }
 
 /* Unpack an envelope, and check cluster, version and sender. */
-static enum wire_result open_envelope(struct wire_decoder *decoder, const uint8_t *bytes,
-                                      size_t size, Wire__Envelope **out) {
+static enum wire_result unpack_and_check_envelope(struct wire_decoder *decoder,
+                                                  const uint8_t *bytes, size_t size,
+                                                  Wire__Envelope **out) {
     *out = wire__envelope__unpack(&decoder->allocator, size, bytes);
     if (*out == NULL) {
         return size > 0 && decoder->arena.total >= decoder->arena.max / 2 ? WIRE_EMEMORY
@@ -152,14 +153,14 @@ enum wire_result wire_decode(struct wire_decoder *decoder, const uint8_t *bytes,
     if (size > MESSAGE_MAX) {
         return WIRE_ESIZE;
     }
-    enum wire_result result = open_envelope(decoder, bytes, size, &envelope);
+    enum wire_result result = unpack_and_check_envelope(decoder, bytes, size, &envelope);
     if (result == WIRE_OK && envelope->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
         result = store_message_fragment(decoder, envelope->fragment);
         if (result != WIRE_OK) {
             return result;
         }
         arena_free(&decoder->arena);
-        result = open_envelope(decoder, decoder->whole, decoder->whole_size, &envelope);
+        result = unpack_and_check_envelope(decoder, decoder->whole, decoder->whole_size, &envelope);
         if (result == WIRE_OK && envelope->body_case == WIRE__ENVELOPE__BODY_FRAGMENT) {
             result = WIRE_EMALFORMED; /* a part within a part */
         }

@@ -176,8 +176,8 @@ void cluster_open(struct cluster *cluster, uint32_t i) {
         fail_msg("net_open: %s", error);
     }
     for (uint32_t j = 0; j < cluster->members; j++) {
-        if (j != i && net_add(cluster->net[i], &cluster->conf[i].member[j], &cluster->index[i][j],
-                              error, sizeof error) != 0) {
+        if (j != i && net_add_member(cluster->net[i], &cluster->conf[i].member[j],
+                                     &cluster->index[i][j], error, sizeof error) != 0) {
             fail_msg("net_add: %s", error);
         }
     }

@@ -307,7 +307,7 @@ static void silent_in_a_message(void **state) {
             pause_ms(1);
         }
         close(fd);
-        assert_false(net_stuck(net));
+        assert_false(net_is_stuck(net));
     }
     close(listener);
 }
@@ -325,18 +325,18 @@ static void removed_member(void **state) {
     struct net *net = cluster->net[1];
     const struct conf_member *member = &cluster->conf[1].member[0];
     expect_logged(cluster, 1, "event=member_connected member=m0");
-    net_remove(net, 0);
+    net_remove_member(net, 0);
     assert_false(net_connected(net, 0));
     assert_int_equal(net_member_fd(net, 0), -1);
     send_some(fd);
     net_maintain(net, now_ms());
-    assert_int_equal(net_add(net, member, &index, error, sizeof error), 0);
+    assert_int_equal(net_add_member(net, member, &index, error, sizeof error), 0);
     assert_int_equal(index, 0);
     assert_true(net_connected(net, 0));
     while (net_receive(net, 0, now_ms(), &message)) {
         ;
     }
-    net_remove(net, 0);
+    net_remove_member(net, 0);
     close(fd);
     /* Wait longer than nng pauses between two attempts. One attempt may have started before. */
     assert_int_equal(fcntl(listener, F_SETFL, O_NONBLOCK), 0);
@@ -351,7 +351,7 @@ static void removed_member(void **state) {
         }
     }
     assert_int_equal(fcntl(listener, F_SETFL, 0), 0);
-    assert_int_equal(net_add(net, member, &index, error, sizeof error), 0);
+    assert_int_equal(net_add_member(net, member, &index, error, sizeof error), 0);
     fd = greet_subscriber(listener);
     while (!net_connected(net, index)) {
         pause_ms(1);
@@ -403,8 +403,8 @@ static void many_names(void **state) {
     for (unsigned i = 0; i < 1100; i++) {
         uint32_t index;
         (void)snprintf(member.name, sizeof member.name, "new%u", i);
-        assert_int_equal(net_add(cluster->net[0], &member, &index, error, sizeof error), 0);
-        net_remove(cluster->net[0], index);
+        assert_int_equal(net_add_member(cluster->net[0], &member, &index, error, sizeof error), 0);
+        net_remove_member(cluster->net[0], index);
         net_maintain(cluster->net[0], now_ms());
     }
 }

@@ -34,7 +34,7 @@ static void expect_refused(struct cluster *cluster, const char *text) {
 }
 
 static uint64_t refused(const struct cluster *cluster, uint32_t i, enum refusal why) {
-    json_t *count = net_refusals(cluster->net[i]);
+    json_t *count = net_refusal_counts_json(cluster->net[i]);
     const json_int_t found = json_integer_value(json_object_get(count, refusal_code(why)));
     json_decref(count);
     return (uint64_t)found;
@@ -185,16 +185,19 @@ static void renewed(void **state) {
     make_ca(cluster, "other");
     make_certificate(cluster, "other", "new0", "m0");
     make_certificate(cluster, "other", "new1", "m1");
-    assert_int_equal(net_renew(cluster->net[0], &cluster->conf[0], error, sizeof error),
-                     NET_RENEWAL_SAME);
+    assert_int_equal(
+        net_reload_certificates(cluster->net[0], &cluster->conf[0], error, sizeof error),
+        NET_RENEWAL_SAME);
     use_files(cluster, 0, "new0.crt", "new0.key", "ca.crt");
-    assert_int_equal(net_renew(cluster->net[0], &cluster->conf[0], error, sizeof error),
-                     NET_RENEWAL_BAD);
+    assert_int_equal(
+        net_reload_certificates(cluster->net[0], &cluster->conf[0], error, sizeof error),
+        NET_RENEWAL_BAD);
     assert_non_null(strstr(error, "was not signed by ca = "));
     expect_logged(cluster, 0, "event=certificates_refused");
     use_files(cluster, 0, "new0.crt", "new0.key", "other.crt");
-    assert_int_equal(net_renew(cluster->net[0], &cluster->conf[0], error, sizeof error),
-                     NET_RENEWAL_NEW);
+    assert_int_equal(
+        net_reload_certificates(cluster->net[0], &cluster->conf[0], error, sizeof error),
+        NET_RENEWAL_NEW);
     expect_logged(cluster, 0, "event=certificates_renewed");
     expect_heard(cluster, 0, 1, "after");
     expect_heard(cluster, 1, 0, "after");
@@ -225,7 +228,7 @@ static void known_later(void **state) {
     cluster_open(cluster, 0);
     expect_logged(cluster, 0, "event=member_unreachable member=m1");
     expect_logged(cluster, 1, "code=wrong-name certificate=m0");
-    assert_int_equal(net_add(cluster->net[1], &late, &index, error, sizeof error), 0);
+    assert_int_equal(net_add_member(cluster->net[1], &late, &index, error, sizeof error), 0);
     expect_heard(cluster, 1, 0, "welcome");
     assert_false(net_receive(cluster->net[1], 0, now_ms(), &message)); /* m0 is not "another" */
 }

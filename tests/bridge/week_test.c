@@ -47,7 +47,7 @@ static void full_below_the_limit(void **state) {
     struct history *history = history_create();
     (void)state;
     for (uint64_t i = 0; i <= 12; i++) {
-        history_begin(history, BEGIN + 5 * i);
+        history_begin_sample(history, BEGIN + 5 * i);
         stat.refusals = i;
         history_add(history, &stat);
     }
@@ -58,18 +58,18 @@ static void full_below_the_limit(void **state) {
 static void sums(void **state) {
     (void)state;
     struct history *history = history_create();
-    history_begin(history, BEGIN);
+    history_begin_sample(history, BEGIN);
     add(history, "old", 1000, 10, 5); /* from before the bridge has started */
     expect(history, 24, "old", 0, 0, 0);
-    history_begin(history, BEGIN + 5);
+    history_begin_sample(history, BEGIN + 5);
     add(history, "old", 1004, 12, 5);
     add(history, "new", 3, 0, 3);
     expect(history, 24, "old", 4, 2, 5);
-    history_begin(history, BEGIN + 10);
+    history_begin_sample(history, BEGIN + 10);
     add(history, "old", 1, 0, 1); /* a new segment */
     expect(history, 24, "old", 5, 2, 5);
     for (uint64_t i = 1; i <= 10; i++) { /* an hour later */
-        history_begin(history, BEGIN + 10 + i * HOUR / 10);
+        history_begin_sample(history, BEGIN + 10 + i * HOUR / 10);
         add(history, "old", 1 + i, 0, 5);
     }
     expect(history, 24, "old", 15, 2, 5 + HOUR);
@@ -83,10 +83,10 @@ static void sums(void **state) {
     assert_int_equal(json_array_size(json_object_get(found, "counters")), 1);
     json_decref(found);
     /* After a week, the first hour is forgotten. */
-    history_begin(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR);
+    history_begin_sample(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR);
     add(history, "old", 11, 0, 0);
     expect(history, HISTORY_HOURS, "old", 6, 0, 6 * HOUR / 10);
-    history_begin(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR * 3);
+    history_begin_sample(history, BEGIN + (uint64_t)HISTORY_HOURS * HOUR * 3);
     add(history, "old", 12, 0, 0);
     expect(history, HISTORY_HOURS, "old", 1, 0, 0);
     free(history);
@@ -97,15 +97,15 @@ static void bounded(void **state) {
     (void)state;
     struct history *history = history_create();
     char name[16];
-    history_begin(history, BEGIN);
-    history_begin(history, BEGIN + 5);
+    history_begin_sample(history, BEGIN);
+    history_begin_sample(history, BEGIN + 5);
     for (unsigned i = 0; i < 2 * HISTORY_COUNTERS; i++) {
         (void)snprintf(name, sizeof name, "%u", i);
         add(history, name, 1, 0, 0);
     }
-    history_begin(history, BEGIN + HOUR);
+    history_begin_sample(history, BEGIN + HOUR);
     add(history, "later", 1, 0, 0);
-    history_begin(history, BEGIN + HOUR + 5);
+    history_begin_sample(history, BEGIN + HOUR + 5);
     add(history, "later", 2, 1, 0);
     expect(history, 24, "later", 1, 1, 0);
     json_t *found = history_json(history, 24, "");
@@ -121,7 +121,7 @@ static void keeps_the_busiest(void **state) {
     struct history *history = history_create();
     const uint64_t at[] = {0, 5, 10, 1795, 1800, 1805, 1810};
     for (uint64_t i = 0; i < sizeof at / sizeof *at; i++) {
-        history_begin(history, BEGIN + at[i]);
+        history_begin_sample(history, BEGIN + at[i]);
         for (uint32_t k = 1; i >= 2 && k <= 3 * HISTORY_COUNTERS; k++) {
             struct slotshare_counter_stat stat = {.index = k, .limit = 5, .share = 5, .takes = 1};
             (void)snprintf(stat.name, sizeof stat.name, "%u", k);
@@ -130,7 +130,7 @@ static void keeps_the_busiest(void **state) {
         add(history, "busy", 2, i >= 1 ? 500 : 0, 0);
     }
     expect(history, 24, "busy", 0, 500, 0);
-    history_begin(history, BEGIN + 1815);
+    history_begin_sample(history, BEGIN + 1815);
     add(history, "later", 7, 900, 0);
     expect(history, 24, "later", 7, 900, 0);
     free(history);
@@ -143,7 +143,7 @@ static void without_limit(void **state) {
     struct counter_row row = {.stat = {.name = "free", .limit = -1, .takes = 1, .in_use = 1}};
     const struct snapshot snapshot = {.counter = &row, .counters = 1};
     for (uint64_t i = 0; i < 3; i++) {
-        history_begin(history, BEGIN + 5 * i);
+        history_begin_sample(history, BEGIN + 5 * i);
         if (i != 1) {
             history_add(history, &row.stat);
         }
@@ -166,11 +166,11 @@ static void clock_set_back(void **state) {
     (void)state;
     struct history *history = history_create();
     for (uint64_t i = 0; i <= 2; i++) {
-        history_begin(history, BEGIN + (uint64_t)365 * 24 * HOUR + 5 * i);
+        history_begin_sample(history, BEGIN + (uint64_t)365 * 24 * HOUR + 5 * i);
         add(history, "mx", 10 * i, 0, 5);
     }
     for (uint64_t i = 0; i <= 2; i++) {
-        history_begin(history, BEGIN + 5 * i);
+        history_begin_sample(history, BEGIN + 5 * i);
         add(history, "mx", 20 + i, 0, 5);
     }
     expect(history, 24, "mx", 2, 0, 10);
@@ -185,7 +185,7 @@ static void kept_over_a_restart(void **state) {
     (void)state;
     struct history *history = history_create();
     for (uint64_t i = 0; i <= 2; i++) {
-        history_begin(history, BEGIN + 5 * i);
+        history_begin_sample(history, BEGIN + 5 * i);
         add(history, "mx", 10 * i, i, 5);
         add(history, "1.example", i, 0, 1);
     }
@@ -197,7 +197,7 @@ static void kept_over_a_restart(void **state) {
         char *again = history_text(history);
         assert_string_equal(again, text);
         free(again);
-        history_begin(history, BEGIN + 300 + days * 24 * HOUR);
+        history_begin_sample(history, BEGIN + 300 + days * 24 * HOUR);
         add(history, "mx", 23, 3, 5);
         expect(history, HISTORY_HOURS, "mx", days == 0 ? 23 : 3, days == 0 ? 3 : 1,
                days == 0 ? 10 : 0);

@@ -342,13 +342,13 @@ static void many_tiny_records(void **state) {
 static void reasons(void **state) {
     (void)state;
     for (int i = 0; i < WIRE_RESULTS; i++) {
-        assert_string_not_equal(wire_reason((enum wire_result)i), "unknown");
+        assert_string_not_equal(wire_strerror((enum wire_result)i), "unknown");
         for (int j = 0; j < i; j++) {
-            assert_string_not_equal(wire_reason((enum wire_result)i),
-                                    wire_reason((enum wire_result)j));
+            assert_string_not_equal(wire_strerror((enum wire_result)i),
+                                    wire_strerror((enum wire_result)j));
         }
     }
-    assert_string_equal(wire_reason(WIRE_RESULTS), "unknown");
+    assert_string_equal(wire_strerror(WIRE_RESULTS), "unknown");
 }
 
 int main(void) {

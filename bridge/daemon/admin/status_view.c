@@ -96,7 +96,7 @@ static json_t *runtime_changes_json(const struct daemon *daemon) {
 
 /* Return only the reasons for which connections were refused. */
 static json_t *refused_connections_json(const struct daemon *daemon) {
-    json_t *all = net_refusals(daemon->net);
+    json_t *all = net_refusal_counts_json(daemon->net);
     for (enum refusal why = 0; why < REFUSALS; why++) {
         if (json_integer_value(json_object_get(all, refusal_code(why))) == 0) {
             (void)json_object_del(all, refusal_code(why));

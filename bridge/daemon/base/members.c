@@ -63,7 +63,7 @@ static const struct conf_member *find_member_config(const struct daemon *daemon,
 
 static void remove_member(struct daemon *daemon, struct member *member) {
     if (!member->self) {
-        net_remove(daemon->net, member->net);
+        net_remove_member(daemon->net, member->net);
     }
     wire_decoder_destroy(member->decoder);
     json_decref(member->report);
@@ -92,7 +92,7 @@ static int add_member(struct daemon *daemon, const struct conf_member *entry, ch
         if (new.decoder == NULL) {
             return text_error(error, error_size, "out of memory");
         }
-        if (net_add(daemon->net, entry, &new.net, error, error_size) != 0) {
+        if (net_add_member(daemon->net, entry, &new.net, error, error_size) != 0) {
             wire_decoder_destroy(new.decoder);
             return -1;
         }

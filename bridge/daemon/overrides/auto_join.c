@@ -146,7 +146,7 @@ void daemon_joins_tick(struct daemon *daemon) {
         remove_overdue_joiners(daemon) || !all_members_in_contact(daemon)) {
         return;
     }
-    for (size_t i = 0; net_join_candidate(daemon->net, i, name); i++) {
+    for (size_t i = 0; net_get_node_wanting_to_join(daemon->net, i, name); i++) {
         if (should_add_node(daemon, name) &&
             node_may_auto_join(daemon->configs.committed.conf, name, url)) {
             (void)change_member_list(daemon, name, CONF_LISTED_MEMBER, url,

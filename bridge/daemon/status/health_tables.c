@@ -35,7 +35,8 @@ static void add_tables(const struct daemon *daemon, struct problem_list *out) {
     if (daemon->keys_full_at != 0 && daemon->now < daemon->keys_full_at + COMPLAIN_MS) {
         problem_add_if_table_is_full(out, &contended, daemon->keys_max, daemon->keys_max);
     }
-    problem_add_if_table_is_full(out, &history, history_limits(daemon->history), HISTORY_COUNTERS);
+    problem_add_if_table_is_full(out, &history, history_count_limits(daemon->history),
+                                 HISTORY_COUNTERS);
     if (daemon->auditor != NULL) {
         const int64_t since_ms = ((int64_t)time(NULL) - WEEK_S) * 1000;
         problem_add_if_table_is_full(out, &changes,

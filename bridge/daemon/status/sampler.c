@@ -27,7 +27,7 @@ struct sampler {
 };
 
 static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
-    week_sample_counter(history, stat);
+    history_sample_counter(history, stat);
 }
 
 /* Read the segment. history: NULL: it gets no sample this time. @return as snapshot_read() */
@@ -42,9 +42,9 @@ static int scan_segment(struct sampler *sampler, struct history *history) {
     (void)pthread_mutex_lock(&sampler->lock);
     problem_copy(&sampler->found, &sampler->cluster);
     (void)pthread_mutex_unlock(&sampler->lock);
-    week_sample_begin(history, &sampler->found);
+    history_lock_and_begin_sample(history, &sampler->found);
     const int result = snapshot_read(&sampler->source, &choice, &sampler->snapshot);
-    week_sample_end(history, sampler->source.handle);
+    history_end_sample_and_unlock(history, sampler->source.handle);
     return result;
 }
 
@@ -67,7 +67,7 @@ static void take_sample(void *arg) {
     problem_copy(&sampler->latest, &sampler->found);
     (void)pthread_mutex_unlock(&sampler->lock);
     if (due) {
-        web_sample(sampler->of.web);
+        web_sample_counter_totals(sampler->of.web);
     }
 }
 
