@@ -31,7 +31,7 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
         if (atomic_load_explicit(&counter->generation, memory_order_relaxed) !=
                 known->counter[i].generation ||
             counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed)) ==
-                COUNT_RETIRED) {
+                COUNT_EVICTED) {
             return false;
         }
     }

@@ -97,7 +97,7 @@ bool control_pin(struct control *control, uint32_t index, const char *name) {
     /* seq_cst: before the touch, so that a process that retires it finds another word: capacity.c
      */
     atomic_store_explicit(&counter->pinned, 1, memory_order_seq_cst);
-    if (slot_invalidate_acquires(segment, control->me, counter) == COUNT_RETIRED ||
+    if (slot_invalidate_acquires(segment, control->me, counter) == COUNT_EVICTED ||
         !counter_is_live(counter) || counter_name(segment, index, control->name) < 0 ||
         strcmp(control->name, name) != 0) {
         control_unpin(control, index);
@@ -332,7 +332,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
     if (cap_share(after) > cap_share(before)) {
         wait_wake_all_of_counter(segment, counter);
     }
-    return count == COUNT_RETIRED ? 0 : in_use_now(segment, counter, after);
+    return count == COUNT_EVICTED ? 0 : in_use_now(segment, counter, after);
 }
 
 void control_record_drop(struct control *control, uint32_t index) {

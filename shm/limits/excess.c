@@ -64,7 +64,7 @@ uint32_t excess_connection_count(const struct segment *segment, const struct cou
 
 uint32_t excess_slot_count(const struct segment *segment, const struct counter *counter) {
     uint32_t count = counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
-    return count == COUNT_RETIRED ? 0 : count_above_current_cap(segment, counter, count);
+    return count == COUNT_EVICTED ? 0 : count_above_current_cap(segment, counter, count);
 }
 
 uint64_t excess_release_deadline(const struct segment *segment, const struct counter *counter) {

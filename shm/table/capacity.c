@@ -23,7 +23,7 @@
 /* An entry leaves the table in steps. If the process dies in between, the next pass that visits the
  * entry repeats them from step 2 on:
  *
- *  1. Its word changes from count 0 to COUNT_RETIRED. Now every take fails, even one that has read
+ *  1. Its word changes from count 0 to COUNT_EVICTED. Now every take fails, even one that has read
  *     the old word, because its compare-and-swap fails. This step is final. Look-ups ignore the
  *     entry (counter.c): they create a new one for the name, and need not wait for this process,
  *     even if it is stopped.
@@ -68,11 +68,11 @@ static bool evict_idle_counter(const struct segment *segment, uint32_t me, uint3
     if (entry_state_kind(atomic_load_explicit(&counter->use, memory_order_acquire)) != ENTRY_LIVE) {
         return false;
     }
-    bool turned = counter_word_count(word) == COUNT_RETIRED; /* by a process that died */
+    bool turned = counter_word_count(word) == COUNT_EVICTED; /* by a process that died */
     if (!turned && counter_is_idle(segment, counter) &&
         (counter_is_rate(segment, counter) ? rate_is_idle(segment, me, index)
                                            : counter_word_count(word) == 0)) {
-        turned = slot_compare_and_swap_count(segment, me, counter, word, COUNT_RETIRED) != 0;
+        turned = slot_compare_and_swap_count(segment, me, counter, word, COUNT_EVICTED) != 0;
     }
     if (turned) {
         finish_counter_removal(segment, index);

@@ -65,7 +65,7 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
         atomic_store_explicit(&counter->generation, generation + 1, memory_order_relaxed);
     }
     atomic_thread_fence(memory_order_release);
-    /* A retired entry has the count COUNT_RETIRED, a new one has 0. */
+    /* A retired entry has the count COUNT_EVICTED, a new one has 0. */
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);
@@ -181,7 +181,7 @@ static bool entry_has_name(const struct segment *segment, struct counter *counte
  * entry. */
 static bool entry_is_being_removed(const struct counter *counter) {
     return counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire)) ==
-           COUNT_RETIRED;
+           COUNT_EVICTED;
 }
 
 /* Search a chain once.
@@ -291,7 +291,7 @@ static int build_counter_entry(const struct segment *segment, uint32_t me, const
     }
     struct counter *counter = &segment->counters[index];
     const uint32_t start = rate ? rate_init_window(segment, index) : 0;
-    if (start == COUNT_RETIRED) {
+    if (start == COUNT_EVICTED) {
         release_claimed_entries(segment, me, false);
         return SLOTSHARE_ECOUNTERS;
     }
@@ -364,7 +364,7 @@ bool counter_is_live(const struct counter *counter) {
     uint32_t generation = atomic_load_explicit(&counter->generation, memory_order_acquire);
     /* CLAIMED with an even generation: in the table, but its inserter has not finished */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_relaxed);
-    return generation % 2 == 0 && generation != 0 && counter_word_count(word) != COUNT_RETIRED &&
+    return generation % 2 == 0 && generation != 0 && counter_word_count(word) != COUNT_EVICTED &&
            (entry_state_kind(use) == ENTRY_LIVE || entry_state_kind(use) == ENTRY_CLAIMED);
 }
 
@@ -376,7 +376,7 @@ int counter_in_use(const struct segment *segment, const struct counter *counter)
         return (int)in_use;
     }
     uint32_t count = counter_word_count(atomic_load_explicit(&counter->word, memory_order_acquire));
-    return count == COUNT_RETIRED ? 0 : (int)(count + counter_carried_over_connections(counter));
+    return count == COUNT_EVICTED ? 0 : (int)(count + counter_carried_over_connections(counter));
 }
 
 int counter_name(const struct segment *segment, uint32_t index, char *out) {

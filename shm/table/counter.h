@@ -10,7 +10,7 @@
  * the chain that it has searched, because of its compare-and-swap. So a name is never in the table
  * twice.
  *
- * An entry with COUNT_RETIRED in its word is being removed, and searches ignore it. So no process
+ * An entry with COUNT_EVICTED in its word is being removed, and searches ignore it. So no process
  * waits for the one that removes it. A new entry with its name can be in the same chain.
  *
  * An entry's generation is even while the entry is in the table, and odd before and after. A reader

@@ -96,7 +96,7 @@ static inline struct counter *counter_of_slot(const struct segment *segment,
 /* Why a take fails: the count has reached the cap, or the counter was retired, whose count is above
  * any cap. */
 static int result_code_of_refusal(uint64_t word) {
-    return counter_word_count(word) == COUNT_RETIRED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
+    return counter_word_count(word) == COUNT_EVICTED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
 }
 
 /* Is there a free slot above `count`? *cover: why. */
@@ -198,7 +198,7 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
     uint64_t word =
         counter != NULL ? atomic_load_explicit(&counter->word, memory_order_acquire) : 0;
     while (result != SLOTSHARE_OK && counter_word_count(word) != 0 &&
-           counter_word_count(word) != COUNT_RETIRED) {
+           counter_word_count(word) != COUNT_EVICTED) {
         save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
         if (LIKELY(atomic_compare_exchange_strong_explicit(
                 &counter->word, &word, counter_word_make(counter_word_count(word) - 1, me, seq),
