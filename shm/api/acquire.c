@@ -12,9 +12,9 @@
 #include "shm/wait/priority.h"
 #include "shm/wait/wait.h"
 
-/* Takes are counted next to the counter's word. If other threads take from the same counter, even
- * that store would cost as much as the take itself. So the thread keeps its count until the clock's
- * next tick. */
+/* Acquires are counted next to the counter's word. If other threads acquire from the same counter,
+ * even that store would cost as much as the acquire itself. So the thread keeps its count until the
+ * clock's next tick. */
 static void batch_acquire_statistic(slotshare *handle, struct thread *self, uint32_t index,
                                     uint64_t tick) {
     if (self->taken_from == index + 1 && self->counted_tick == tick) {
@@ -79,7 +79,7 @@ HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *
     }
     struct counter *entry = counter_entry_at(handle, counters, 0);
     struct acquire_result taken;
-    /* before the take, because another CPU can have the cache line after it */
+    /* before the acquire, because another CPU can have the cache line after it */
     uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
     uint32_t record = self->stash[self->stashed - 1];
     store_connection_names_in_slot(&handle->segment, counters, record);

@@ -78,7 +78,7 @@ static void record_caller_served(const slotshare *handle, const slotshare_counte
  * waiters, so an old claim does not matter there. */
 static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thread *self,
                                             const struct waiter *waiter, struct counter *entry) {
-    /* relaxed: affects only the order of callers, not how many slots they take */
+    /* relaxed: affects only the order of callers, not how many slots they acquire */
     return !waiter->woken && wait_free_slot_is_claimed(entry) &&
            !(atomic_load_explicit(&entry->cap, memory_order_relaxed) & CAP_OBSERVE) &&
            (waiter->patient || !counter_may_admit(handle, entry) ||

@@ -70,8 +70,8 @@ static struct slot_age quickselect_by_age(struct slot_age *age, int64_t count, i
 static int find_excess_slots(const struct segment *segment, uint32_t index, uint32_t excess,
                              struct excess_known *known) {
     const struct counter *counter = &segment->counters[index];
-    /* acquire: before the slots. While there is an excess, all takes fail, so the same word means
-     * the same slots. */
+    /* acquire: before the slots. While there is an excess, all acquires fail, so the same word
+     * means the same slots. */
     uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (known->counter == index + 1 && known->word == word && known->cap == cap &&

@@ -20,7 +20,7 @@
 /* Longer than the interval of a bridge or a waiter, so an explanation costs no more beside them. */
 enum { RECLAIM_MS = 1000 };
 
-/* Can this process take a slot of this chunk? If there is no room, chunks of dead processes are
+/* Can this process acquire a slot of this chunk? If there is no room, chunks of dead processes are
  * reclaimed. */
 static bool slot_chunk_is_available(const struct segment *segment, uint32_t chunk) {
     const uint64_t state = READ(segment->chunks[chunk]);

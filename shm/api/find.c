@@ -27,7 +27,7 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
     }
     for (uint32_t i = 0; i < known->count; i++) {
         const struct counter *counter = &segment->counters[known->counter[i].index];
-        /* relaxed: a take checks both again */
+        /* relaxed: an acquire checks both again */
         if (atomic_load_explicit(&counter->generation, memory_order_relaxed) !=
                 known->counter[i].generation ||
             counter_word_count(atomic_load_explicit(&counter->word, memory_order_relaxed)) ==
@@ -106,8 +106,8 @@ __attribute__((hot)) static int find_counters(slotshare *handle,
         return result;
     }
     struct ruleset_matches matches;
-    /* acquire: before the rule sets. If they change meanwhile, the limits generation makes the take
-     * fail. */
+    /* acquire: before the rule sets. If they change meanwhile, the limits generation makes the
+     * acquire fail. */
     counters->rules =
         atomic_load_explicit(&handle->segment.header->limits_gen, memory_order_acquire);
     if (counters->rules == LIMITS_GEN_NONE) {

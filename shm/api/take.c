@@ -14,7 +14,7 @@ COLD void refresh_cached_boot_time(struct thread *self, uint64_t tick) {
     self->session_tick = tick;
 }
 
-/* If the entry gets another name meanwhile, the take fails because of its generation. */
+/* If the entry gets another name meanwhile, the acquire fails because of its generation. */
 uint32_t rate_cost_of_message(const slotshare *handle, const slotshare_counters *counters,
                               uint32_t at, uint32_t recipients) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
@@ -34,7 +34,7 @@ bool reap_dead_if_due(slotshare *handle) {
            handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
-/* After a take above a limit that is only observed: count it. Look for dead processes first, as
+/* After an acquire above a limit that is only observed: count it. Look for dead processes first, as
  * before a refusal, because their slots do not count. If there were some, assume that one of them
  * was in the way. */
 COLD static void count_unenforced_refusal(slotshare *handle, uint32_t index) {
@@ -67,21 +67,22 @@ void release_acquired_slots(slotshare *handle, struct thread *self, struct acqui
     }
 }
 
-/* Does the take of counter number `at` stay valid? Call it after the take, see
+/* Does the acquire of counter number `at` stay valid? Call it after the acquire, see
  * slot_try_acquire(). */
 static bool acquire_stays_valid(const slotshare *handle, struct thread *self,
                                 const slotshare_counters *counters, uint32_t at, uint64_t tick,
                                 enum slot_cover *cover) {
     if (*cover == COVER_REGAINED) {
         /* These slots belong to this host only without a session. The bridge starts a session and
-         * then counts. So either its count includes this take, or this thread sees the session. */
+         * then counts. So either its count includes this acquire, or this thread sees the session.
+         */
         atomic_thread_fence(memory_order_seq_cst);
     }
     if ((*cover != COVER_LENT && *cover != COVER_REGAINED) ||
         session_is_valid(handle, self, tick) == (*cover == COVER_LENT)) {
         return true;
     }
-    /* acquire: as in slot_try_acquire(). The cap can be newer than the take. If it refuses, the
+    /* acquire: as in slot_try_acquire(). The cap can be newer than the acquire. If it refuses, the
      * slot can always be released. If it only observes, the slot can always be kept. */
     *cover = COVER_NOTHING;
     return atomic_load_explicit(&counter_entry_at(handle, counters, at)->cap,
@@ -89,7 +90,7 @@ static bool acquire_stays_valid(const slotshare *handle, struct thread *self,
            CAP_OBSERVE;
 }
 
-/* After all takes: link the slots. The caller gets the last one. Its word has the number of the
+/* After all acquires: link the slots. The caller gets the last one. Its word has the number of the
  * others. */
 static void link_slots_of_connection(const struct segment *segment,
                                      const struct acquired_slots *acquired, slotshare_slot *out) {
@@ -106,7 +107,7 @@ static void link_slots_of_connection(const struct segment *segment,
     atomic_store_explicit(&segment->slots[out->record].word, out->tag, memory_order_release);
 }
 
-/* Count the takes for monitoring. */
+/* Count the acquires for monitoring. */
 static void count_acquires(slotshare *handle, const slotshare_counters *counters,
                            const struct acquired_slots *acquired) {
     for (uint32_t i = 0; i < counters->count; i++) {
@@ -164,7 +165,7 @@ uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *
     return room > claim ? room : claim;
 }
 
-/* Take a slot of counter number `at`. If it is a rate limit, count `weight` events. */
+/* Acquire a slot of counter number `at`. If it is a rate limit, count `weight` events. */
 static int acquire_from_one_counter(const struct segment *segment, struct thread *self,
                                     const slotshare_counters *counters, uint32_t at,
                                     uint32_t weight, uint64_t now, struct acquired_slots *acquired,
@@ -209,7 +210,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
         refresh_cached_boot_time(self, clock_tick());
     }
     const uint64_t asked = self->known;
-    /* Check all counters first, so that a refused caller rarely takes slots that others need. */
+    /* Check all counters first, so that a refused caller rarely acquires slots that others need. */
     for (uint32_t i = first; !keeps && i < counters->count; i++) {
         if (!counter_admits_now(handle, self, counters, i, waiter->recipients)) {
             waiter->refused = i;

@@ -67,7 +67,7 @@ static inline struct counter *counter_entry_at(const slotshare *handle,
 /** Read CLOCK_BOOTTIME into self->known, at this tick of the coarse clock. */
 COLD void refresh_cached_boot_time(struct thread *self, uint64_t tick);
 
-/** Is this host's session valid? Call it after the take, see slot_try_acquire(). It reads
+/** Is this host's session valid? Call it after the acquire, see slot_try_acquire(). It reads
  * CLOCK_BOOTTIME only when the coarse clock, which is five times cheaper, has changed. So it
  * notices within a tick that the host was suspended. */
 static inline bool session_is_valid(const slotshare *handle, struct thread *self, uint64_t tick) {
@@ -79,7 +79,7 @@ static inline bool session_is_valid(const slotshare *handle, struct thread *self
     return self->known < end;
 }
 
-/** Are the counters those of the present limits? seq_cst: after a take, see caps.h */
+/** Are the counters those of the present limits? seq_cst: after an acquire, see caps.h */
 static inline bool limits_are_current(const slotshare *handle, const slotshare_counters *counters) {
     return counters->rules ==
                atomic_load_explicit(&handle->segment.header->limits_gen, memory_order_seq_cst) &&
@@ -127,16 +127,16 @@ bool counter_may_admit(const slotshare *handle, const struct counter *counter);
  * reclaim those of dead ones. If that is not enough, let the table grow. */
 bool ensure_slot_records(slotshare *handle, struct thread *self, uint32_t count);
 
-/** Take one slot of each counter, in an order that is the same for all processes. After a refusal,
- * hold nothing but what a waiter keeps. So callers do not wait for each other: if several are
- * refused at once, the one that came farthest was refused because of a slot that is really in use,
- * or by a caller that succeeds. */
+/** Acquire one slot of each counter, in an order that is the same for all processes. After a
+ * refusal, hold nothing but what a waiter keeps. So callers do not wait for each other: if several
+ * are refused at once, the one that came farthest was refused because of a slot that is really in
+ * use, or by a caller that succeeds. */
 int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                          struct waiter *waiter, slotshare_slot *out);
 
 /** Return why the limits are not current. */
 int result_for_stale_counters(const slotshare *handle, const slotshare_counters *counters);
 
-/** Undo a take, because the limits have changed since the check of the limits generation, and other
- * counters may count this connection now. */
+/** Undo an acquire, because the limits have changed since the check of the limits generation, and
+ * other counters may count this connection now. */
 COLD int undo_stale_acquire(slotshare *handle, slotshare_slot slot);

@@ -268,8 +268,8 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
     find_locally_lowered_limit(segment, match->counter, &set, setup);
     find_throttle_ceiling(segment, match, setup);
     struct ruleset pending = segment_rules_at(segment, setup->pending);
-    /* If the pending set does not have this counter, no connection will take its slots. Until then,
-     * it stays as it is. */
+    /* If the pending set does not have this counter, no connection will acquire its slots. Until
+     * then, it stays as it is. */
     if (setup->pending == 0 ||
         !compute_node_limit_by_name(segment, &pending, match->counter, &later, &next)) {
         return SLOTSHARE_OK;
@@ -487,7 +487,7 @@ uint64_t caps_compute_after_grant(const struct segment *segment, uint32_t index,
 
 /* ---- publishing and committing --------------------------------------------------------------- */
 
-/* Make all takes follow the current rule sets: connections find their counters again, and
+/* Make all acquires follow the current rule sets: connections find their counters again, and
  * revalidate them. Call it directly after a change, before another rule set is written, so that
  * every reader notices the change. needs: connections may need other counters than before. */
 static void advance_limits_gen(const struct segment *segment, bool needs) {
@@ -503,8 +503,8 @@ static void advance_limits_gen(const struct segment *segment, bool needs) {
             atomic_store_explicit(&header->needs, next, memory_order_relaxed);
             recount_schedule(header);
         }
-        /* seq_cst: a take that does not see the new limits generation is in the count already. This
-         * fails if the segment was closed, or if caps_invalidate() has advanced the limits
+        /* seq_cst: an acquire that does not see the new limits generation is in the count already.
+         * This fails if the segment was closed, or if caps_invalidate() has advanced the limits
          * generation just before. */
         moved = atomic_compare_exchange_strong_explicit(&header->limits_gen, &limits_gen, next,
                                                         memory_order_seq_cst, memory_order_relaxed);

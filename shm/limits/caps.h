@@ -142,9 +142,9 @@ void caps_withdraw_pending(const struct segment *segment);
 void caps_restore_active(const struct segment *segment, bool died);
 
 /**
- * Publish a rule set as pending, while there is none. When this returns, takes that either of the
- * two sets refuses fail. Only one process can call it: the bridge, or on a single host the one with
- * the claim header.changing.
+ * Publish a rule set as pending, while there is none. When this returns, acquires that either of
+ * the two sets refuses fail. Only one process can call it: the bridge, or on a single host the one
+ * with the claim header.changing.
  * @param size  at most rules_bytes
  */
 void caps_publish_pending(const struct segment *segment, uint32_t me, const void *rules,
@@ -174,7 +174,7 @@ void caps_apply_throttle(const struct segment *segment, uint32_t index);
 /** Return the pending rule set; size 0 if there is none. */
 struct ruleset caps_pending_rules(const struct segment *segment);
 
-/** Return whether this node is drained, or about to be. Then every take fails. */
+/** Return whether this node is drained, or about to be. Then every acquire fails. */
 bool caps_node_is_drained(const struct segment *segment);
 
 /** Find the limits and counters of a connection, or of a message in it, in the rule set in force,

@@ -47,8 +47,8 @@ static inline void store_connection_names_in_slot(const struct segment *segment,
 bool read_connection_names(const struct segment *segment, slotshare_slot slot, char *text,
                            struct slotshare_connection *connection);
 
-/** Passes after a change of the limits: a take that overlaps with the change may be visible only in
- * the second. */
+/** Passes after a change of the limits: an acquire that overlaps with the change may be visible
+ * only in the second. */
 enum { RECOUNT_PASSES = 2 };
 static inline void recount_schedule(struct header *header) {
     /* relaxed: the limits generation changes afterwards */

@@ -27,7 +27,7 @@ uint32_t incompatible_segment_close_if_unused(const struct segment *old, int fd)
     uint32_t users = count_attached_processes(old, fd);
     if (users == 0 && old->owner_max > 0) {
         segment_mark_closed(old);
-        /* A process may have begun to use it just before. Its further takes fail. */
+        /* A process may have begun to use it just before. Its further acquires fail. */
         users = count_attached_processes(old, fd);
     }
     return users;

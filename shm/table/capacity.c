@@ -23,10 +23,10 @@
 /* An entry leaves the table in steps. If the process dies in between, the next pass that visits the
  * entry repeats them from step 2 on:
  *
- *  1. Its word changes from count 0 to COUNT_EVICTED. Now every take fails, even one that has read
- *     the old word, because its compare-and-swap fails. This step is final. Look-ups ignore the
- *     entry (counter.c): they create a new one for the name, and need not wait for this process,
- *     even if it is stopped.
+ *  1. Its word changes from count 0 to COUNT_EVICTED. Now every acquire fails, even one that has
+ *     read the old word, because its compare-and-swap fails. This step is final. Look-ups ignore
+ *     the entry (counter.c): they create a new one for the name, and need not wait for this
+ *     process, even if it is stopped.
  *  2. Its generation becomes odd. Handles and look-ups no longer use it.
  *  3. It is removed from its chain, and the chain's version is raised.
  *  4. Its parts and then the entry itself become free, and can be claimed again. */
@@ -146,7 +146,7 @@ bool capacity_allocate_pages(const struct segment *segment, void *from, void *to
     }
     /* EFAULT: the file system has no room for a page. */
     const int why = result == 0 ? 0 : errno == EFAULT ? ENOSPC : errno;
-    /* relaxed: only displayed. Seldom written, because takes read this cache line. */
+    /* relaxed: only displayed. Seldom written, because acquires read this cache line. */
     if (atomic_load_explicit(&segment->header->grow_errno, memory_order_relaxed) != (uint32_t)why) {
         atomic_store_explicit(&segment->header->grow_errno, (uint32_t)why, memory_order_relaxed);
     }

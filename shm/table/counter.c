@@ -77,7 +77,8 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
  * the even one. */
 static void publish_entry(struct counter *counter, uint32_t *generation) {
     uint32_t odd = *generation;
-    /* release: the next take sees the whole entry. If this fails, another process has done it. */
+    /* release: the next acquire sees the whole entry. If this fails, another process has done it.
+     */
     atomic_compare_exchange_strong_explicit(&counter->generation, &odd, *generation + 1,
                                             memory_order_acq_rel, memory_order_relaxed);
     *generation += 1;

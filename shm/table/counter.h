@@ -14,9 +14,9 @@
  * waits for the one that removes it. A new entry with its name can be in the same chain.
  *
  * An entry's generation is even while the entry is in the table, and odd before and after. A reader
- * compares the name between two reads of the generation (a sequence lock). A take checks it between
- * reading the word and replacing it. The hash has a secret key of the segment, so that senders and
- * recipients cannot choose domain names that share a chain.
+ * compares the name between two reads of the generation (a sequence lock). An acquire checks it
+ * between reading the word and replacing it. The hash has a secret key of the segment, so that
+ * senders and recipients cannot choose domain names that share a chain.
  *
  * A long name continues in up to NAME_PARTS_MAX further entries.
  *
@@ -68,7 +68,7 @@ static inline uint32_t counter_apply_ceiling(const struct counter *counter, uint
     return bound < most ? bound : most;
 }
 
-/** Return the share that takes must keep to while the session is valid. */
+/** Return the share that acquires must keep to while the session is valid. */
 static inline uint32_t counter_enforced_share(const struct counter *counter, uint64_t cap) {
     return counter_apply_ceiling(counter, cap,
                                  cap & CAP_OBSERVE ? (uint32_t)CAP_UNLIMITED : cap_share(cap));

@@ -13,11 +13,11 @@
  *   without the tag sees the proof, or what replaced it (see rule 4 of slot.h).
  * - ack: set (acq_rel) before its proof is replaced (release). A thread that reads, with acquire,
  *   that the proof is gone sees the ack.
- * - cap: stored with release before slot_invalidate_acquires(). A take reads the word (acquire),
- *   then the cap. If it read the word from before the touch, its CAS fails. Otherwise it sees the
- *   new cap.
- * - the CAS of a take is seq_cst because the limits generation is read after it (caps.h). That of a
- *   release is seq_cst because a waiter's flag is read after it (wait.h).
+ * - cap: stored with release before slot_invalidate_acquires(). An acquire reads the word
+ *   (acquire), then the cap. If it read the word from before the touch, its CAS fails. Otherwise it
+ *   sees the new cap.
+ * - the CAS of an acquire is seq_cst because the limits generation is read after it (caps.h). That
+ *   of a release is seq_cst because a waiter's flag is read after it (wait.h).
  * - a slot's word: HELD is stored with release after the CAS. Other processes read it only for
  *   recovery, after the kernel has reported the death of its writer, which orders everything. */
 
@@ -93,8 +93,8 @@ static inline struct counter *counter_of_slot(const struct segment *segment,
     return counter_at(segment, atomic_load_explicit(&slot->counter, memory_order_relaxed));
 }
 
-/* Why a take fails: the count has reached the cap, or the counter was retired, whose count is above
- * any cap. */
+/* Why an acquire fails: the count has reached the cap, or the counter was retired, whose count is
+ * above any cap. */
 static int result_code_of_refusal(uint64_t word) {
     return counter_word_count(word) == COUNT_EVICTED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
 }
@@ -219,7 +219,7 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
         return SLOTSHARE_ESTALE;
     }
     uint32_t seq = announce_operation(&segment->owners[me], slot, ANNOUNCE_RELEASE);
-    /* acq_rel: the winner sees the counter's index, which the take stored before HELD. Recovery
+    /* acq_rel: the winner sees the counter's index, which the acquire stored before HELD. Recovery
      * sees the announcement that this word names. */
     if (!atomic_compare_exchange_strong_explicit(&record->word, &tag,
                                                  slot_make(me, seq, SLOT_RELEASING),

@@ -18,9 +18,9 @@
  *     announcement of the proof's owner, by a compare-and-swap that fails if that owner has started
  *     another operation. (So while the same owners use the same counter, they share no cache line
  *     except the counter's own.)
- *  2. After a take, set the slot's word to HELD {owner, seq}. From then on the slot itself is the
- *     proof. Then set the announcement to IDLE, and only then return the slot. So the slot cannot
- *     be released while the announcement still says ACQUIRE.
+ *  2. After an acquire, set the slot's word to HELD {owner, seq}. From then on the slot itself is
+ *     the proof. Then set the announcement to IDLE, and only then return the slot. So the slot
+ *     cannot be released while the announcement still says ACQUIRE.
  *  3. To release, first change the slot from HELD to RELEASING {owner, seq} by compare-and-swap. If
  *     two threads release the same slot, one of them wins, and the slot names its announcement.
  *  4. Recovery reads the counter's word first, then the proofs, then the announcement's ack. In
@@ -31,39 +31,41 @@
  *  6. Never reset seq, even when a record gets a new owner. So a tag repeats only after SEQ_MAX
  *     operations.
  *  7. After lowering a share or raising counter.carried_over, replace the tag
- *     (slot_invalidate_acquires). So a take that has read the old value fails. (Changed limits
+ *     (slot_invalidate_acquires). So an acquire that has read the old value fails. (Changed limits
  *     advance the limits generation instead: caps.h.)
  */
 #include "shm/segment/segment.h"
 
-/** Why a take was allowed. */
+/** Why an acquire was allowed. */
 enum slot_cover {
     COVER_RESERVE = 0,
-    COVER_LENT, /* valid only in a session: check the clock after the take, see slot_try_acquire()
-                 */
+    COVER_LENT,     /* valid only in a session: check the clock after the acquire, see
+                     * slot_try_acquire()
+                     */
     COVER_REGAINED, /* valid only without a session, when the reserve is whole again: check again */
     COVER_NOTHING,  /* above the limit, which is only observed */
 };
 
 /** The result of slot_try_acquire(). */
 struct acquire_result {
-    uint64_t before; /* the counter's word before the take */
+    uint64_t before; /* the counter's word before the acquire */
     uint64_t tag;    /* the slot's word, for slot_release() */
     enum slot_cover cover;
 };
 
 /**
- * Take a slot, if the limit allows it: raise the count of a counter by one, and record it in a free
- * slot record of the caller's process.
+ * Acquire a slot, if the limit allows it: raise the count of a counter by one, and record it in a
+ * free slot record of the caller's process.
  *
- * A take up to the share and the reserve, whichever is less, is always allowed. A take above the
- * reserve is valid only while this host has a session, and one above the share only long after the
- * session (segment_share_without_session()). The caller must check the clock after the take, and
- * undo it (slot_release()) if this condition is not met. A check before the take is not enough,
- * because the thread can sleep between the two. But if `known` is after the end of the session, the
- * take is refused at once, so that an expired share does not change the count each time.
+ * An acquire up to the share and the reserve, whichever is less, is always allowed. An acquire
+ * above the reserve is valid only while this host has a session, and one above the share only long
+ * after the session (segment_share_without_session()). The caller must check the clock after the
+ * acquire, and undo it (slot_release()) if this condition is not met. A check before the acquire is
+ * not enough, because the thread can sleep between the two. But if `known` is after the end of the
+ * session, the acquire is refused at once, so that an expired share does not change the count each
+ * time.
  *
- * If the limit is only observed, the take succeeds in any case, with COVER_NOTHING. Records and
+ * If the limit is only observed, the acquire succeeds in any case, with COVER_NOTHING. Records and
  * recovery do not depend on that.
  *
  * @param me          the caller's owner record; no other thread uses it at the same time
@@ -81,7 +83,7 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
 bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t generation,
                        uint64_t known);
 
-/** Return whether the take that returned the slot still holds it. */
+/** Return whether the acquire that returned the slot still holds it. */
 static inline bool slot_is_held(const struct segment *segment, slotshare_slot slot) {
     const struct slot *record =
         slot.record < slot_count(segment) ? slot_at(segment, (uint32_t)slot.record) : NULL;

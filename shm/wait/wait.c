@@ -254,8 +254,9 @@ void wait_wake_all_of_segment(const struct segment *segment) {
 
 /* ---- turns ----------------------------------------------------------------------------------- */
 
-/* A claim decides only the order of callers, not how many slots they take, so relaxed accesses are
- * enough. It has the time when it ends, twice, because the first version also uses the lowest bit.
+/* A claim decides only the order of callers, not how many slots they acquire, so relaxed accesses
+ * are enough. It has the time when it ends, twice, because the first version also uses the lowest
+ * bit.
  */
 enum { CLAIM_MS = 150 }; /* longer than REAP_EVERY_MS, so that a queue tries again in time */
 
@@ -266,7 +267,7 @@ void wait_claim_freed_slot(struct counter *counter) {
 
 void wait_end_and_wake_next(const struct segment *segment, struct counter *counter, uint32_t value,
                             bool room) {
-    /* seq_cst: after the take, see wait.h */
+    /* seq_cst: after the acquire, see wait.h */
     uint32_t now = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
     if (wait_saw_release(value, now)) {
         return;
@@ -285,7 +286,7 @@ COLD bool wait_free_slot_is_claimed(struct counter *counter) {
     if (until == 0 || (left != 0 && left <= CLAIM_MS)) {
         return until != 0;
     }
-    /* If this fails, there is a new claim, which the next take sees. */
+    /* If this fails, there is a new claim, which the next acquire sees. */
     atomic_compare_exchange_strong_explicit(&counter->yield, &until, 0, memory_order_relaxed,
                                             memory_order_relaxed);
     return false;

@@ -116,8 +116,8 @@ static inline uint32_t wait_slot_claim_expiry(const struct counter *counter) {
 /** Return whether the next free slot is claimed. */
 bool wait_free_slot_is_claimed(struct counter *counter);
 
-/** Return whether a non-blocking caller may take a slot that is claimed for a waiter. If so, this
- * uses up its turn in this round. */
+/** Return whether a non-blocking caller may acquire a slot that is claimed for a waiter. If so,
+ * this uses up its turn in this round. */
 bool wait_may_bypass_waiters(const struct counter *counter, struct wait_pass *last);
 
 /** After a non-blocking caller was refused while others wait, announce when it will probably try

@@ -5,10 +5,10 @@
  *
  * A mail server can try several addresses for a message, and a rate limit must count it once, when
  * it reaches a receiver. So an attempt checks that the rate limits admit the message before it
- * connects, takes only a connection slot, and counts the message at the greeting. If a rate limit
- * is exhausted, the attempt waits in the library's queue instead, which keeps the order and shows
- * the demand to the cluster, but counts the message at the end of the wait. Either way, the count
- * is valid for all later addresses with the same rate limits.
+ * connects, acquires only a connection slot, and counts the message at the greeting. If a rate
+ * limit is exhausted, the attempt waits in the library's queue instead, which keeps the order and
+ * shows the demand to the cluster, but counts the message at the end of the wait. Either way, the
+ * count is valid for all later addresses with the same rate limits.
  *
  * Example: 10 messages a minute, and a host with an unreachable IPv6 address. Each message takes a
  * slot for IPv6, fails, connects by IPv4, and is counted there. So 10 messages leave, and not 5.

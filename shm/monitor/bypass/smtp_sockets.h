@@ -36,7 +36,7 @@ struct connections {
     struct connection_row *row;  /**< sorted by cookie */
     size_t count, room;
     size_t local;   /**< further connections that lead to this host itself: its mail server accepts
-                       mail from local programs, and takes a slot when it delivers it */
+                       mail from local programs, and acquires a slot when it delivers it */
     size_t omitted; /**< further connections that lead to ignored networks */
 };
 
