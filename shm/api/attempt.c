@@ -137,9 +137,9 @@ static uint64_t expected_rate_delay(const slotshare *handle, const struct thread
 }
 
 /* After a refusal, return the counter that really holds the caller back. That is a closed limit;
- * else the one where it waits, while that has no room; else the rate limit that is exhausted for
- * the longest time; else the lowest limit that is full. Only if all have room is it the one where
- * other callers come first. */
+ * else the one where it waits, while that has no capacity; else the rate limit that is exhausted
+ * for the longest time; else the lowest limit that is full. Only if all have capacity is it the one
+ * where other callers come first. */
 static uint32_t find_blocking_counter(const slotshare *handle, struct thread *self,
                                       const slotshare_counters *counters,
                                       const struct waiter *waiter) {
@@ -242,7 +242,8 @@ static void track_refused_large_message(const slotshare *handle, const struct th
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
     rate_claim_on_refusal(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
                           count_slot_turnover_of_full_limits(handle, self, counters));
-    /* Its other rate limits must have room at the same moment, which takes up to their window. */
+    /* Its other rate limits must have capacity at the same moment, which takes up to their window.
+     */
     for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
         if (i != at && rate_cost_of_message(handle, counters, i, weight) > 1 &&
             pause <= rate_window_ms(handle, counters, i) + RATE_CLAIM_MS) {

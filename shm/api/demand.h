@@ -4,14 +4,14 @@
  * asks the coordinator for larger shares of them. */
 #include "shm/api/take.h"
 
-/** Why a counter has no room for a caller. */
+/** Why a counter has no capacity for a caller. */
 enum shortage {
-    SHORT_OF_SHARE, /* the cluster has room, so a larger share would help */
+    SHORT_OF_SHARE, /* the cluster has capacity, so a larger share would help */
     SHORT_FULL,     /* the whole limit is in use, by the latest sum over all nodes */
     SHORT_CLOSED,   /* the limit must rise first: it is 0, or too low for the message */
 };
 
-/** Return that for counter number `at`, which has no room. recipients: as in struct waiter */
+/** Return that for counter number `at`, which has no capacity. recipients: as in struct waiter */
 enum shortage classify_why_counter_is_full(const slotshare *handle,
                                            const slotshare_counters *counters, uint32_t at,
                                            uint32_t recipients);

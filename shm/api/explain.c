@@ -65,7 +65,7 @@ struct decisive {
     bool of_node;            /* the limit applies to this node alone */
     const char *full;        /* as find_full_table() */
     uint32_t count;          /* starts that the message needs of a rate limit */
-    bool too_small;          /* the limit never has room for so many */
+    bool too_small;          /* the limit never admits so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
 };
 
@@ -87,7 +87,8 @@ static bool yields_to_priority(const struct segment *segment, const struct rules
            !priority_lists_binding(segment, index, binding);
 }
 
-/* Return how long a message must leave the room of a rate limit to another one: rate_claim.h. */
+/* Return how long a message must leave the capacity of a rate limit to another one: rate_claim.h.
+ */
 static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
                                               uint32_t count) {
     const uint32_t claimed = rate_claimed_capacity(&segment->counters[index]);

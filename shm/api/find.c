@@ -149,7 +149,7 @@ bool recipients_can_never_fit_limit(const struct segment *segment,
              setup.now.limit > match->limit && recipients <= (uint32_t)setup.now.limit);
 }
 
-/* Look for a limit that never has room for so many recipients, and note it as a refusal. */
+/* Look for a limit that never admits so many recipients, and note it as a refusal. */
 static int check_recipients_fit_limits(slotshare *handle,
                                        const struct slotshare_connection *connection,
                                        uint32_t recipients) {

@@ -40,7 +40,7 @@ struct waiter {
     uint32_t first;           /* bit i: `first` lists its binding for counter number i */
     uint64_t keeps_until;     /* CLOCK_BOOTTIME, ms; 0: it reserves nothing */
     uint32_t keeps;           /* the number of leading counters of which it keeps a slot */
-    uint32_t keeps_rate;      /* the rate limit whose room it claims until then, + 1; 0: none */
+    uint32_t keeps_rate;      /* the rate limit whose capacity it claims until then, + 1; 0: none */
     uint32_t lapsed;          /* reservations that have run out */
     struct rate_claim *claim; /* of its thread, or of its requests in a queue */
     struct acquired_slots acquired;
@@ -99,17 +99,17 @@ bool reap_dead_if_due(slotshare *handle);
 void release_acquired_slots(slotshare *handle, struct thread *self, struct acquired_slots *acquired,
                             uint32_t keep);
 
-/** Return the milliseconds until a rate limit has room, as seen from the last try:
+/** Return the milliseconds until a rate limit has capacity, as seen from the last try:
  * rate_wait_ms(). */
 uint64_t ms_until_rate_admits(const slotshare *handle, const struct thread *self,
                               const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
-/** Return whether the counter has room for one more connection or message. */
+/** Return whether the counter has capacity for one more connection or message. */
 bool counter_admits_now(const slotshare *handle, const struct thread *self,
                         const slotshare_counters *counters, uint32_t at, uint32_t recipients);
 
-/** Return the milliseconds for which the caller must leave the room of a rate limit to a message
- * that has claimed it. A claim above this node's share blocks nobody. */
+/** Return the milliseconds for which the caller must leave the capacity of a rate limit to a
+ * message that has claimed it. A claim above this node's share blocks nobody. */
 uint64_t ms_to_yield_to_large_message(const slotshare *handle, const struct thread *self,
                                       const slotshare_counters *counters,
                                       const struct waiter *waiter, uint32_t at);

@@ -39,7 +39,7 @@ void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare
     *waiter = (struct waiter){0};
 }
 
-/* Leave the counter that has room now for the one that has refused. */
+/* Leave the counter that has capacity now for the one that has refused. */
 static void move_to_refusing_counter(slotshare *handle, struct thread *self,
                                      const slotshare_counters *counters, struct waiter *waiter) {
     const struct segment *segment = &handle->segment;

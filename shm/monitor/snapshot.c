@@ -13,8 +13,8 @@
 
 enum {
     REFUSED_S = 300, /* a limit that stays full holds mail back for so long after a refusal */
-    MOVING_S = 5,    /* the same, if the cluster has room and only this node has no share of it */
-    GAP_S = 60,      /* it holds mail back since the same time, if it had room for less than this */
+    MOVING_S = 5, /* the same, if the cluster has capacity and only this node has no share of it */
+    GAP_S = 60, /* it holds mail back since the same time, if it had capacity for less than this */
     RETRIES_MAX = 100, /* rates of which the next start is looked up */
 };
 

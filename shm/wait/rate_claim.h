@@ -45,11 +45,11 @@ uint32_t rate_claimed_capacity(const struct counter *counter);
 uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct rate_claim *own);
 
 /**
- * Note that a rate limit has refused a message, and claim its room if it is overdue.
- * @param pause_ms   until there is room, if no other message passes
+ * Note that a rate limit has refused a message, and claim its capacity if it is overdue.
+ * @param pause_ms   until there is capacity, if no other message passes
  * @param window_ms  of the rate limit
  * @param turnover   not 0 if a limit of connections refuses it, too. While that number stays the
- *                   same, no slot has become free, so the message could not use the room
+ *                   same, no slot has become free, so the message could not use the capacity
  */
 void rate_claim_on_refusal(struct rate_claim *own, struct counter *counter, uint32_t count,
                            uint64_t pause_ms, uint64_t window_ms, uint64_t turnover);
@@ -61,7 +61,7 @@ void rate_claim_on_further_counter(struct rate_claim *own, struct counter *count
 /** Return whether the message waits for this rate limit, or has a further claim on it. */
 bool rate_claim_covers_counter(const struct rate_claim *own, const struct counter *counter);
 
-/** Claim room at once or renew the claim, unless another caller has one. */
+/** Claim capacity at once or renew the claim, unless another caller has one. */
 void rate_claim_immediately(struct rate_claim *own, struct counter *counter, uint32_t count);
 
 /** Give up the claim, but remember since when the message waits. */

@@ -27,9 +27,9 @@
 
 /** The enforced limits for messages and recipients that apply to a connection. */
 struct message_rates {
-    uint64_t key; /**< identifies this set of counters; 0: it is empty */
-    bool
-        can_wait; /**< counting can wait for the greeting: there is room, and nobody waits for it */
+    uint64_t key;  /**< identifies this set of counters; 0: it is empty */
+    bool can_wait; /**< counting can wait for the greeting: there is capacity, and nobody waits for
+                      it */
     uint32_t count;
     struct message_rate {
         uint64_t counter; /**< as hash_of_limit_counter() */

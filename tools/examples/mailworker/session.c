@@ -94,7 +94,8 @@ static int close_socket(void *arg, curl_socket_t socket) {
     return failed;
 }
 
-/* Callback of libcurl just before MAIL FROM: count the message, and wait for room if necessary. */
+/* Callback of libcurl just before MAIL FROM: count the message, and wait for capacity if necessary.
+ */
 static int begin_message(void *arg, char *remote, char *local, int remote_port, int local_port) {
     struct session *session = arg;
     int64_t left_ms = session->options->wait_ms;

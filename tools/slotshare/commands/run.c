@@ -236,7 +236,7 @@ static int start_command(const char *program, char **command, slotshare *handle,
     return keeper < 0 ? EX_OSERR : wait_for_command(program, keeper, 0, stays);
 }
 
-/* late: the rate limit that has no room in time; NULL: none */
+/* late: the rate limit that has no capacity in time; NULL: none */
 static int report_refusal(const struct command *self, slotshare *handle,
                           const struct slotshare_limit *late) {
     struct slotshare_explanation why;
@@ -257,8 +257,8 @@ static int report_refusal(const struct command *self, slotshare *handle,
     return EX_TEMPFAIL;
 }
 
-/* Return whether the last refusal came from a rate limit that has room, which a bridge that runs
- * must only store first. */
+/* Return whether the last refusal came from a rate limit that has capacity, which a bridge that
+ * runs must only store first. */
 static bool refusal_awaits_checkpoint(slotshare *handle) {
     struct slotshare_explanation why;
     struct slotshare_segment_stat segment;
