@@ -139,7 +139,7 @@ __attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
         if (result != SLOTSHARE_ESTALE) {
             return result;
         }
-        /* The counters were retired, or the limits have changed, in between: find them again. */
+        /* The counters were evicted, or the limits have changed, in between: find them again. */
     }
     /* Either the segment stays closed without a reason, or the table has no room for all counters
      * of this connection, so that they replace each other. */

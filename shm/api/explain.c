@@ -36,7 +36,7 @@ static bool slot_chunk_is_available(const struct segment *segment, uint32_t chun
     return found;
 }
 
-/* Can the next new name have this entry? An idle counter is retired when there is no room. */
+/* Can the next new name have this entry? An idle counter is evicted when there is no room. */
 static bool counter_entry_is_available(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return !counter_is_live(counter) || (counter_in_use(segment, counter) == 0 &&

@@ -41,7 +41,7 @@ static bool cache_entry_is_valid(const struct segment *segment, const slotshare_
 /* ---- finding and creating counters ----------------------------------------------------------- */
 
 enum {
-    SWEEP_EVERY = 16,    /* after this many insertions of a thread, retire idle counters: */
+    SWEEP_EVERY = 16,    /* after this many insertions of a thread, evict idle counters: */
     SWEEP_VISITS = 1024, /* check this many entries when the table is filling up */
     SWEEP_FULL = 8192,   /* and this many when it is full */
     SWEEP_YIELD = 16,    /* grow the table unless that frees more than one in so many */
@@ -59,7 +59,7 @@ static bool evict_or_grow_counters(slotshare *handle, const struct thread *self,
     return freed > 0 || grown || handle_reap_dead_processes(handle, REAP_EVERY_MS) > 0;
 }
 
-/* Insert a new name. If the table is full, make room by retiring counters. */
+/* Insert a new name. If the table is full, make room by evicting counters. */
 static int insert_counter(slotshare *handle, struct thread *self, const struct ruleset_match *match,
                           uint32_t *index, uint32_t *generation) {
     const struct segment *segment = &handle->segment;

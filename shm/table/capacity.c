@@ -18,7 +18,7 @@
 #include "shm/table/slot.h"
 #include "shm/table/throttle.h"
 
-/* ---- retiring -------------------------------------------------------------------------------- */
+/* ---- evicting -------------------------------------------------------------------------------- */
 
 /* An entry leaves the table in steps. If the process dies in between, the next pass that visits the
  * entry repeats them from step 2 on:
@@ -86,7 +86,7 @@ uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t v
         return 0;
     }
     uint32_t retired = 0;
-    /* One process at a time retires counters. */
+    /* One process at a time evicts counters. */
     if (liveness_try_lock(segment, segment_liveness_probe_fd(&handle->segment),
                           &segment->header->resizing, handle->leader)) {
         uint32_t count = counter_count(segment);

@@ -6,7 +6,7 @@
  * The tables of owners and slots are as large as their highest use. But recipients choose the
  * domains, so there can be millions of counters. Two mechanisms keep the table from filling up:
  *
- * - Retiring. A counter is retired if it has no slots in use, the bridge does not use it, and no
+ * - Evicting. A counter is evicted if it has no slots in use, the bridge does not use it, and no
  *   slot of it was taken since the last visit (the clock algorithm: Corbato, "A paging experiment
  *   with the Multics system", 1968). One process at a time does that (a try-lock, liveness.h).
  * - Growing in place. Every process maps the file with the largest size of the table. The unused
@@ -17,14 +17,14 @@
 #include "shm/api/handle.h"
 
 /**
- * Advance the clock hand by up to `visits` entries, and retire (evict) the idle ones. This does
+ * Advance the clock hand by up to `visits` entries, and evict the idle ones. This does
  * nothing while another process is at it.
  * @param me  the caller's owner record
  * @return the number of entries that are free now.
  */
 uint32_t capacity_evict_idle_counters(slotshare *handle, uint32_t me, uint32_t visits);
 
-/** Return whether the table is so full that insertions should retire counters. */
+/** Return whether the table is so full that insertions should evict counters. */
 bool capacity_is_nearly_exhausted(const struct segment *segment);
 
 /**

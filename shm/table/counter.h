@@ -2,7 +2,7 @@
 #pragma once
 /**
  * The table of counters: hash chains, with new entries at the head. Finding and inserting are
- * lock-free, and survive a kill at any instruction. One process at a time retires entries
+ * lock-free, and survive a kill at any instruction. One process at a time evicts entries
  * (capacity.h), and only that process changes a chain behind its head.
  *
  * A bucket's word is {version, first}. Every insertion and removal raises the version. So a search
@@ -49,7 +49,7 @@ static inline uint64_t counter_unique_id(const struct segment *segment, uint32_t
            (index + 1);
 }
 
-/** Return whether this entry is a counter, and not free, incomplete, retired, or a part of a name.
+/** Return whether this entry is a counter, and not free, incomplete, evicted, or a part of a name.
  */
 bool counter_is_live(const struct counter *counter);
 
@@ -81,7 +81,7 @@ static inline uint32_t counter_carried_over_connections(const struct counter *co
 }
 
 /** Return the usage of a counter: its held slots plus its carried-over connections. For a rate
- * limit, that is the number of events in its window, and for a retired counter 0. */
+ * limit, that is the number of events in its window, and for an evicted counter 0. */
 int counter_in_use(const struct segment *segment, const struct counter *counter);
 
 /** Return whether the counter is a rate limit. Then its word has the number of events, not the
@@ -106,7 +106,7 @@ static inline void counter_bitmap_add(_Atomic uint64_t *set, uint32_t index) {
 uint32_t counter_bitmap_next(const struct segment *segment, const _Atomic uint64_t *set,
                              uint32_t from);
 
-/** Remove a retired entry from its chain. @return false: the chain is damaged. */
+/** Remove an evicted entry from its chain. @return false: the chain is damaged. */
 bool counter_unlink(const struct segment *segment, uint32_t index);
 /** Free the entries that hold the rest of its name. */
 void counter_free_name_entries(const struct segment *segment, uint32_t index);

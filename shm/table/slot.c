@@ -93,7 +93,7 @@ static inline struct counter *counter_of_slot(const struct segment *segment,
     return counter_at(segment, atomic_load_explicit(&slot->counter, memory_order_relaxed));
 }
 
-/* Why an acquire fails: the count has reached the cap, or the counter was retired, whose count is
+/* Why an acquire fails: the count has reached the cap, or the counter was evicted, whose count is
  * above any cap. */
 static int result_code_of_refusal(uint64_t word) {
     return counter_word_count(word) == COUNT_EVICTED ? SLOTSHARE_ESTALE : SLOTSHARE_FULL;
@@ -143,7 +143,7 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
     for (;;) { /* if the word has changed, another thread has made progress: lock-free */
         uint64_t word = atomic_load_explicit(&counter->word, memory_order_acquire);
         /* The generation is read after the word. If it is the one whose name was compared, and the
-         * CAS below finds the word unchanged, the entry was not retired in between. */
+         * CAS below finds the word unchanged, the entry was not evicted in between. */
         if (UNLIKELY(atomic_load_explicit(&counter->generation, memory_order_acquire) !=
                      generation)) {
             return SLOTSHARE_ESTALE;

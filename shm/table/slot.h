@@ -72,7 +72,7 @@ struct acquire_result {
  * @param index       of the counter, in range
  * @param generation  of the counter when its name was compared
  * @param known       a CLOCK_BOOTTIME in ms that has passed
- * @return SLOTSHARE_OK: *out is set; SLOTSHARE_FULL; SLOTSHARE_ESTALE: the counter was retired.
+ * @return SLOTSHARE_OK: *out is set; SLOTSHARE_FULL; SLOTSHARE_ESTALE: the counter was evicted.
  */
 int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
                      uint32_t generation, uint32_t slot, uint64_t known,
