@@ -49,7 +49,7 @@ struct subscriber {
 /** Notices when the files of the certificates change. */
 struct net_watch {
     uint64_t next_ms;
-    uint64_t known, seen; /**< their state when they were read, and at the last look */
+    uint64_t known, seen; /**< their state when they were read, and at the last poll */
 };
 
 struct net {

@@ -35,7 +35,7 @@ enum {
     MEMBER_CONNECTIONS = 4, /* of one member; with more, its oldest is closed */
     PLAIN_CONNECTIONS = MEMBER_CONNECTIONS * CONF_MEMBERS_MAX, /* without TLS, of all members */
     UNACKNOWLEDGED_MS = 30000,                                 /* TCP_USER_TIMEOUT */
-    FOLLOW_MS = 5000, /* between two looks at the address of this node */
+    FOLLOW_MS = 5000, /* between two checks of the address of this node */
     COMPLAIN_MS = 300000,
     TWIN_MS = 5000, /* both must live for so long; a probe's connection ends earlier */
     BACKLOG = 128,
@@ -193,7 +193,7 @@ static void continue_handshake(struct net *net, struct connection *c, uint64_t n
 
 /* ---- accepting connections ---- */
 
-/* Make publisher_fd() readable at these events. c: NULL: they are not of a connection */
+/* Make net_event_fd() readable at these events. c: NULL: they are not of a connection */
 static bool watch_fd(const struct net *net, int fd, uint32_t events, struct connection *c) {
     struct epoll_event event = {.events = events, .data.ptr = c};
     return epoll_ctl(net->epoll, EPOLL_CTL_ADD, fd, &event) == 0;

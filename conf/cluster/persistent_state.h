@@ -35,7 +35,7 @@ struct core_persistent {
     uint64_t vote_member, vote_boot,
         vote_generation; /**< candidate that has the vote of this node */
     uint64_t vote_until;
-    /** Starts that this node's coordinator may not know of were before this time. Until they count
+    /** Events that this node's coordinator may not know of were before this time. Until they count
      * no more, workers use only the reserve of a rate limit, even in a session. */
     uint64_t sure_since;
     /** Nonzero: the coordinator knows all events of quotas, so these need not wait. */

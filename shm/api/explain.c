@@ -64,7 +64,7 @@ struct decisive {
     bool room;               /* its cap has a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
     const char *full;        /* as find_full_table() */
-    uint32_t count;          /* starts that the message needs of a rate limit */
+    uint32_t count;          /* events that the message needs of a rate limit */
     bool too_small;          /* the limit never admits so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
 };

@@ -23,7 +23,7 @@ void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t a
 void excess_on_cap_lowered(const struct segment *segment, struct counter *counter, uint32_t before,
                            uint64_t after) {
     const uint32_t count = (uint32_t)counter_in_use(segment, counter);
-    /* Starts cannot end. */
+    /* Events cannot end. */
     const bool above =
         count > counter_enforced_share(counter, after) && !counter_is_rate(segment, counter);
     /* relaxed: independent of other data. With an old value, a reader computes an earlier

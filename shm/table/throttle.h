@@ -9,8 +9,8 @@
  * A throttle is not part of the configuration and never exceeds the configured limit, so it needs
  * no agreement. Bridges gossip their throttles, and the last writer wins. Each node enforces a
  * throttle as a ceiling (caps.h), and the coordinator divides it among the nodes (rule 20 in
- * protocol.md). A throttle that was ended early stays as a tombstone (`over`) until an hour after
- * its natural end, so that neither a late message nor a returning node revives it.
+ * protocol-rules.md). A throttle that was ended early stays as a tombstone (`over`) until an hour
+ * after its natural end, so that neither a late message nor a returning node revives it.
  *
  * Updates are copy-on-write: they fill a free row, and then swap the counter's reference to it. So
  * all functions are lock-free, and a process that dies in one has changed all or nothing. Times are

@@ -41,7 +41,7 @@ struct bypass_detector {
     json_t *holders;   /* of the last search */
     json_t *idle;      /* as in the result; NULL: none */
     int64_t was_idle;  /* slots, at the search before */
-    uint32_t slots;    /* in use at the last look */
+    uint32_t slots;    /* in use at the last poll */
     char reason[1024]; /* why that is unknown */
     struct periodic_task repeat;
     pthread_mutex_t lock; /* guards what follows. What is above is of the thread */
@@ -169,7 +169,7 @@ static bool compare_socket_and_slot_totals(struct bypass_detector *detector, str
     return true;
 }
 
-/* Return the highest number that FOUND of the last looks have reached. */
+/* Return the highest number that FOUND of the last polls have reached. */
 static uint32_t bypass_count_seen_in_most_samples(const struct bypass_detector *detector) {
     uint32_t found[LOOKS];
     memcpy(found, detector->found, sizeof found);

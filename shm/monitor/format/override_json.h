@@ -10,7 +10,7 @@
 /**
  * Convert an override to JSON: of (the section), scope, limit and until; user and reason, if they
  * are known. If a receiver's reply has set it, `lowered` has the node that got the reply, when
- * (at), its text, the limit before (from), and whether it climbs back to that.
+ * (at), its text, the limit before (from), and whether it recovers to that.
  * @return NULL: out of memory
  */
 json_t *override_json(const struct conf_override *override);

@@ -30,7 +30,7 @@ struct settings {
 };
 
 enum { NOT_EXECUTABLE = 126, NOT_FOUND = 127, BY_SIGNAL = 128 };
-enum { STORING_MS = 100, BRIDGE_MS = 2000 }; /* time to store starts: usually, and at most */
+enum { STORING_MS = 100, BRIDGE_MS = 2000 }; /* time to store usage: usually, and at most */
 
 /* Sent by the keeper if it stays. Its value is the exit status of the command. */
 #define SIGNAL_STAYS SIGRTMIN
