@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare-bridge: the daemon's command line. */
+/*
+ * The entry point of slotshare-bridge: parse the command line, open the daemon (daemon/daemon.h),
+ * and run its main loop.
+ */
 #include <errno.h>
 #include <signal.h>
 #include <stddef.h>

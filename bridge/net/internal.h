@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** State of the network, shared by net.c, publisher.c and subscriber.c. */
+/**
+ * The private state of the network layer (net.h): the listening side with its connections
+ * (publisher.c), and one subscription to each other member (subscriber.c).
+ */
 #include <arpa/inet.h>
 #include <stdatomic.h>
 

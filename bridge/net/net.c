@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The network as the main loop uses it: certificates, opening and closing, messages. Connections to
- * members are in subscriber.c, connections from members in publisher.c. */
+/*
+ * The entry points of the network layer (net.h): open and close it, receive messages, and reload
+ * the certificates when their files change. subscriber.c has the connections that this node makes
+ * to other members, and publisher.c those that it accepts.
+ */
 #include "bridge/net/net.h"
 
 #include <errno.h>

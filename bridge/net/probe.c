@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* One connection to a member that cannot be reached: TCP, TLS, greeting, and what its error means.
+/*
+ * Diagnose why a member cannot be reached (probe.h). A thread goes through the steps of a
+ * connection by hand, which are DNS, TCP, the TLS handshake and nng's greeting, and reports the
+ * first one that fails.
  */
 #include "bridge/net/probe.h"
 

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The publisher: listens on the port that other members connect to, checks their certificates, and
- * sends each published message to all members that greet as nng's subscribers do.
+ * The listening side of the network. It accepts the connections of other members, checks their
+ * certificates, and sends each published message to all of them. It speaks nng's publish/subscribe
+ * protocol, so a peer must first send that protocol's header, the *greeting*.
  *
  * A connection that has not greeted within GREETING_MS is closed. At most GREETING_MAX connections
  * may be that far; then the address with most of them loses its oldest. What a connection does not

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* One connection of a subscriber to the publisher: TLS, the greeting, the queue of messages. */
+/*
+ * Non-blocking I/O on one accepted connection: the TLS handshake, the subscriber's greeting, and a
+ * bounded queue of outgoing messages.
+ */
 #include "bridge/net/publisher_conn.h"
 
 #include <errno.h>

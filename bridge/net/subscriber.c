@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Subscriptions to other members, one socket for each: adding and removing members, making their
- * connections again, and logging why a member cannot be reached.
+ * The connecting side of the network. This node subscribes to each other member with an nng socket
+ * of its own. This file adds and removes those sockets, reconnects them, and logs why a member
+ * cannot be reached.
  *
  * Close a connection only when nothing arrives on it. nng 1.5.2 loses a receive if
  * nng_pipe_close(), or nng_dialer_close() with a connection, meets a message that is just arriving:

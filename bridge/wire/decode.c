@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Decode messages. All content is checked here before it is used. */
+/*
+ * Decode the messages of other bridges, and reassemble those that were sent in fragments. A peer
+ * can send any bytes, so every field is validated here before other code sees it.
+ */
 #include <stdlib.h>
 #include <string.h>
 

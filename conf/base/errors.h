@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Collects the errors in a file while it is read. Not thread-safe for the same object. */
+/**
+ * Collect the errors of a configuration file while it is parsed, so that one run can report all of
+ * them, sorted by line. Not thread-safe for the same object.
+ */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

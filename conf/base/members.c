@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Queries about the members and settings of a loaded configuration. */
+/*
+ * Small queries on a loaded configuration, such as finding a member by its name, or this node's own
+ * URL.
+ */
 #include <string.h>
 
 #include "conf/base/array.h"

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Parse the values of options. All functions are thread-safe. */
+/**
+ * Parse the values of options: numbers, durations, URLs, networks, and the syntax of back_off and
+ * warm_up. All functions are thread-safe.
+ */
 #include <stdbool.h>
 #include <stdint.h>
 

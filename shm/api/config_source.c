@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Find the configuration of a segment, and create or replace the segment if necessary. */
+/*
+ * Find the configuration from which a segment is to be created, and create the segment if there is
+ * none, or replace it if it is from an earlier boot or version (config_source.h).
+ */
 #include "shm/api/config_source.h"
 
 #include <errno.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Explain why a connection would get a slot or not. This works on a read-only handle, and each
- * index from the segment is checked. */
+/*
+ * slotshare_explain() and its relatives: say whether a connection would get a slot now, which
+ * limits apply to it, and which of them is in the way. Nothing is acquired, so a read-only handle
+ * is enough. The segment may be damaged, so each index that is read from it is checked.
+ */
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Count a message, or further recipients, on a connection that has its slot. */
+/*
+ * slotshare_message() and its relatives: count a message or its recipients against the rate limits,
+ * for a connection that already has its slot.
+ */
 #include "shm/api/attempt.h"
 #include "shm/api/demand.h"
 #include "shm/api/find.h"

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The part of owner.c that slotshare_take_over() needs. handle.h declares the rest. */
+/**
+ * The functions of owner.c with which slotshare_take_over() adopts the slots of an exited process.
+ * handle.h declares the other functions of owner.c.
+ */
 #include "shm/api/handle.h"
 
 /**

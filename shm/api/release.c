@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Release all slots of a connection. */
+/*
+ * slotshare_release(): give back the slots that a connection holds, one for each of its limits, and
+ * wake the next waiter of each.
+ */
 #include "shm/api/take.h"
 #include "shm/wait/wait.h"
 

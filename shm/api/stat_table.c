@@ -1,7 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Measure how full the tables of a segment are. Each figure counts what makes its table refuse a
- * new entry, which is not always what slotshare_stat_segment() reports: a connection with three
- * limits is one connection there, but needs three places. */
+/*
+ * Measure how full the tables of a segment are, for the warning that one is nearly full. This
+ * counts table entries, which is not always what slotshare_stat_segment() reports: a connection
+ * under three limits is one connection there, but needs three slot records.
+ */
 #include <slotshare/stat.h>
 
 #include <time.h>

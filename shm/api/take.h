@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Acquire a slot of each counter of a connection, all or nothing (a *take*). This layer only checks
- * the limits. attempt.h adds the order among callers.
+ * Acquire a slot of each counter of a connection, all or nothing. This layer only checks the
+ * limits, and attempt.h adds the order among callers.
  *
- * A connection with several counters has an ordinary slot of each, so recovery needs nothing
- * special for it. The slots are linked, and the caller gets the last one (slot_linked_count()).
- * Rate limits come last, and have no slots (rate_window.h).
+ * A connection with several counters has an ordinary slot of each, so crash recovery needs nothing
+ * special for it. The slots form a linked list, and the caller gets the last one. Rate limits are
+ * checked last, and have no slots (rate_window.h).
  */
 #include "shm/api/handle.h"
 #include "shm/table/hot.h"

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Manage the rule sets of a segment: resolve names, set the caps of counters, publish and commit
- * changes. */
+/*
+ * Compute each counter's cap, the number of slots that this host may hold, from the rule sets in
+ * the segment. Also publish, commit and withdraw a new rule set. caps.h explains how that works
+ * while workers run.
+ */
 #include "shm/limits/caps.h"
 
 #include <string.h>

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Add the answers of this host's bridge (bridge/daemon/admin/commands.c) to a snapshot. They are
- * not trusted: missing and invalid values become "unknown". Not thread-safe.
+ * Merge what only the bridge knows, such as the usage of other members and recent log events, into
+ * a snapshot of the segment (snapshot.h). The bridge's answers (bridge/daemon/admin/commands.c) are
+ * not trusted, so missing and invalid values become "unknown". Not thread-safe.
  */
 #include <jansson.h>
 #include <stdbool.h>

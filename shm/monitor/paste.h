@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Complete the commands that a display suggests. Somebody who has named a segment with --name or
- * --directory needs the same options there, or a pasted command would change another segment.
+ * Make the commands that status output suggests safe to copy and paste. If the user has selected a
+ * segment with --name or --directory, the suggested command needs the same options, or it would
+ * change another segment.
  */
 #include <stdbool.h>
 #include <stdio.h>

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Copy a structure from or to shared memory, word by word. The size is a multiple of 8. Relaxed:
- * another process can change the words meanwhile, so the caller must notice that, or not care.
+ * Copy a structure from or to shared memory with relaxed atomic accesses, eight bytes at a time.
+ * The size must be a multiple of 8. Another process can change the structure during the copy, so
+ * the caller must either detect a torn copy or tolerate it.
  */
 #include <stdatomic.h>
 #include <stddef.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Compute where the parts of a segment are, to create one and to check one. */
+/*
+ * Compute the offset and size of each table in a segment's file (layout.h). The same computation
+ * creates a new segment and validates the header of an existing one.
+ */
 #include "shm/segment/layout.h"
 
 #include <string.h>

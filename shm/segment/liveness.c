@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Find out which processes are alive, and run some tasks in one process at a time. */
+/*
+ * Find out whether the process behind an owner record is still alive, by its file lock or its pid.
+ * Also a try-lock that survives the death of its holder. liveness.h explains both.
+ */
 #include "shm/segment/liveness.h"
 
 #include <errno.h>

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The table of counters: its entries as storage, its chains, and counters by name. */
+/*
+ * The lock-free hash table that maps a name such as "host:mx.example.com" to its counter
+ * (counter.h). This file allocates entries, searches and changes the hash chains, and cleans up
+ * after a process that died while it inserted a counter.
+ */
 #include "shm/table/counter.h"
 
 #include <string.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** For libraries in LD_PRELOAD: call the function that one of theirs replaces. Thread-safe. */
+/**
+ * Find the real function of libc, with dlsym(RTLD_NEXT), that a library in LD_PRELOAD has replaced
+ * by its own. Thread-safe.
+ */
 #include <dlfcn.h>
 #include <stdatomic.h>
 #include <stdlib.h>

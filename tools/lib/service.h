@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Helpers that the services slotshare-socket and slotshare-gate share. Thread-safe. */
+/**
+ * Helpers that slotshare-socket and slotshare-gate share: logging, and raising the limit on open
+ * files. Thread-safe.
+ */
 #include <stdint.h>
 
 /** The program defines its name. */

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Data that only the bridge of this host has, requested over its socket. */
+/*
+ * Ask this host's bridge, over its admin socket, for what the segment does not have: the usage of
+ * the other members, recent log events, and connections without a slot.
+ */
 #include "shm/monitor/bridge_reply.h"
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/format/view.h"

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* shmstat: show what is in a segment. Never writes to it. */
+/*
+ * The entry point of shmstat, which shows the counters, slots and processes of a segment: live like
+ * top(1), as plain tables, as JSON or as metrics. It never writes to the segment.
+ */
 #include <locale.h>
 #include <poll.h>
 #include <stddef.h>

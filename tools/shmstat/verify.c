@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* shmstat verify: compare counts with the records of held slots. */
+/*
+ * shmstat verify: check a segment for damage, by comparing each counter's count with the number of
+ * slots that are recorded for it.
+ */
 #include <inttypes.h>
 #include <poll.h>
 #include <stddef.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Find out from /proc whether the processes below this one still need a slot. */
+/**
+ * For `slotshare run`: find out from /proc whether any process that the command has left behind
+ * still has a connection or may open one, so that the slot must be kept.
+ */
 #include <stdint.h>
 
 enum descendants {

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** `join` and `member` change a cluster without rewriting the files of its members. So a file alone
- * does not say how many members there are, and warnings about their number need the bridge. */
+/**
+ * Load a configuration together with the members that were added or removed by command. `slotshare
+ * join` and `slotshare member` do not rewrite the files of other hosts, so a warning about the
+ * number of members must ask the bridge.
+ */
 #include "conf/conf.h"
 
 /** Read the file of `conf` again, with the members that this host's bridge has added or removed.

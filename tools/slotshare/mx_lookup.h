@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The MX hosts of a domain, from DNS. Not thread-safe. */
+/**
+ * Look up the MX hosts of a domain in the DNS, for `slotshare mx` and `slotshare explain`. Not
+ * thread-safe.
+ */
 #include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>

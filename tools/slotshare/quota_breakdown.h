@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * What of a rate limit was sent, is only assumed, and is set aside, for `explain` and `status`. The
- * bridge works that out, and bridge/daemon/admin/quota_view.h describes its JSON object.
+ * Fetch and print the breakdown of a quota for `explain` and `status`: how much was really sent,
+ * how much is only assumed after a fault, and how much is set aside for members that are down. The
+ * bridge computes it, and bridge/daemon/admin/quota_view.h describes its JSON object.
  */
 #include <jansson.h>
 #include <stdbool.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The columns of every table: their order here is their order on the screen. A terminal of 80
- * columns shows the live counters up to REFUSALS/S. */
+/*
+ * Define the columns of each table of shmstat (view.h), in their order on the screen. A terminal of
+ * 80 columns shows the table of counters up to REFUSALS/S.
+ */
 #include "shm/monitor/format/view.h"
 
 #include <string.h>

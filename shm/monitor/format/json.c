@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* A snapshot for programs, as one JSON object on one line. */
+/*
+ * Write a snapshot of the segment as one JSON object on one line, for scripts (json.h).
+ */
 #include "shm/monitor/format/json.h"
 
 #include "shm/monitor/health/list.h"

@@ -1,7 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Overrides as JSON, for the bridge and the tools. A program that calls this links conf/.
- * Thread-safe.
+/**
+ * Convert overrides and throttles to JSON, so that the bridge and the commands print the same
+ * fields. A program that calls these functions must link conf/. Thread-safe.
  */
 #include <jansson.h>
 

@@ -1,8 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The state of a segment as text for Prometheus and compatible programs. One table of metrics makes
- * the text and its description. Thread-safe like <slotshare/stat.h>.
+ * Write the state of a segment as Prometheus metrics, in the classic text format or as OpenMetrics.
+ * One table defines all metrics, and yields both their samples and their documentation. Thread-safe
+ * like <slotshare/stat.h>.
  */
 #include <stdio.h>
 

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* The health checks that need only a snapshot of the segment: see list.h. */
+/*
+ * The health checks that need only a snapshot of this host's segment, such as for full limits, full
+ * tables and connections without a slot. Each adds its findings to the list of problems (list.h).
+ */
 #include <inttypes.h>
 #include <stdio.h>
 #include <string.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The note for an override of a section. It is apart from detect.c because it needs conf/, which
- * shmstat must not link. */
+/*
+ * Add a note to the list of problems (list.h) for an override of a section, so that `status` shows
+ * which limits differ from the file. This is separate from detect.c because it needs conf/, which
+ * shmstat must not link.
+ */
 #include <stdio.h>
 
 #include "conf/base/name.h"

@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare __complete WORD...: list what can stand in place of the last word, which may be
- * incomplete, each with a tab and its meaning. Shells call it, so commands and options are in one
- * place: the tables of the commands. No output means a file. */
+/*
+ * The hidden command `slotshare __complete WORD...`, which the completion scripts of bash, zsh and
+ * fish call. It prints the possible completions of the last word, each with a tab and a
+ * description. They come from the same tables as the help, so the scripts need not know any option.
+ * If it prints nothing, the shell completes a file name.
+ */
 #include <string.h>
 #include <sys/wait.h>
 #include <sysexits.h>

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare history: show what the limits did in the last hours, as the bridge of this host has
- * counted. */
+/*
+ * slotshare history: show how much each limit was used in the last hours, and how long it was full,
+ * as this host's bridge has recorded it.
+ */
 #include <inttypes.h>
 #include <sysexits.h>
 #include <time.h>

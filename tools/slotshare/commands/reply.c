@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare reply: print what receivers' replies mean for limits. */
+/*
+ * slotshare reply: show how slotshare classifies an SMTP reply, such as "too many connections", and
+ * by which rule.
+ */
 #include <ctype.h>
 #include <stddef.h>
 #include <stdlib.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* slotshare explain on a terminal: the answer, what waits, and the limits, within 24 lines. */
+/*
+ * The short output of slotshare explain, which fits a terminal of 24 lines: whether mail flows, how
+ * much is waiting, and the usage of each limit.
+ */
 #include <stdlib.h>
 #include <time.h>
 

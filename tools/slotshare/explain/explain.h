@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** What slotshare explain has found about a connection, and the functions that print it. */
+/**
+ * The facts that slotshare explain collects about a connection (struct found), and the functions
+ * that print them as a summary, as text or as JSON.
+ */
 
 #include "conf/base/name.h"
 #include "shm/monitor/snapshot.h"
