@@ -251,7 +251,7 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
 
 /* relaxed throughout: published by the compare-and-swap on the bucket (release) */
 static void fill_counter_entry(struct counter *counter, const struct words *name) {
-    /* Values that the entry has not had before: see caps_revalidate_slow(). */
+    /* Values that the entry has not had before: see struct recomputation in caps.c. */
     uint64_t life = atomic_load_explicit(&counter->generation, memory_order_relaxed);
     atomic_store_explicit(&counter->cap, CAP_UNSET | (life / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
                           memory_order_relaxed);
