@@ -28,11 +28,12 @@ static void edit(struct packet *packet) {
 
 static void answer(const struct packet *packet) {
     const struct tuple reply = tuple_reverse(&packet->tuple);
-    const struct tcp_fields fields = {FLAG_ACK, packet->ack, packet->seq, "421\r\n"};
+    const struct tcp_fields fields = {FLAG_ACK, packet->ack, packet->seq, "421\r\n",
+                                      strlen("421\r\n")};
     uint8_t bytes[PACKET_BUILT_MAX];
     struct packet built;
     must(packet_parse(bytes, packet_build(bytes, &reply, 0, &fields), &built) && built.is_forged &&
-             built.data_size == strlen(fields.text) && built.ack == packet->seq &&
+             built.data_size == fields.size && built.ack == packet->seq &&
              memcmp(&built.tuple.to.any, &packet->tuple.from.any, address_size(&reply.to)) == 0,
          "an answer does not fit its packet");
 }

@@ -268,6 +268,7 @@ class Gate(Case):
         self.assertEqual(sorted(counter["takes"] for counter in self.host.counters().values()), [1, 2])
 
     def test_commands_before_a_waiting_message_pass(self) -> None:
+        """Also if their first packet is lost on its way."""
         self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
         self.host.gate("--wait", "0.5")
         self.await_room()
@@ -279,6 +280,8 @@ class Gate(Case):
         self.host.shell(f"slotshare reload --config {self.host.config}")
         self.receiver.delay = 1  # a 421 after --wait would overtake this reply
         for sent in (1, 2):  # the new limit may have room for one
+            subprocess.run(["nft", "table ip lossy; flush table ip lossy; table ip lossy { chain c { type filter hook input "
+                            f"priority 0; ip daddr {self.address} tcp flags & psh != 0 quota until 70 bytes drop; }}; }}"], check=True)
             client.send(b"text\r\n.\r\nMAIL FROM:<>\r\n")
             self.assertEqual(client.getreply()[0], 250)
             self.assertEqual(self.receiver.mails, [b"text\r\n.\r\n"] * sent)

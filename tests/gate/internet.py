@@ -59,8 +59,9 @@ def enter() -> None:
         ip route add local fd00:25::/64 dev lo
         echo 1 >/proc/sys/net/ipv6/ip_nonlocal_bind
         echo 1 >/proc/sys/net/ipv4/ip_forward"""], check=True)
-    replace_file("/etc/resolv.conf", f"nameserver {NAME_SERVER}\noptions timeout:30\n")
-    replace_file("/etc/group", "root:x:0:\nslotshare:x:4242:daemon\n")
+    if "SLOTSHARE_NESTED" not in os.environ:  # else a test has started this one, and has replaced these files
+        replace_file("/etc/resolv.conf", f"nameserver {NAME_SERVER}\noptions timeout:30\n")
+        replace_file("/etc/group", "root:x:0:\nslotshare:x:4242:daemon\n")
 
 
 def replace_file(path: str, text: str) -> None:

@@ -242,6 +242,10 @@ bool refuse_syn(const struct flow_state *state, const char *reason);
 /** The same for a waiting flow, which ends. */
 void flow_refuse(struct flow *flow, const char *reason);
 
+/** Let an edited copy of a queued packet of an open connection pass in its place. */
+void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const struct packet *edited,
+                      bool is_reply);
+
 /** Close an idle connection so that a reply which the receiver still owes reaches the program. */
 void flow_half_close(struct flow *flow, const char *reason);
 

@@ -34,19 +34,20 @@ static void let_held_syn_pass(struct flow *flow) {
     if (flow->awaits_syn) {
         return;
     }
-    const bool is_renewed = held_ms > MARGIN_MS && flow->has_fast_clock &&
-                            packet_is_editable(syn) && packet_timestamp(syn, &timestamp);
+    const bool is_editable = packet_queue_can_edit() && packet_is_editable(syn);
+    const bool is_renewed = held_ms > MARGIN_MS && flow->has_fast_clock && is_editable &&
+                            packet_timestamp(syn, &timestamp);
     if (is_renewed) {
         packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
     }
     const bool needs_inspection = flow->inspection != NULL;
-    const bool has_note = needs_inspection && packet_queue_has_notes() && packet_is_editable(syn);
+    const bool has_note = needs_inspection && is_editable;
     if (has_note) {
         packet_set_note(syn, 1);
     }
     flow_accept_held(flow, is_renewed || has_note);
     flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();
-    const bool is_inspected = has_note || !packet_queue_has_notes();
+    const bool is_inspected = has_note || !packet_queue_can_edit();
     if (is_inspected != needs_inspection) {
         flow_label(flow);
     }

@@ -50,14 +50,35 @@ static void send_to_program(const struct flow *flow, struct tcp_fields fields) {
     (void)packet_send(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0}, &fields);
 }
 
+/* If the kernel does not take an edited packet, forge others that carry the same. */
+void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const struct packet *edited,
+                      bool is_reply) {
+    if (packet_queue_can_edit()) {
+        packet_accept(ticket, edited);
+        return;
+    }
+    packet_drop(ticket);
+    uint32_t at = 0;
+    do {
+        const uint32_t left = edited->data_size - at;
+        const uint32_t size = left < PACKET_TEXT_MAX ? left : PACKET_TEXT_MAX;
+        const struct tcp_fields part = {size == left ? edited->flags : (uint8_t)FLAG_ACK,
+                                        edited->seq + at, edited->ack,
+                                        edited->bytes + edited->data_at + at, size};
+        (is_reply ? send_to_program : send_to_receiver)(flow, part);
+        at += size;
+    } while (at < edited->data_size);
+}
+
 /* ---- refusing ---- */
 
 bool refuse_syn(const struct flow_state *state, const char *reason) {
     const struct tuple reply = tuple_reverse(&state->tuple);
     char text[PACKET_TEXT_MAX];
     format_421_reply(text, "4.3.2", state, reason);
-    const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, state->isn + 1, NULL};
-    const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, state->isn + 1, text};
+    const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, state->isn + 1, NULL, 0};
+    const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, state->isn + 1, text,
+                                       strlen(text)};
     return conntrack_create_refused(&state->tuple, state->zone) &&
            packet_send(&reply, state->zone, (struct route){0}, &answer) &&
            packet_send(&reply, state->zone, (struct route){0}, &refusal);
@@ -76,7 +97,7 @@ void flow_refuse(struct flow *flow, const char *reason) {
 
 static void send_fin(const struct flow *flow) {
     send_to_receiver(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->state.acked,
-                                               flow->state.received, NULL});
+                                               flow->state.received, NULL, 0});
 }
 
 void flow_half_close(struct flow *flow, const char *reason) {
@@ -113,12 +134,14 @@ void ending_continue(struct flow *flow, int64_t now) {
     }
 }
 
-static void accept_with_new_seq_ack(struct queued *queued, uint32_t seq, uint32_t ack) {
-    const bool is_editable = packet_is_editable(&queued->packet);
-    if (is_editable) {
+static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queued, bool is_reply,
+                                    uint32_t seq, uint32_t ack) {
+    if (packet_is_editable(&queued->packet)) {
         packet_set_numbers(&queued->packet, seq, ack);
+        flow_pass_edited(flow, &queued->ticket, &queued->packet, is_reply);
+    } else {
+        packet_accept(&queued->ticket, NULL);
     }
-    packet_accept(&queued->ticket, is_editable ? &queued->packet : NULL);
 }
 
 static bool inspect_reply_after_half_close(struct flow *flow, struct queued *queued) {
@@ -128,8 +151,9 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     const bool has_fin = (packet.flags & FLAG_FIN) != 0;
     const uint32_t next = packet.seq + packet.data_size + has_fin;
     if (packet.ack != state->acked + 1) {
-        if (!seq_after(packet.ack, state->acked) && !has_fin) {
-            packet_accept(&queued->ticket, NULL); /* it was sent before the FIN arrived */
+        /* It was sent before the FIN arrived, or is from flow_pass_edited(). */
+        if (!seq_after(packet.ack, state->acked) && (!has_fin || packet.is_forged)) {
+            packet_accept(&queued->ticket, NULL);
             return true;
         }
         state->is_answered = false;
@@ -139,7 +163,7 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     state->received = seq_after(next, state->received) ? next : state->received;
     flow->is_dirty = true;
     state->is_fin_acked = true;
-    accept_with_new_seq_ack(queued, packet.seq, state->acked);
+    accept_with_new_seq_ack(flow, queued, true, packet.seq, state->acked);
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         flow->has_receiver_fin = true;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
@@ -166,11 +190,11 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
         packet_drop(&queued->ticket);
         if (state->is_fin_acked) { /* it may also acknowledge a reply */
             send_to_receiver(flow,
-                             (struct tcp_fields){FLAG_ACK, state->acked + 1, packet.ack, NULL});
+                             (struct tcp_fields){FLAG_ACK, state->acked + 1, packet.ack, NULL, 0});
         }
     } else {
-        accept_with_new_seq_ack(queued, state->is_fin_acked ? state->acked + 1 : packet.seq,
-                                packet.ack);
+        accept_with_new_seq_ack(flow, queued, false,
+                                state->is_fin_acked ? state->acked + 1 : packet.seq, packet.ack);
     }
     if (is_last) {
         conntrack_label(&state->tuple, state->zone, IS_CHOSEN | IS_ADMITTED);
@@ -197,16 +221,17 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     flow_label(flow);
     /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
      * for too old, and does not apply NAT to it. */
-    send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL});
-    send_to_program(flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK,
-                                                           state->received, written, text}
-                                     : (struct tcp_fields){FLAG_RST, state->received, 0, NULL});
+    send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
+    send_to_program(flow, with_reply
+                              ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, state->received,
+                                                    written, text, strlen(text)}
+                              : (struct tcp_fields){FLAG_RST, state->received, 0, NULL, 0});
 }
 
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
  * packet of an end names the number that this end expects. */
 static void inspect_reset_flow(const struct flow *flow, struct queued *queued, bool is_reply) {
-    const struct tcp_fields reset = {FLAG_RST, queued->packet.ack, 0, NULL};
+    const struct tcp_fields reset = {FLAG_RST, queued->packet.ack, 0, NULL, 0};
     if (is_reply) {
         const bool is_forged = queued->packet.is_forged;
         packet_accept(&queued->ticket, NULL); /* it may be the reply to a message */

@@ -111,17 +111,21 @@ static void pass_admitted_commands(struct flow *flow) {
                   ? smtp_tracker_on_command(&inspection->smtp, data + at, size - at)
                   : 0;
     }
-    if (at > old || result == SLOTSHARE_OK) {
+    /* Commands that have passed before come again if they were lost on their way. */
+    if (at > 0 || result == SLOTSHARE_OK) {
         const bool is_shortened = result != SLOTSHARE_OK && packet_is_editable(packet);
         if (is_shortened) {
             packet_shorten(packet, (uint32_t)at);
         }
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
-        inspection->paused_at = 0;
+        inspection->paused_at = at > old ? 0 : inspection->paused_at;
         if (inspection->smtp.messages > 0) { /* a MAIL that came in pieces was no step */
             messages_catch_up(flow);
         }
-        flow_accept_held(flow, is_shortened);
+        if (is_shortened) {
+            flow_pass_edited(flow, &flow->held.ticket, packet, false);
+        }
+        flow_accept_held(flow, false);
         return;
     }
     inspection->paused_at = inspection->paused_at != 0 ? inspection->paused_at : clock_ms();

@@ -207,7 +207,7 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
                     const struct tcp_fields *fields) {
     const bool v4 = tuple->to.any.sa_family == AF_INET;
     const size_t tcp_at = v4 ? V4_SIZE : V6_SIZE, ip = ip_size(tuple->to.any.sa_family);
-    const size_t text = fields->text != NULL ? strnlen(fields->text, PACKET_TEXT_MAX) : 0;
+    const size_t text = fields->size < PACKET_TEXT_MAX ? fields->size : PACKET_TEXT_MAX;
     uint8_t *tcp = out + tcp_at;
     memset(out, 0, tcp_at + TCP_SIZE);
     out[0] = v4 ? 4 << 4 | V4_SIZE / 4 : 6 << 4;
@@ -224,7 +224,7 @@ size_t packet_build(uint8_t out[PACKET_BUILT_MAX], const struct tuple *tuple, ui
     put16(tcp + TCP_WINDOW, FORGED_WINDOW);
     memcpy(tcp + TCP_URGENT, &note, sizeof note);
     if (text > 0) {
-        memcpy(tcp + TCP_SIZE, fields->text, text);
+        memcpy(tcp + TCP_SIZE, fields->data, text);
     }
     write_length_and_checksums(out, tcp_at + TCP_SIZE + text, tcp_at);
     return tcp_at + TCP_SIZE + text;

@@ -80,7 +80,8 @@ enum { PACKET_TEXT_MAX = 512, PACKET_BUILT_MAX = 60 + PACKET_TEXT_MAX };
 struct tcp_fields {
     uint8_t flags;
     uint32_t seq, ack;
-    const char *text; /**< the data, of which PACKET_TEXT_MAX bytes are used; NULL: none */
+    const void *data;
+    size_t size; /**< of `data`; at most PACKET_TEXT_MAX bytes are used */
 };
 
 /** @return the size of the packet */

@@ -135,10 +135,10 @@ static void put_note_removal(struct nlmsghdr *rule) {
 }
 
 static bool has_native_queue;
-static bool has_notes = true;
+static bool can_edit = true;
 
-bool packet_queue_has_notes(void) {
-    return has_notes;
+bool packet_queue_can_edit(void) {
+    return can_edit;
 }
 
 static void put_queueing(struct nlmsghdr *rule, enum queue queue) {
@@ -173,7 +173,7 @@ static void put_hold_rule(struct nlmsghdr *rule) {
 
 static void put_admit_rule(struct nlmsghdr *rule) {
     put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
-    put_labelling(rule, has_notes ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
+    put_labelling(rule, can_edit ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
 }
 
 /* The gate can label a connection only after its SYN has passed, when a command may have slipped
@@ -239,7 +239,7 @@ static void put_rule(struct nlmsghdr *request, const struct rule *rule) {
 /* @return 0; an errno */
 static int load_table(int owner, int family) {
     enum { RULES = sizeof rules / sizeof *rules, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
-    const size_t count = !has_notes ? RULES - 2 : conntrack_has_zones() ? RULES : RULES - 1;
+    const size_t count = !can_edit ? RULES - 2 : conntrack_has_zones() ? RULES : RULES - 1;
     union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
@@ -293,7 +293,7 @@ int packet_queue_open(int number) {
     int why = line < 0 || owner < 0 ? errno : bind_queue(QUEUE_SYN);
     why = why == 0 ? bind_queue(QUEUE_INSPECTED) : why;
     if (why == 0 && (why = load_table_for_family(owner, NFPROTO_IPV4)) == EPERM) {
-        has_notes = false;
+        can_edit = false;
         why = load_table_for_family(owner, NFPROTO_IPV4);
     }
     if (why == 0 && access("/proc/net/if_inet6", F_OK) == 0) {
@@ -367,7 +367,7 @@ void packet_queue_read(void (*take)(struct queued *queued)) {
 bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
                  const struct tcp_fields *fields) {
     uint8_t bytes[PACKET_BUILT_MAX];
-    const size_t size = packet_build(bytes, tuple, has_notes ? zone : 0, fields);
+    const size_t size = packet_build(bytes, tuple, can_edit ? zone : 0, fields);
     union address to = tuple->to;
     to.v4.sin_port = 0;
     const int fd = socket(to.any.sa_family, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_RAW);

@@ -36,15 +36,16 @@ struct queued {
  * @return a socket to watch; -1, and errno */
 int packet_queue_open(int number);
 
-/** Return whether rules can remove notes (packet.h). Newer kernels let no rule change a packet in
- * a user namespace, as of an unprivileged container. Each connection then begins as inspected. */
-bool packet_queue_has_notes(void);
+/** Return whether packets can be changed. In a user namespace, as of an unprivileged container,
+ * newer kernels refuse a rule that removes a note (packet.h), and drop a packet that a verdict
+ * replaces. Each connection then begins as inspected. */
+bool packet_queue_can_edit(void);
 
 /** Read some packets. take() must give a verdict for each, now or later. */
 void packet_queue_read(void (*take)(struct queued *queued));
 
 /** These give the verdict, if there is a packet, and clear the ticket.
- * @param edited  replaces the packet; NULL: it passes as it is */
+ * @param edited  replaces the packet, if packet_queue_can_edit(); NULL: it passes as it is */
 void packet_accept(struct ticket *ticket, const struct packet *edited);
 void packet_drop(struct ticket *ticket);
 
