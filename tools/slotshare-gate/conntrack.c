@@ -181,6 +181,7 @@ static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked 
     out->state = (enum tcp_conntrack)state;
     out->labels = bits.word[LABEL_CHOSEN / WORD_BITS] >> LABEL_CHOSEN % WORD_BITS & ALL_LABELS;
     out->server_closed_first = (flags & IP_CT_TCP_FLAG_CLOSE_INIT) != 0;
+    out->is_offloaded = (status & IPS_OFFLOAD) != 0;
     out->is_assured = (status & IPS_ASSURED) != 0;
     return true;
 }

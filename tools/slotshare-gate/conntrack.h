@@ -29,7 +29,8 @@ struct tracked {
     unsigned labels;
     uint16_t zone, reply_zone; /**< of each direction */
     bool server_closed_first;
-    bool is_assured; /**< the client has completed the handshake */
+    bool is_assured;   /**< the client has completed the handshake */
+    bool is_offloaded; /**< to a flowtable, so no rule sees its packets; it leaves that when idle */
 };
 
 /** Is it past the SYN, and has at most one side closed it? */

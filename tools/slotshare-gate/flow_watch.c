@@ -121,6 +121,7 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
                             bool is_reset) {
     enum { SOCKET_MS = 5000 };
     flow->untracked_at = 0;
+    flow->state.active_at = entry->is_offloaded ? now : flow->state.active_at;
     flow->is_half_closed = entry->state > TCP_CONNTRACK_ESTABLISHED;
     if (entry->state == TCP_CONNTRACK_LAST_ACK || entry->state == TCP_CONNTRACK_TIME_WAIT) {
         check_second_fin(flow, entry, now);
