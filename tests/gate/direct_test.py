@@ -16,7 +16,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from case import CLIENT, MX, Case, burst, connect, limit, send
-from internet import HERE, PATIENCE, Host, Network, enter, eventually, kill_children
+from internet import HERE, PATIENCE, SKIPPED, Host, Network, enter, eventually, kill_children
 
 EACH_HOST = "[global]\ncluster_max_outbound_connections = 1\ncount_per = host\n"
 TCP_TIMESTAMP = 24
@@ -35,6 +35,9 @@ def count_timeouts(client: socket.socket) -> int:
 
 
 class Path(Case):
+    def queued_syns(self) -> int:
+        return int(self.host.shell("awk '$1 == 7925 { print $3 }' /proc/net/netfilter/nfnetlink_queue"))
+
     def test_a_program_can_try_its_next_address(self) -> None:
         self.host.configure(limit(1, 'limit "both"') + f"hosts = {MX} 198.18.5.1\n")
         self.host.gate()
@@ -112,8 +115,6 @@ class Path(Case):
         """The gate drops a first SYN, so a slot can come between two. Here the next ones are lost for a while."""
         self.host.configure(limit(1))
         self.host.gate()
-        def count(what: str) -> int:
-            return int(self.host.shell(f"awk '$1 == 7925 {{ print ${what} }}' /proc/net/netfilter/nfnetlink_queue"))
         def takes_one_slot() -> bool:
             busy, before = self.greeted(), self.counter()["takes"]
             self.host.shell("nft 'table ip lost { chain c { type filter hook output priority -300; "
@@ -121,7 +122,7 @@ class Path(Case):
             with self.begin() as client:
                 eventually("it waits", lambda: self.counter()["waiting"])
                 end = time.monotonic() + 3  # a gate that has missed the moment keeps it
-                eventually("its first SYN is dropped", lambda: count("3") == 0 or time.monotonic() > end)
+                eventually("its first SYN is dropped", lambda: self.queued_syns() == 0 or time.monotonic() > end)
                 finish(busy)
                 time.sleep(2.5)  # longer than a SYN without an answer keeps its slot
                 self.host.shell("nft flush table ip lost")
@@ -167,13 +168,31 @@ class Path(Case):
         status, out = self.host.call("setpriv", "--bounding-set", "-net_raw", "slotshare-gate", "--config", self.host.config)
         self.assertEqual((status, "CAP_NET_RAW" in out, self.tables()), (71, True, []), out)
 
-    def test_it_starts_in_an_unprivileged_container(self) -> None:
-        """Newer kernels let no rule change a packet there. The gate tests its own path before it says that it is on."""
-        container = ("unshare", "--map-root-user", "--net", "sh", "-c", 'ip link set lo up && exec "$@"', "sh")
-        if self.host.call(*container, "true")[0] != 0:
-            self.skipTest("needs user namespaces")
+    def test_a_held_syn_passes(self) -> None:
+        """No further SYN arrives, so this one must not get lost."""
         self.host.configure(limit(1))
-        self.host.gate(before=container)
+        self.host.gate()
+        busy, client = self.greeted(), self.begin()
+        eventually("it has backed off", lambda: count_timeouts(client) >= 2)
+        eventually("its SYN is held", lambda: self.queued_syns() == 1)
+        self.host.shell("nft 'table ip lost { chain c { type filter hook output priority -300; tcp flags syn drop; }; }'")
+        finish(busy)
+        self.assertEqual(client.recv(100), GREETING)
+
+    def test_it_works_in_an_unprivileged_container(self) -> None:
+        """Newer kernels let nobody change a packet there. These are the tests in which the gate wants to."""
+        if self.host.call("unshare", "--map-root-user", "--net", "true")[0] != 0:
+            self.skipTest("needs user namespaces")
+        environment = {**os.environ, "SLOTSHARE_NESTED": "1"}
+        del environment["SLOTSHARE_OWN_NETWORK"]
+        for file, *tests in (("direct_test.py", "Path.test_a_held_syn_passes",
+                              "Ending.test_a_late_reply_reaches_a_program_whose_connection_was_ended"),
+                             ("gate_test.py", "Gate.test_commands_before_a_waiting_message_pass")):
+            done = subprocess.run(["unshare", "--map-root-user", sys.executable, os.path.join(HERE, file), *tests], text=True,
+                                  env=environment, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False)
+            if done.returncode == SKIPPED:
+                self.skipTest(done.stdout)
+            self.assertEqual(done.returncode, 0, done.stdout)
 
     def test_the_manual_saves_the_firewall_without_the_gate(self) -> None:
         with open(os.path.join(HERE, "..", "..", "docs", "mta", "gate.md"), encoding="utf-8") as manual:
@@ -182,6 +201,26 @@ class Path(Case):
         own = self.host.shell("nft list ruleset")
         self.host.gate()
         self.assertEqual(self.host.shell(f"({command}) 2>/dev/null").strip(), own.strip())
+
+    def test_a_saved_firewall_loads_at_a_boot_and_holds_no_mail(self) -> None:
+        """The bridge of the containers does not exist yet. The next gate takes the copy over, so mail waits after its kill."""
+        self.host.container()
+        for options in ((), ("--relay",)):
+            gate = self.host.gate(*options)
+            burst([self.host])
+            saved = self.host.shell("nft list ruleset 2>/dev/null")
+            gate.terminate()
+            gate.wait(PATIENCE)
+            if self.host.call("nft", "--check", "table ip t { chain c { queue; }; }")[0] != 0:  # the kernel has only xt_NFQUEUE
+                saved = re.sub(r"(?m) (queue (num|to) \d+|xt target .*|# xt_NFQUEUE)$", "", saved)
+            booted = Host(self.stack, limit(2))
+            with booted.inside():
+                subprocess.run(["nft", "-f", "/dev/stdin"], input=saved, text=True, check=True)
+            burst([booted] * 3)
+            booted.gate(*options).kill()
+            eventually("its rules are gone", lambda: "slotshare_gate" not in booted.shell("nft list tables"))  # noqa: B023
+            with booted.inside():
+                self.assertRaises(TimeoutError, socket.create_connection, (self.address, 25), 1.5)
 
     def test_status_and_a_stop_find_a_saved_firewall(self) -> None:
         """It is in a file that the main one includes, as on RHEL."""
@@ -293,6 +332,7 @@ class Ending(Case):
         self.host.configure(EACH_HOST)
         container = self.host.container()
         self.host.gate("--idle", "0.1")
+        reply = bytes(range(256)) * 20  # as with TLS, and in several packets
         for network, address in ((self.host, "198.18.7.1"), (container, "198.18.7.2"), (self.host, "fd00:25::7")):
             family = socket.AF_INET6 if ":" in address else socket.AF_INET
             listener = self.stack.enter_context(socket.create_server((address, 25), family=family))
@@ -305,8 +345,8 @@ class Ending(Case):
                 waiter = pool.submit(self.open, 25, address)
                 self.assertEqual(server.recv(100), b"")
                 client.sendall(b"too late")
-                server.sendall(b"250 accepted\r\n")
-                self.assertEqual(client.makefile("rb").read(26), b"250 sender\r\n250 accepted\r\n")
+                server.sendall(reply)
+                self.assertEqual(client.makefile("rb").read(12 + len(reply)), b"250 sender\r\n" + reply)
                 self.assertFalse(waiter.done())
                 server.close()
                 waiter.result()
@@ -387,11 +427,15 @@ class Restart(Case):
         self.assertEqual(finish(busy[0]), b"250")
         eventually("all slots are free", lambda: self.counter()["in_use"] == 0)
 
-    def test_a_connection_in_a_flowtable_keeps_its_slot(self) -> None:
+    def offloaded_container(self) -> Network:
         container = self.host.container()
         if self.host.call("nft", "table ip fast { flowtable f { hook ingress priority 0; devices = { docker0, eth0 }; }; "
                                  "chain c { type filter hook forward priority 0; meta l4proto tcp flow add @f; }; }")[0] != 0:
             self.skipTest("the kernel has no flowtables")
+        return container
+
+    def test_a_connection_in_a_flowtable_keeps_its_slot(self) -> None:
+        container = self.offloaded_container()
         gate = self.host.gate()
         busy = self.greeted(25, MX, container)
         self.assertIn("[OFFLOAD]", self.host.shell("cat /proc/net/nf_conntrack"))
@@ -399,6 +443,22 @@ class Restart(Case):
         eventually("it is on again", lambda: self.host.log().count(": on;") == 2)
         self.assertEqual((self.counter()["in_use"], finish(busy)), (1, b"250"))
         eventually("its slot is free", lambda: self.counter()["in_use"] == 0)
+
+    def test_a_busy_connection_in_a_flowtable_does_not_count_as_silent(self) -> None:
+        """The clock of the second gate is 12 minutes ahead, and it has seen no packet in that time."""
+        self.host.configure(limit(1))
+        container = self.offloaded_container()
+        gate = self.host.gate()
+        busy = self.greeted(25, MX, container)
+        gate.kill()
+        gate.wait()
+        self.host.gate("--idle", "1", before=("unshare", "--time", "--fork", "--monotonic", "720"))
+        waiter = self.begin()
+        def has_waited() -> bool:
+            busy.sendall(b"more")
+            return bool(self.counter().get("longest_wait_ms", 0) > 8000)
+        eventually("the waiter has waited", has_waited)
+        self.assertEqual((finish(busy), waiter.recv(100)), (b"250", GREETING))
 
     def test_a_late_reply_survives_a_kill(self) -> None:
         self.host.configure(limit(1))
@@ -486,6 +546,17 @@ class Restart(Case):
         gate = self.host.gate()
         self.host.shell("nft flush ruleset")
         eventually("the table is back", lambda: "slotshare_hold" in self.tables())
+        def list_rules() -> str:
+            return self.host.shell("nft --handle list chain inet slotshare_hold unseen")
+        def is_left_alone() -> bool:
+            """Each needless reload would stay in the memory of the gate's nft."""
+            self.host.shell("nft flush chain inet slotshare_hold unseen")
+            eventually("the rules are back", lambda: "drop" in list_rules())
+            rules = list_rules()
+            self.host.shell("nft 'table ip other; delete table ip other'")
+            time.sleep(4.5)  # the gate looks every 2 s
+            return rules == list_rules()
+        eventually("intact rules are not loaded again", is_left_alone)
         gate.kill()
         eventually("its rules are gone", lambda: self.tables() == ["slotshare_hold"])
         mail = threading.Thread(target=burst, args=([self.host] * 3, self.address))

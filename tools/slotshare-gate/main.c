@@ -262,8 +262,8 @@ static int remove_rules_and_files(void) {
     publish_extra_ports(false);
     const char *saved = gate_find_saved_rules();
     if (saved != NULL) {
-        service_log("%s has a copy of the gate's rules, which can stop all outgoing mail at the "
-                    "next boot; delete the tables slotshare_* from it",
+        service_log("%s has a copy of the gate's rules, which can fail to load, or stop all "
+                    "outgoing mail if it is from 0.2.0; delete the tables slotshare_* from it",
                     saved);
     }
     return EX_OK;

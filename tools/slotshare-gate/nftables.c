@@ -8,7 +8,13 @@
  *
  * slotshare_hold stays when the gate is killed. It keeps connection tracking and NAT working. If
  * mail must wait, it also drops the SYN of a connection that no gate has seen. Programs repeat that
- * packet until the next gate runs. */
+ * packet until the next gate runs.
+ *
+ * Operators save their firewall with `nft list ruleset`, which includes these tables, and load it
+ * at each boot. So the rules must load before any interface exists, and a copy of slotshare_hold
+ * must not hold mail. It has the same rules as the original, but a listing omits the tokens of a
+ * `limit`. The gate empties the bucket `unclaimed`, which refills with one byte a week. A copy
+ * begins with a full one, so its first SYN finds tokens, and switches that table off. */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>
@@ -26,7 +32,9 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "shm/system/clock.h"
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
 #include "tools/slotshare-gate/conntrack.h"
 #include "tools/slotshare-gate/gate.h"
 #include "tools/slotshare-gate/netlink.h"
@@ -86,7 +94,7 @@ static bool try_nft_commands(const char *commands, char error[ERROR_BYTES]) {
             continue;
         }
         length = 0;
-        if (error[0] == '\0' && strstr(text, "rror") != NULL) {
+        if (error[0] == '\0' && strstr(text, "Error: ") != NULL) {
             memcpy(error, text, sizeof text);
         } else if (strstr(text, "meta expression") != NULL) {
             if (error[0] == '\0') {
@@ -185,10 +193,24 @@ static void write_own_addresses(FILE *out) {
     (void)fputs("ip daddr 127.0.0.0/8 accept; ip6 daddr { ::1, fe80::/10 } accept; ", out);
 }
 
+/* A listing turns an index into a name, with which `iif` fails to load while that interface is
+ * missing. So use `iifname`, unless nft could misread the name. side: "iif" or "oif" */
+static void write_interface_match(FILE *out, const char *side, uint32_t index) {
+    static const char plain[] =
+        "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ" DIGITS "._-+@";
+    char name[IF_NAMESIZE];
+    if (if_indextoname(index, name) != NULL && name[strspn(name, plain)] == '\0') {
+        (void)fprintf(out, "%sname \"%s\" ", side, name);
+    } else {
+        (void)fprintf(out, "%s %u ", side, index);
+    }
+}
+
 /* What arrives by a default route is from other hosts, even if the interface is a bridge. */
 static void write_uplink_interface_rules(FILE *out) {
     for (size_t i = 0; i < host_networks.uplinks.count; i++) {
-        (void)fprintf(out, "iif %u accept; ", host_networks.uplinks.index[i]);
+        write_interface_match(out, "iif", host_networks.uplinks.index[i]);
+        (void)fputs("accept; ", out);
     }
 }
 
@@ -234,6 +256,48 @@ static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
     return good;
 }
 
+/* The bucket has room for any SYN without data, and an empty datagram is smaller than any SYN. */
+enum { UNCLAIMED_BYTES = 120, DATAGRAM_BYTES = 28, BEFORE_ALL = -500 };
+
+/* Write what a copy of slotshare_hold needs to notice that it is one. Its chain `lead` must begin
+ * with ACCEPT_IF_COPY. */
+static void write_claim_rules(FILE *out) {
+    (void)fprintf(out,
+                  "limit unclaimed { rate 1 bytes/week burst %d bytes; }; "
+                  "set copied { type inet_proto; size 2; flags dynamic; }; "
+                  "chain claim { type filter hook output priority %d; "
+                  "ip daddr " PROBE_ADDRESS " meta mark %d goto drain; }; "
+                  "chain drain { limit name \"unclaimed\" drop; drop; }; ",
+                  UNCLAIMED_BYTES, BEFORE_ALL, GATE_MARK);
+}
+
+#define ACCEPT_IF_COPY                                                                             \
+    "limit name \"unclaimed\" add @copied { meta l4proto }; meta l4proto @copied accept; "
+
+/* Empty the bucket. A reload of the rules keeps it, and while the gate runs no SYN reaches it. */
+static void claim_hold_table(void) {
+    static bool has_failed;
+    if (!settings.holds) {
+        return;
+    }
+    const int mark = GATE_MARK;
+    const struct sockaddr_in to = {.sin_family = AF_INET,
+                                   .sin_port = htons((uint16_t)settings.listen),
+                                   .sin_addr.s_addr = inet_addr(PROBE_ADDRESS)};
+    const int fd = socket(AF_INET, SOCK_DGRAM | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    bool good = fd >= 0 && setsockopt(fd, SOL_SOCKET, SO_MARK, &mark, sizeof mark) == 0;
+    for (int i = 0; good && i <= UNCLAIMED_BYTES / DATAGRAM_BYTES; i++) {
+        good = sendto(fd, "", 0, 0, (const struct sockaddr *)&to, sizeof to) == 0 || errno == EPERM;
+    }
+    if (!good && !has_failed) {
+        service_log("cannot send to " PROBE_ADDRESS ": %s; until the interface lo is up, mail "
+                    "passes if this process is killed",
+                    strerror(errno));
+    }
+    has_failed = !good;
+    (void)close(fd);
+}
+
 static bool write_relay_gate(FILE *out) {
     (void)fprintf(out, "chain lead { meta l4proto tcp redirect to :%d; }; ", (int)settings.listen);
     return write_relay_match_rules(out, "nat", AFTER_NAT);
@@ -242,7 +306,8 @@ static bool write_relay_gate(FILE *out) {
 static bool write_relay_hold_table(FILE *out) {
     (void)fputs("chain ends { type nat hook output priority 0; ct state invalid accept; }; ", out);
     if (settings.holds) {
-        (void)fputs("chain lead { drop; }; ", out);
+        write_claim_rules(out);
+        (void)fputs("chain lead { " ACCEPT_IF_COPY "drop; }; ", out);
     }
     return !settings.holds || write_relay_match_rules(out, "filter", AFTER_GATE);
 }
@@ -254,8 +319,9 @@ static bool write_direct_match_rules(FILE *out, int priority) {
     (void)fputs("chain guests { ", out);
     write_uplink_interface_rules(out);
     for (size_t i = 0; i < host_networks.bridges.count; i++) {
-        const uint32_t bridge = host_networks.bridges.index[i];
-        (void)fprintf(out, "iif %u oif %u accept; ", bridge, bridge);
+        write_interface_match(out, "iif", host_networks.bridges.index[i]);
+        write_interface_match(out, "oif", host_networks.bridges.index[i]);
+        (void)fputs("accept; ", out);
     }
     (void)fprintf(out,
                   FROM_CONTAINER
@@ -318,13 +384,16 @@ static bool write_direct_gate(FILE *out) {
 /* Without a gate, the label lets the next one find the connections that have passed. Mail for
  * containers of this host waits, too, because only a gate knows whether a limit names them. */
 static bool write_direct_hold_table(FILE *out) {
-    (void)fprintf(out, "chain lead { %sct label set %d; }; ",
-                  settings.holds ? "ct state { invalid, untracked } drop; " : "", LABEL_CHOSEN);
-    if (settings.holds) {
+    if (!settings.holds) {
+        (void)fprintf(out, "chain lead { ct label set %d; }; ", LABEL_CHOSEN);
+    } else {
+        write_claim_rules(out);
         (void)fprintf(out,
+                      "chain lead { ct label %d accept; " ACCEPT_IF_COPY
+                      "ct state { invalid, untracked } drop; ct label set %d; }; "
                       "chain unseen { type filter hook postrouting priority 2000000002; "
                       "ct label %d accept; ct label %d " SYN "drop; }; ",
-                      LABEL_ADMITTED, LABEL_CHOSEN);
+                      LABEL_CHOSEN, LABEL_CHOSEN, LABEL_ADMITTED, LABEL_CHOSEN);
     }
     return write_direct_match_rules(out, AFTER_GATE);
 }
@@ -354,7 +423,7 @@ static char *write_nftables_tables(void) {
                   "table " HOLD "; flush table " HOLD "; table " HOLD " { ",
                   answers, answers);
     good = good && (settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out));
-    (void)fputs("}", out);
+    (void)fputs(settings.holds ? "}; flush set " HOLD " copied" : "}", out);
     if (fclose(out) != 0 || !good) {
         free(text);
         return NULL;
@@ -369,13 +438,43 @@ bool firewall_check(void) {
     return good;
 }
 
-static char *loaded; /* the commands that were run last */
+static char *loaded;         /* the commands that were run last */
+static uint64_t loaded_hash; /* of the rules that they have put into slotshare_hold */
 static bool is_loaded;
 
+static void add_rule_to_hash(const struct nlmsghdr *rule, void *arg) {
+    uint64_t *hash = arg;
+    const size_t head = sizeof(struct nfgenmsg); /* it changes with any other table */
+    *hash = XXH3_64bits_withSeed(mnl_nlmsg_get_payload_offset(rule, head),
+                                 mnl_nlmsg_get_payload_len(rule) - head, *hash);
+}
+
+/* Hash the rules of slotshare_hold, which others can change. chain: NULL: all
+ * @return 0: there are none; UINT64_MAX: they cannot be read */
+static uint64_t hash_hold_rules(const char *chain) {
+    union netlink_request room = {.bytes = {0}};
+    uint64_t hash = 0;
+    struct nlmsghdr *request =
+        netlink_begin(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE, NLM_F_DUMP, NFPROTO_INET, 0);
+    mnl_attr_put_strz(request, NFTA_RULE_TABLE, "slotshare_hold");
+    if (chain != NULL) {
+        mnl_attr_put_strz(request, NFTA_RULE_CHAIN, chain);
+    }
+    return netlink_dump(request, add_rule_to_hash, &hash) ? hash : UINT64_MAX;
+}
+
+static bool load_tables(int tries) {
+    if (!run_nft(loaded, tries)) {
+        return false;
+    }
+    claim_hold_table();
+    loaded_hash = hash_hold_rules(NULL);
+    return true;
+}
+
+/* nft keeps each command in its history for ever, so load the rules only if they have changed. */
 bool firewall_update(void) {
-    enum { AGAIN_MS = 60000 }; /* because others can change slotshare_hold */
     enum { FIRST_TRIES = 10 };
-    static int64_t loaded_at;
     char *text = write_nftables_tables();
     if (line >= 0 && poll(&(struct pollfd){.fd = line}, 1, 0) > 0) {
         service_log("nft has ended, so the rules are loaded again");
@@ -384,14 +483,14 @@ bool firewall_update(void) {
         line = -1;
     }
     if (text == NULL || (line >= 0 && loaded != NULL && strcmp(text, loaded) == 0 &&
-                         clock_ms() < loaded_at + AGAIN_MS)) {
+                         hash_hold_rules(NULL) == loaded_hash)) {
         free(text);
+        claim_hold_table();
         return line >= 0; /* if a user is unknown now, the rules stay */
     }
     free(loaded);
     loaded = text;
-    loaded_at = clock_ms();
-    const bool good = run_nft(text, is_loaded ? 1 : FIRST_TRIES);
+    const bool good = load_tables(is_loaded ? 1 : FIRST_TRIES);
     is_loaded = is_loaded || good;
     return good;
 }
@@ -400,20 +499,9 @@ bool firewall_is_loaded(void) {
     return is_loaded;
 }
 
-static void set_rule_found(const struct nlmsghdr *rule, void *has_rule) {
-    (void)rule;
-    *(bool *)has_rule = true;
-}
-
 bool firewall_restore(void) {
-    union netlink_request room = {.bytes = {0}};
-    bool has_rule = false;
-    struct nlmsghdr *request =
-        netlink_begin(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE, NLM_F_DUMP, NFPROTO_INET, 0);
-    mnl_attr_put_strz(request, NFTA_RULE_TABLE, "slotshare_hold");
-    mnl_attr_put_strz(request, NFTA_RULE_CHAIN, settings.relay ? "ends" : "host");
-    return !netlink_dump(request, set_rule_found, &has_rule) || has_rule || line < 0 ||
-           run_nft(loaded, 1) || firewall_update();
+    return hash_hold_rules(settings.relay ? "ends" : "host") != 0 || line < 0 || load_tables(1) ||
+           firewall_update();
 }
 
 void firewall_hold(void) {
