@@ -335,7 +335,7 @@ static bool write_direct_match_rules(FILE *out, int priority) {
 /* Not all kernels tell the log a packet's conntrack zone, so log a SYN once for each bit of that.
  */
 static void write_zone_rules(FILE *out, int group) {
-    (void)fputs("chain zone { ", out);
+    (void)fputs("chain zone { ct original zone 0 accept; ", out);
     for (unsigned bit = 1; bit <= UINT16_MAX; bit <<= 1) {
         (void)fprintf(out,
                       "ct original zone & %u != 0 log prefix \"" LOG_ZONE

@@ -300,9 +300,25 @@ static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, v
     return search->question.pid != 0;
 }
 
+struct foreign_search {
+    pid_t self;
+    bool found;
+};
+
+static int check_if_slot_is_foreign(const struct slotshare_slot_stat *slot, void *arg) {
+    struct foreign_search *search = arg;
+    search->found = slot->pid != search->self;
+    return search->found;
+}
+
+/* Listing the owners takes system calls, and usually only the gate has slots. */
 pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device) {
     struct search search = {.tuple = tuple, .device = device};
-    (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
+    struct foreign_search foreign = {.self = getpid()};
+    if (slotshare_stat_slots(handle, check_if_slot_is_foreign, &foreign) != SLOTSHARE_OK ||
+        foreign.found) {
+        (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
+    }
     return search.question.pid;
 }
 
