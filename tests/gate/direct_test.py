@@ -174,6 +174,7 @@ class Path(Case):
         self.host.gate()
         busy, client = self.greeted(), self.begin()
         eventually("it has backed off", lambda: count_timeouts(client) >= 2)
+        self.assertRaises(ConnectionRefusedError, self.open, 25, "198.18.5.2")  # so the gate is not about to drop the first SYN
         eventually("its SYN is held", lambda: self.queued_syns() == 1)
         self.host.shell("nft 'table ip lost { chain c { type filter hook output priority -300; tcp flags syn drop; }; }'")
         finish(busy)
