@@ -83,7 +83,7 @@ TEST(stops_before_the_next_message) {
     static const char both[] = ".\r\nMAIL FROM:<>\r\n";
     play(DATA, SIZE_MAX);
     assert_int_equal(smtp_tracker_on_command(&talk, both, strlen(both)), 3);
-    assert_int_equal(smtp_tracker_find_step(&talk, both + 3, strlen(both + 3)), STEP_MAIL);
+    assert_int_equal(smtp_tracker_classify_command(&talk, both + 3, strlen(both + 3)), STEP_MAIL);
     assert_string_equal(talk.hello.text, "EHLO me\r\n");
 }
 
@@ -93,10 +93,10 @@ TEST(stops_when_all_recipients_are_known) {
     assert_int_equal(talk.recipients, 1);
     const char *rest = all + smtp_tracker_on_command(&talk, all, strlen(all));
     assert_string_equal(rest, "DATA\r\n");
-    assert_int_equal(smtp_tracker_find_step(&talk, rest, strlen(rest)), STEP_TEXT);
+    assert_int_equal(smtp_tracker_classify_command(&talk, rest, strlen(rest)), STEP_TEXT);
     assert_int_equal(talk.recipients, 2);
     play("", 1);
-    assert_int_equal(smtp_tracker_find_step(&talk, "\x16\x03\x01\x02", 4), STEP_TEXT);
+    assert_int_equal(smtp_tracker_classify_command(&talk, "\x16\x03\x01\x02", 4), STEP_TEXT);
 }
 
 TEST(a_hello_that_is_too_long_is_not_repeated) {

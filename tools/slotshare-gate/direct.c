@@ -48,11 +48,11 @@ static struct flow *find_flow(const struct packet *packet, bool *is_reply) {
     return flow != NULL && flow->state.stage != FLOW_WAITING ? flow : NULL;
 }
 
-static void warn_of_untracked(const struct packet *packet) {
+static void warn_of_untracked_packet(const struct packet *packet) {
     enum { QUIET_MS = 60000 };
     static int64_t quiet_until;
     char address[INET6_ADDRSTRLEN];
-    status_note_untracked();
+    status_note_untracked_syn();
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + QUIET_MS;
         ip_write(packet->tuple.to.any.sa_family, ip_bytes(&packet->tuple.to.any), address);
@@ -69,16 +69,17 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
         return;
     }
     if (strcmp(prefix, LOG_UNTRACKED) == 0) {
-        warn_of_untracked(&packet);
+        warn_of_untracked_packet(&packet);
     } else if (strncmp(prefix, LOG_ZONE, strlen(LOG_ZONE)) == 0) {
-        admission_note_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
+        admission_note_conntrack_zone(&packet,
+                                      (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
         probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
-        admission_note_syn(&packet);
+        admission_note_syn_before_nat(&packet);
     } else {
         struct flow *flow = find_flow(&packet, &is_reply);
         if (flow != NULL) {
-            watch_packet(flow, &packet, is_reply);
+            track_packet_of_admitted_flow(flow, &packet, is_reply);
         }
     }
 }
@@ -96,13 +97,14 @@ static void inspect_packet(struct queued *queued) {
         packet_accept(&queued->ticket, NULL);
         return;
     }
-    if (flow->state.stage >= FLOW_LEAVING && ending_judge_packet(flow, queued, is_reply)) {
+    if (flow->state.stage >= FLOW_LEAVING &&
+        handle_packet_of_closing_flow(flow, queued, is_reply)) {
         return;
     }
     if (flow->inspection == NULL) {
         packet_accept(&queued->ticket, NULL);
     } else {
-        messages_inspect(flow, queued, is_reply);
+        inspect_packet_for_messages(flow, queued, is_reply);
         /* Data that was held or dropped has not been sent. */
         if (!is_reply && queued->packet.data_size > 0) {
             flow->state.is_answered = false;
@@ -110,7 +112,7 @@ static void inspect_packet(struct queued *queued) {
             return;
         }
     }
-    watch_packet(flow, &queued->packet, is_reply);
+    track_packet_of_admitted_flow(flow, &queued->packet, is_reply);
 }
 
 static void on_queued_packet(struct queued *queued) {
@@ -123,7 +125,7 @@ static void on_queued_packet(struct queued *queued) {
     if (is_self_test_packet(&queued->packet)) {
         answer_self_test_packet(queued);
     } else {
-        admission_take_syn(queued);
+        admission_handle_syn(queued);
     }
 }
 
@@ -146,7 +148,7 @@ static void read_queued_packets(struct watcher *self, uint32_t events) {
 static void fetch_queue_results(struct watcher *self, uint32_t events) {
     (void)self;
     (void)events;
-    admission_fetch();
+    admission_handle_granted_slots();
 }
 
 static void sweep_flows(void) {
@@ -156,13 +158,13 @@ static void sweep_flows(void) {
     /* Open connections without a slot come first in the list, so they are the first to get one. */
     cds_list_for_each_entry(flow, &flows, place) {
         if (flow->state.stage != FLOW_WAITING && flow->state.stage != FLOW_GONE) {
-            watch_sweep(flow, now);
+            check_admitted_flow_if_due(flow, now);
         }
         if (flow->state.stage != FLOW_GONE) {
-            admission_sweep(flow, now);
+            admission_check_waiting_flow(flow, now);
         }
         if (flow->state.stage == FLOW_OPEN) {
-            messages_sweep(flow);
+            refresh_flow_message_limits(flow);
         }
     }
     eviction_sweep(now);
@@ -215,7 +217,7 @@ static bool take_over_previous_gate_flows(int kept) {
         if (flow->had_slot && result >= 0 && slots[count++].tag != 0) {
             flow->state.claim = CLAIM_HELD;
             gate_segment.uses++;
-            messages_catch_up(flow);
+            count_first_message_if_owed(flow);
         }
     }
     free(slots);
@@ -232,7 +234,7 @@ static void adopt_unknown_connection(const struct tracked *entry) {
     state.stage = FLOW_OPEN;
     state.zone = entry->zone;
     state.is_local = true;
-    state.is_local = flow_socket(&state, &socket) && socket.state != 0;
+    state.is_local = flow_query_local_socket(&state, &socket) && socket.state != 0;
     if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
         state.slot_owner = slot_owner_find(gate_segment.handle, &state.tuple, 0);
     }
@@ -255,8 +257,8 @@ static bool start_direct_mode(void) {
     (void)close(raw);
     log_fd = packet_log_open((int)settings.listen - 1, LOGGED_BYTES, LOGGED_AT_ONCE);
     queue_fd = log_fd >= 0 ? packet_queue_open((int)settings.listen) : -1;
-    if (queue_fd < 0 || !gate_watch(log_fd, EPOLLIN, &log_watcher) ||
-        !gate_watch(queue_fd, EPOLLIN, &queue_watcher)) {
+    if (queue_fd < 0 || !gate_watch_fd(log_fd, EPOLLIN, &log_watcher) ||
+        !gate_watch_fd(queue_fd, EPOLLIN, &queue_watcher)) {
         service_log("cannot use netfilter's queues and log groups %d and %d: %s; choose others "
                     "with --listen, or use --relay if the kernel lacks NFQUEUE or conntrack labels",
                     (int)settings.listen - 1, (int)settings.listen, strerror(errno));
@@ -288,7 +290,7 @@ static bool run_self_test(void) {
     return first == '4';
 }
 
-static bool check_packet_path(void) {
+static bool check_conntrack_and_packet_path(void) {
     if (!conntrack_list(adopt_unknown_connection)) {
         service_log("cannot read the conntrack table: %s; the gate needs the kernel module "
                     "nf_conntrack_netlink",
@@ -333,7 +335,7 @@ static void stop_direct_mode(bool is_off) {
     read_logged_packets(NULL, 0);
     cds_list_for_each_entry(flow, &flows, place) {
         if (is_off) {
-            flow_accept_held(flow, false);
+            flow_accept_held_packet(flow, false);
         } else if (flow->row != 0 && flow->state.stage != FLOW_GONE) {
             flow_store_write(flow);
         }
@@ -347,7 +349,7 @@ static void stop_direct_mode(bool is_off) {
 
 const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over_previous_gate_flows,
-                                 .check_path = check_packet_path,
+                                 .check_path = check_conntrack_and_packet_path,
                                  .fetch = fetch_queue_results,
                                  .sweep = sweep_flows,
                                  .stop = stop_direct_mode};

@@ -39,7 +39,7 @@ struct flow *flow_find(const struct tuple *tuple) {
 
 struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer) {
     struct flow_state state = {.tuple = *tuple, .outer = *outer, .active_at = clock_ms()};
-    gate_name_binding(outer, state.binding);
+    gate_binding_of_address(outer, state.binding);
     ip_write(tuple->to.any.sa_family, ip_bytes(&tuple->to.any), state.host);
     memcpy(state.domain, state.host, sizeof state.domain);
     return state;
@@ -69,7 +69,7 @@ void flow_set_stage(struct flow *flow, enum flow_stage stage) {
     flow->is_dirty = true;
 }
 
-void flow_release(struct flow *flow, enum flow_claim claim) {
+void flow_release_slot(struct flow *flow, enum flow_claim claim) {
     if (flow->state.claim == CLAIM_QUEUED) {
         (void)slotshare_queue_cancel(gate_segment.queue, flow);
         gate_segment.uses--;
@@ -83,9 +83,9 @@ void flow_release(struct flow *flow, enum flow_claim claim) {
 
 void flow_end(struct flow *flow) {
     if (flow->state.stage != FLOW_GONE) {
-        flow_drop_held(flow);
-        booking_cancel(flow);
-        flow_release(flow, CLAIM_NEEDLESS);
+        flow_drop_held_packet(flow);
+        cancel_first_message_reservation(flow);
+        flow_release_slot(flow, CLAIM_NEEDLESS);
         flow_store_erase(flow->row);
         *find_hash_chain_link(&flow->state.tuple) = flow->next;
         flow_set_stage(flow, FLOW_GONE);
@@ -106,23 +106,23 @@ void flows_free_ended(void) {
 
 /* ---- the held packet ---- */
 
-void flow_hold(struct flow *flow, const struct queued *queued) {
-    flow_drop_held(flow);
+void flow_hold_packet(struct flow *flow, const struct queued *queued) {
+    flow_drop_held_packet(flow);
     flow->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
     flow->held.packet.bytes = malloc(queued->packet.size);
     if (flow->held.packet.bytes != NULL) {
         memcpy(flow->held.packet.bytes, queued->packet.bytes, queued->packet.size);
     } else {
-        flow_drop_held(flow); /* TCP repeats it */
+        flow_drop_held_packet(flow); /* TCP repeats it */
     }
 }
 
-void flow_accept_held(struct flow *flow, bool is_edited) {
+void flow_accept_held_packet(struct flow *flow, bool is_edited) {
     packet_accept(&flow->held.ticket, is_edited ? &flow->held.packet : NULL);
-    flow_drop_held(flow);
+    flow_drop_held_packet(flow);
 }
 
-void flow_drop_held(struct flow *flow) {
+void flow_drop_held_packet(struct flow *flow) {
     packet_drop(&flow->held.ticket);
     free(flow->held.packet.bytes);
     flow->held.packet.bytes = NULL;
@@ -130,25 +130,25 @@ void flow_drop_held(struct flow *flow) {
 
 /* ---- labels ---- */
 
-unsigned flow_labels(const struct flow *flow) {
+unsigned flow_conntrack_labels(const struct flow *flow) {
     const bool is_inspected = flow->inspection != NULL || flow->state.stage == FLOW_LEAVING ||
                               flow->state.stage == FLOW_CUT;
     return IS_CHOSEN | IS_ADMITTED | (is_inspected ? IS_INSPECTED : 0U);
 }
 
-void flow_label(const struct flow *flow) {
-    conntrack_label(&flow->state.tuple, flow->state.zone, flow_labels(flow));
+void flow_set_conntrack_labels(const struct flow *flow) {
+    conntrack_label(&flow->state.tuple, flow->state.zone, flow_conntrack_labels(flow));
 }
 
 /* ---- limits ---- */
 
-struct slotshare_connection flow_connection(const struct flow *flow) {
+struct slotshare_connection flow_connection_names(const struct flow *flow) {
     return (struct slotshare_connection){flow->state.binding, flow->state.domain, flow->state.host};
 }
 
-const struct slotshare_explanation *flow_limits(const struct flow *flow) {
+const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow) {
     static struct slotshare_explanation limits;
-    const struct slotshare_connection connection = flow_connection(flow);
+    const struct slotshare_connection connection = flow_connection_names(flow);
     return gate_segment.result == SLOTSHARE_OK &&
                    slotshare_explain(gate_segment.handle, &connection, &limits) == SLOTSHARE_OK
                ? &limits
@@ -186,7 +186,7 @@ static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-bool flow_socket(const struct flow_state *state, struct local_socket *out) {
+bool flow_query_local_socket(const struct flow_state *state, struct local_socket *out) {
     const struct tuple *tuple = &state->tuple;
     const int family = tuple->to.any.sa_family;
     struct inet_diag_req_v2 wanted = {
@@ -207,14 +207,14 @@ bool flow_socket(const struct flow_state *state, struct local_socket *out) {
 bool flow_is_abandoned(const struct flow *flow) {
     enum { FRESH_MS = 20 }; /* most SYNs pass at once, and the question takes time */
     struct local_socket socket;
-    return clock_ms() - flow->attempt.began_at > FRESH_MS && flow_socket(&flow->state, &socket) &&
-           socket.state != TCP_SYN_SENT;
+    return clock_ms() - flow->attempt.began_at > FRESH_MS &&
+           flow_query_local_socket(&flow->state, &socket) && socket.state != TCP_SYN_SENT;
 }
 
 bool flow_is_alive(const struct flow_state *state) {
     struct local_socket socket;
     struct tracked entry;
-    if (flow_socket(state, &socket)) {
+    if (flow_query_local_socket(state, &socket)) {
         return socket.state == TCP_SYN_SENT || socket.state == TCP_ESTABLISHED ||
                socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
     }

@@ -155,21 +155,21 @@ void flow_store_erase(uint32_t row);
 /* ---- flow_booking.c ---- */
 
 /** Do these limits have room for a message, besides what flows have reserved? */
-bool booking_has_room(const struct message_rates *rates);
-void booking_reserve(struct flow *flow, const struct message_rates *rates);
+bool rate_limits_can_reserve_message(const struct message_rates *rates);
+void reserve_first_message(struct flow *flow, const struct message_rates *rates);
 
 /** Has another flow left a counted message that this one can use? */
-bool booking_has_credit(const struct flow *flow);
-void booking_take_credit(struct flow *flow);
+bool prepaid_message_is_available(const struct flow *flow);
+void use_prepaid_message(struct flow *flow);
 
 /** Its first message has begun, and is counted. */
-void booking_settle(struct flow *flow);
+void mark_first_message_counted(struct flow *flow);
 
 /** Leave its room to other flows. If it sends a message after all, that is counted then. */
-void booking_cancel(struct flow *flow);
+void cancel_first_message_reservation(struct flow *flow);
 
 /** Call this at each sweep of an admitted flow. */
-void booking_sweep(struct flow *flow, int64_t now);
+void expire_first_message_reservation(struct flow *flow, int64_t now);
 
 /* ---- flow.c ---- */
 
@@ -192,26 +192,26 @@ bool flows_are_waiting(void);
 void flow_set_stage(struct flow *flow, enum flow_stage stage);
 
 /** Release its slot, or leave the queue. Then it has this claim. */
-void flow_release(struct flow *flow, enum flow_claim claim);
+void flow_release_slot(struct flow *flow, enum flow_claim claim);
 
 /** Release its slot, and forget it. It stays valid until flows_free_ended(). */
 void flow_end(struct flow *flow);
 void flows_free_ended(void);
 
 /** Keep a packet in the queue, instead of the one that the flow has. */
-void flow_hold(struct flow *flow, const struct queued *queued);
+void flow_hold_packet(struct flow *flow, const struct queued *queued);
 
 /** Give the verdict for the held packet, if there is one. is_edited: the copy replaces it */
-void flow_accept_held(struct flow *flow, bool is_edited);
-void flow_drop_held(struct flow *flow);
+void flow_accept_held_packet(struct flow *flow, bool is_edited);
+void flow_drop_held_packet(struct flow *flow);
 
 /** Give its conntrack entry the labels of an admitted connection in its stage. */
-void flow_label(const struct flow *flow);
-unsigned flow_labels(const struct flow *flow);
+void flow_set_conntrack_labels(const struct flow *flow);
+unsigned flow_conntrack_labels(const struct flow *flow);
 
 /** Return its limits, which are valid until the next call. NULL: they are not known */
-const struct slotshare_explanation *flow_limits(const struct flow *flow);
-struct slotshare_connection flow_connection(const struct flow *flow);
+const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow);
+struct slotshare_connection flow_connection_names(const struct flow *flow);
 uint64_t counter_hash(const char *name);
 
 /** What the kernel says about a local socket. */
@@ -226,7 +226,7 @@ struct local_socket {
 };
 
 /** @return false: the socket is not local, or the kernel cannot be asked */
-bool flow_socket(const struct flow_state *state, struct local_socket *out);
+bool flow_query_local_socket(const struct flow_state *state, struct local_socket *out);
 
 /** Has the local program of a waiting flow closed its socket? */
 bool flow_is_abandoned(const struct flow *flow);
@@ -254,76 +254,76 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply);
 
 /** Give the verdict for a packet of a flow that is leaving or cut.
  * @return false: the flow is open again, and the packet still waits */
-bool ending_judge_packet(struct flow *flow, struct queued *queued, bool is_reply);
+bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply);
 
 /** Call this at each check of a leaving flow. */
-void ending_continue(struct flow *flow, int64_t now);
+void continue_half_close(struct flow *flow, int64_t now);
 
 /* ---- flow_messages.c ---- */
 
 /** Note whether these limits count messages or recipients. */
-void messages_note_limits(struct flow *flow, const struct slotshare_explanation *limits);
+void flow_note_message_limits(struct flow *flow, const struct slotshare_explanation *limits);
 
 /** Count its first message if that is still owed, because it may have passed unseen. */
-void messages_catch_up(struct flow *flow);
+void count_first_message_if_owed(struct flow *flow);
 
 /** Begin or stop to count its messages, as its limits demand.
  * @param is_new  it has not been greeted yet */
-void messages_begin(struct flow *flow, bool is_new);
+void start_or_stop_message_counting(struct flow *flow, bool is_new);
 
 /** Give the verdict for a packet of a flow with an inspection, or hold it. */
-void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply);
+void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply);
 
 /** Call this at each sweep of an open flow. */
-void messages_sweep(struct flow *flow);
+void refresh_flow_message_limits(struct flow *flow);
 
 /** Tell `status` that the limits of a flow cannot count its messages. */
-void messages_note_opaque(const struct flow *flow, bool is_likely_over);
+void report_uncountable_messages(const struct flow *flow, bool is_likely_over);
 
 /* ---- flow_fallback.c ---- */
 
 /** Find out whether a new flow, which has its names, is the fallback of an earlier one. */
-void fallback_pair(struct flow *flow);
+void pair_happy_eyeballs_attempts(struct flow *flow);
 
 /** Is it a fallback whose first attempt has not had its head start yet? */
-bool fallback_must_wait(const struct flow *flow);
+bool fallback_must_wait_for_first_attempt(const struct flow *flow);
 
 /** Call these when a connecting flow ends without an answer to its SYN, or gets one. */
-void fallback_note_unanswered(const struct flow *flow);
-void fallback_note_answer(const struct flow *flow);
+void note_unanswered_syn(const struct flow *flow);
+void note_answered_syn(const struct flow *flow);
 
 /** Has its address left a SYN unanswered lately, and answered none since? */
-bool fallback_is_silent(const struct flow *flow);
+bool address_drops_syns(const struct flow *flow);
 
 /** Refuse a waiting flow, unless a 421 could keep its program from an address that works. Then the
  * flow goes on waiting, or ends without an answer. */
-void fallback_refuse(struct flow *flow, const char *reason);
+void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason);
 
 /* ---- flow_admission.c ---- */
 
 /** Remember the source of a SYN before NAT. */
-void admission_note_syn(const struct packet *packet);
+void admission_note_syn_before_nat(const struct packet *packet);
 
 /** Remember that the conntrack zone of that SYN has these bits. */
-void admission_note_zone(const struct packet *packet, uint16_t bits);
+void admission_note_conntrack_zone(const struct packet *packet, uint16_t bits);
 
 /** Give the verdict for a SYN, or hold it. */
-void admission_take_syn(struct queued *queued);
+void admission_handle_syn(struct queued *queued);
 
 /** Continue the flows for which the library's queue has a result. */
-void admission_fetch(void);
+void admission_handle_granted_slots(void);
 
-/** Call this before each sweep, and then admission_sweep() for each flow. */
+/** Call this before each sweep, and then admission_check_waiting_flow() for each flow. */
 void admission_begin_sweep(void);
-void admission_sweep(struct flow *flow, int64_t now);
+void admission_check_waiting_flow(struct flow *flow, int64_t now);
 
 /* ---- flow_watch.c ---- */
 
 /** Learn from a packet that has passed, or is about to. */
-void watch_packet(struct flow *flow, const struct packet *packet, bool is_reply);
+void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply);
 
 /** Call this at each sweep of an admitted flow. */
-void watch_sweep(struct flow *flow, int64_t now);
+void check_admitted_flow_if_due(struct flow *flow, int64_t now);
 
 /* ---- flow_eviction.c ---- */
 

@@ -45,11 +45,11 @@ static void let_held_syn_pass(struct flow *flow) {
     if (has_note) {
         packet_set_note(syn, 1);
     }
-    flow_accept_held(flow, is_renewed || has_note);
+    flow_accept_held_packet(flow, is_renewed || has_note);
     flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();
     const bool is_inspected = has_note || !packet_queue_can_edit();
     if (is_inspected != needs_inspection) {
-        flow_label(flow);
+        flow_set_conntrack_labels(flow);
     }
 }
 
@@ -65,12 +65,12 @@ static void admit_flow(struct flow *flow, enum flow_claim claim) {
         flow->state.active_at = flow->since;
         flow->check_at = flow->since + CHECK_MS / 4;
     }
-    messages_begin(flow, is_new);
+    start_or_stop_message_counting(flow, is_new);
     flow_store_write(flow);
     if (is_new) {
         let_held_syn_pass(flow);
     } else {
-        flow_label(flow);
+        flow_set_conntrack_labels(flow);
     }
 }
 
@@ -95,7 +95,7 @@ static int64_t count_flows_on_borrowed_slots(pid_t slot_owner, uint64_t counter)
     return count;
 }
 
-static int count_lender_slot(const struct slotshare_slot_stat *slot, void *arg) {
+static int count_slot_of_owning_program(const struct slotshare_slot_stat *slot, void *arg) {
     struct lender *lender = arg;
     lender->slots += slot->pid == lender->pid && slot->counter == lender->counter;
     return 0;
@@ -115,7 +115,7 @@ static bool is_same_destination(const char *counter, const char *other) {
 }
 
 static bool is_destination_connection_limit(const struct slotshare_limit *limit) {
-    return limit->seconds == 0 && limit_names_destination(limit);
+    return limit->seconds == 0 && limit_is_for_specific_receiver(limit);
 }
 
 static int try_borrow_from_counter(const struct slotshare_counter_stat *counter, void *arg) {
@@ -128,7 +128,7 @@ static int try_borrow_from_counter(const struct slotshare_counter_stat *counter,
             const uint64_t hash = counter_hash(counter->name);
             lender->counter = counter->index;
             lender->slots = 0;
-            (void)slotshare_stat_slots(gate_segment.handle, count_lender_slot, lender);
+            (void)slotshare_stat_slots(gate_segment.handle, count_slot_of_owning_program, lender);
             lender->found =
                 lender->slots > count_flows_on_borrowed_slots(lender->pid, hash) ? hash : 0;
             return lender->found != 0;
@@ -152,7 +152,7 @@ static bool borrow_program_slot(struct flow *flow) {
         exhausted_asker = lender.pid;
         return false;
     }
-    lender.limits = flow_limits(flow);
+    lender.limits = flow_look_up_limits(flow);
     for (uint32_t i = 0; lender.limits != NULL && i < lender.limits->count; i++) {
         has_own_limit =
             has_own_limit || is_destination_connection_limit(&lender.limits->counter[i]);
@@ -163,7 +163,7 @@ static bool borrow_program_slot(struct flow *flow) {
             return false;
         }
     }
-    flow_release(flow, CLAIM_MISSING);
+    flow_release_slot(flow, CLAIM_MISSING);
     flow->state.borrowed_counter = lender.found;
     admit_flow(flow, CLAIM_BORROWED);
     return true;
@@ -177,7 +177,7 @@ static void check_borrowed_slot(struct flow *flow, int64_t now) {
         flow->doubts = count_unused_slots(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
         if (flow->doubts > 1) {
             flow->doubts = 0;
-            flow_release(flow, CLAIM_MISSING);
+            flow_release_slot(flow, CLAIM_MISSING);
         }
     }
 }
@@ -198,7 +198,7 @@ static void apply_acquire_result(struct flow *flow, int result) {
  * only if a limit names it. */
 static bool flow_is_exempt(const struct flow *flow, const struct slotshare_explanation *limits) {
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (limit_names_destination(&limits->counter[i])) {
+        if (limit_is_for_specific_receiver(&limits->counter[i])) {
             return false;
         }
     }
@@ -207,21 +207,21 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
 
 /* Take a slot for a message that another flow has counted and not sent. */
 static bool acquire_with_message_credit(struct flow *flow) {
-    const struct slotshare_connection to = flow_connection(flow);
+    const struct slotshare_connection to = flow_connection_names(flow);
     slotshare_slot slot;
-    if (!booking_has_credit(flow) ||
+    if (!prepaid_message_is_available(flow) ||
         slotshare_acquire(gate_segment.handle, &to, &slot) != SLOTSHARE_OK) {
         return false;
     }
-    flow_release(flow, CLAIM_MISSING);
+    flow_release_slot(flow, CLAIM_MISSING);
     flow->state.slot = slot;
-    booking_take_credit(flow);
+    use_prepaid_message(flow);
     apply_acquire_result(flow, SLOTSHARE_OK);
     return true;
 }
 
-static bool limits_connection_rate(const struct slotshare_explanation *limits,
-                                   const struct message_rates *rates) {
+static bool has_connection_rate_limit(const struct slotshare_explanation *limits,
+                                      const struct message_rates *rates) {
     uint32_t count = 0;
     for (uint32_t i = 0; i < limits->count; i++) {
         const struct slotshare_limit *limit = &limits->counter[i];
@@ -234,7 +234,7 @@ static bool limits_connection_rate(const struct slotshare_explanation *limits,
  * @return false: the flow must ask for its slot, as `counts_first` and `books_later` say */
 static bool acquire_and_reserve_message(struct flow *flow,
                                         const struct slotshare_explanation *limits) {
-    const struct slotshare_connection to = flow_connection(flow);
+    const struct slotshare_connection to = flow_connection_names(flow);
     struct message_rates rates;
     message_rates_read(gate_segment.handle, &to, limits, &rates);
     flow->booking.key = rates.key;
@@ -244,44 +244,44 @@ static bool acquire_and_reserve_message(struct flow *flow,
     if (!rates.can_wait) {
         return false;
     }
-    if (!booking_has_room(&rates)) {
+    if (!rate_limits_can_reserve_message(&rates)) {
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
     if (slotshare_acquire(gate_segment.handle, &to, &flow->state.slot) != SLOTSHARE_OK) {
         /* It may have to release its slot unused, and a connection rate would count that. */
-        flow->books_later = !limits_connection_rate(limits, &rates);
+        flow->books_later = !has_connection_rate_limit(limits, &rates);
         flow->counts_first = !flow->books_later;
         return false;
     }
-    booking_reserve(flow, &rates);
+    reserve_first_message(flow, &rates);
     apply_acquire_result(flow, SLOTSHARE_OK);
     return true;
 }
 
 /* @return false: its limits have no room for a message any more */
-static bool book_after_wait(struct flow *flow) {
-    const struct slotshare_connection to = flow_connection(flow);
-    const struct slotshare_explanation *limits = flow_limits(flow);
+static bool reserve_message_after_wait(struct flow *flow) {
+    const struct slotshare_connection to = flow_connection_names(flow);
+    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
     struct message_rates rates = {.can_wait = false};
-    if (booking_has_credit(flow)) {
-        booking_take_credit(flow);
+    if (prepaid_message_is_available(flow)) {
+        use_prepaid_message(flow);
         return true;
     }
     if (limits != NULL) {
         message_rates_read(gate_segment.handle, &to, limits, &rates);
     }
-    if (!rates.can_wait || !booking_has_room(&rates)) {
+    if (!rates.can_wait || !rate_limits_can_reserve_message(&rates)) {
         return false;
     }
-    booking_reserve(flow, &rates);
+    reserve_first_message(flow, &rates);
     return true;
 }
 
 /* If the request has counted a message, note that before the SYN passes. */
-static void apply_counted_acquire(struct flow *flow, int result) {
+static void apply_acquire_of_slot_and_message(struct flow *flow, int result) {
     flow->booking.paid_at = result == SLOTSHARE_OK && flow->counts_first ? clock_ms() : 0;
-    if (result == SLOTSHARE_OK && flow->books_later && !book_after_wait(flow)) {
+    if (result == SLOTSHARE_OK && flow->books_later && !reserve_message_after_wait(flow)) {
         (void)slotshare_release(gate_segment.handle, flow->state.slot);
         result = SLOTSHARE_FULL;
     }
@@ -299,21 +299,21 @@ static bool any_limit_has_waiters(const struct slotshare_explanation *limits) {
 
 /* A limit for recipients counts a message at DATA, because only then are they known. */
 static void acquire_for_flow(struct flow *flow) {
-    const struct slotshare_connection to = flow_connection(flow);
-    const struct slotshare_explanation *limits = flow_limits(flow);
+    const struct slotshare_connection to = flow_connection_names(flow);
+    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
     const bool is_new = flow->state.stage == FLOW_WAITING;
     slotshare_slot *slot = &flow->state.slot;
-    messages_note_limits(flow, limits);
+    flow_note_message_limits(flow, limits);
     if (flow_is_exempt(flow, limits)) {
         admit_flow(flow, CLAIM_NEEDLESS);
         return;
     }
     if (is_new && flow->has_recipient_limit && limits != NULL &&
         find_rate_beyond_timeout(limits, settings.wait_ms) != NULL) {
-        fallback_refuse(flow, no_slot);
+        refuse_unless_other_attempt_runs(flow, no_slot);
         return;
     }
-    const bool stands_back = is_new && fallback_is_silent(flow);
+    const bool stands_back = is_new && address_drops_syns(flow);
     if (stands_back && any_limit_has_waiters(limits)) {
         return;
     }
@@ -324,7 +324,7 @@ static void acquire_for_flow(struct flow *flow) {
         flow->held.packet.data_size == 0 && acquire_and_reserve_message(flow, limits)) {
         return;
     }
-    apply_counted_acquire(
+    apply_acquire_of_slot_and_message(
         flow, flow->counts_first ? slotshare_acquire_for(gate_segment.handle, &to, 1, slot, 0, -1)
                                  : slotshare_acquire(gate_segment.handle, &to, slot));
     if (flow->result == SLOTSHARE_FULL && !stands_back &&
@@ -344,7 +344,7 @@ static bool choose_domain_and_host(struct flow *flow) {
         memcpy(flow->state.host, names.host, NAME_BYTES);
         flow->is_named = true;
         if (flow->state.stage == FLOW_WAITING) {
-            fallback_pair(flow);
+            pair_happy_eyeballs_attempts(flow);
         }
     }
     return flow->is_named;
@@ -355,18 +355,18 @@ static void request_slot(struct flow *flow) {
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
     } else if (gate_segment.result == SLOTSHARE_OK && choose_domain_and_host(flow) &&
-               !fallback_must_wait(flow) && !borrow_program_slot(flow)) {
+               !fallback_must_wait_for_first_attempt(flow) && !borrow_program_slot(flow)) {
         acquire_for_flow(flow);
     }
 }
 
-void admission_fetch(void) {
+void admission_handle_granted_slots(void) {
     struct slotshare_ready ready;
     while (slotshare_queue_next(gate_segment.queue, &ready) == SLOTSHARE_OK) {
         struct flow *flow = ready.cookie;
         flow->state.slot = ready.slot;
         gate_segment.uses--;
-        apply_counted_acquire(flow, ready.result);
+        apply_acquire_of_slot_and_message(flow, ready.result);
     }
 }
 
@@ -380,7 +380,7 @@ static struct logged_syn {
 } logged_syns[LOGGED_SYNS]; /* a ring */
 static size_t logged_count;
 
-void admission_note_syn(const struct packet *packet) {
+void admission_note_syn_before_nat(const struct packet *packet) {
     logged_syns[logged_count++ % LOGGED_SYNS] =
         (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
 }
@@ -396,7 +396,7 @@ static struct logged_syn *find_logged_syn(const struct packet *syn) {
     return NULL;
 }
 
-void admission_note_zone(const struct packet *packet, uint16_t bits) {
+void admission_note_conntrack_zone(const struct packet *packet, uint16_t bits) {
     struct logged_syn *logged = find_logged_syn(packet);
     if (logged != NULL) {
         logged->zone |= bits;
@@ -423,7 +423,7 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     flow->attempt = (struct attempt){.began_at = flow->since, .guest = queued->guest};
     flow->has_fast_clock = queued->is_local;
     flow->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
-    flow_hold(flow, queued);
+    flow_hold_packet(flow, queued);
     if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
         flow->state.slot_owner = slot_owner_find(gate_segment.handle, tuple, state.route.device);
     }
@@ -442,7 +442,7 @@ static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *s
     }
 }
 
-void admission_take_syn(struct queued *queued) {
+void admission_handle_syn(struct queued *queued) {
     const struct logged_syn *logged = find_logged_syn(&queued->packet);
     struct flow *flow = logged != NULL ? flow_find(&logged->tuple) : NULL;
     /* The log has overflowed, or another zone has the same addresses and ports, which other logged
@@ -459,14 +459,14 @@ void admission_take_syn(struct queued *queued) {
         begin_flow(logged, queued);
     } else if (flow->state.stage > FLOW_CONNECTING) { /* the answer was lost */
         packet_accept(&queued->ticket, NULL);
-        flow_label(flow);
+        flow_set_conntrack_labels(flow);
     } else {
         measure_tcp_timestamp_rate(flow, &queued->packet);
         const int64_t gap_ms = clock_ms() - flow->held.since;
         flow->syn_gap_ms = gap_ms > flow->syn_gap_ms ? gap_ms : flow->syn_gap_ms;
         flow->state.outer.v4.sin_port = queued->packet.tuple.from.v4.sin_port;
         flow->is_syn_spent = true;
-        flow_hold(flow, queued);
+        flow_hold_packet(flow, queued);
         if (flow->state.stage == FLOW_CONNECTING) {
             let_held_syn_pass(flow);
         }
@@ -488,7 +488,7 @@ static void check_waiting_flow(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
     struct local_socket socket;
     flow->check_at = now + CHECK_MS;
-    if (!flow_socket(&flow->state, &socket)) {
+    if (!flow_query_local_socket(&flow->state, &socket)) {
         if (syn_retries_have_stopped(flow, now)) {
             flow_end(flow);
         }
@@ -500,7 +500,7 @@ static void check_waiting_flow(struct flow *flow, int64_t now) {
         flow->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
     } else if (socket.timer_ms > 0) {
         flow->is_syn_spent = true;
-        flow_drop_held(flow);
+        flow_drop_held_packet(flow);
     }
 }
 
@@ -509,7 +509,7 @@ static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_
         return false;
     }
     flow->look_at = now + CHECK_MS;
-    const struct slotshare_explanation *limits = flow_limits(flow);
+    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
         if (!limits->counter[i].would_admit && limits->counter[i].limit == 0) {
             return true;
@@ -522,15 +522,15 @@ void admission_begin_sweep(void) {
     exhausted_asker = 0;
 }
 
-void admission_sweep(struct flow *flow, int64_t now) {
+void admission_check_waiting_flow(struct flow *flow, int64_t now) {
     const struct flow_state *state = &flow->state;
     if (state->stage == FLOW_WAITING && now >= flow->check_at) {
         check_waiting_flow(flow, now);
     }
     if (state->claim == CLAIM_QUEUED &&
         (gate_segment.result != SLOTSHARE_OK ||
-         (state->stage == FLOW_WAITING && fallback_is_silent(flow)))) {
-        flow_release(flow, CLAIM_MISSING);
+         (state->stage == FLOW_WAITING && address_drops_syns(flow)))) {
+        flow_release_slot(flow, CLAIM_MISSING);
     }
     if (state->claim == CLAIM_QUEUED && flow->counts_first) {
         (void)acquire_with_message_credit(flow);
@@ -538,21 +538,21 @@ void admission_sweep(struct flow *flow, int64_t now) {
     if (state->claim == CLAIM_MISSING) {
         request_slot(flow);
     } else if (state->claim == CLAIM_HELD) {
-        booking_sweep(flow, now);
+        expire_first_message_reservation(flow, now);
     } else if (state->claim == CLAIM_QUEUED && state->slot_owner != exhausted_asker) {
         (void)borrow_program_slot(flow);
     } else if (state->claim == CLAIM_BORROWED) {
         check_borrowed_slot(flow, now);
     }
-    if (fallback_must_wait(flow)) {
+    if (fallback_must_wait_for_first_attempt(flow)) {
         flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
     }
     const int64_t left_ms = flow->since + settings.syn_wait_ms - now;
     if (state->stage == FLOW_WAITING &&
         (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms))) {
-        fallback_refuse(flow, flow->result >= SLOTSHARE_OK ? no_slot
-                              : flow->result == gate_segment.result
-                                  ? gate_segment.reason
-                                  : slotshare_strerror(flow->result));
+        refuse_unless_other_attempt_runs(flow, flow->result >= SLOTSHARE_OK ? no_slot
+                                               : flow->result == gate_segment.result
+                                                   ? gate_segment.reason
+                                                   : slotshare_strerror(flow->result));
     }
 }

@@ -32,7 +32,7 @@ static int64_t credits_until; /* no credit is valid after this */
 
 /* ---- reservations ---- */
 
-bool booking_has_room(const struct message_rates *rates) {
+bool rate_limits_can_reserve_message(const struct message_rates *rates) {
     for (uint32_t i = 0; i < rates->count; i++) {
         const int32_t count = reserved[rates->rate[i].counter % BUCKETS];
         if (count > 0 && count >= rates->rate[i].room) {
@@ -42,7 +42,7 @@ bool booking_has_room(const struct message_rates *rates) {
     return true;
 }
 
-void booking_reserve(struct flow *flow, const struct message_rates *rates) {
+void reserve_first_message(struct flow *flow, const struct message_rates *rates) {
     struct booking *booking = &flow->booking;
     flow->state.owes_message = true;
     for (booking->count = 0; booking->count < rates->count; booking->count++) {
@@ -70,11 +70,11 @@ static struct credit *find_prepaid_message(const struct flow *flow) {
     return NULL;
 }
 
-bool booking_has_credit(const struct flow *flow) {
+bool prepaid_message_is_available(const struct flow *flow) {
     return flow->booking.key != 0 && find_prepaid_message(flow) != NULL;
 }
 
-void booking_take_credit(struct flow *flow) {
+void use_prepaid_message(struct flow *flow) {
     struct credit *credit = find_prepaid_message(flow);
     flow->state.owes_message = credit == NULL; /* it has expired just now */
     if (credit != NULL) {
@@ -85,7 +85,7 @@ void booking_take_credit(struct flow *flow) {
 
 /* ---- the end of a booking ---- */
 
-void booking_settle(struct flow *flow) {
+void mark_first_message_counted(struct flow *flow) {
     cancel_reservation(&flow->booking);
     flow->booking.paid_at = 0;
     if (flow->state.owes_message) {
@@ -94,7 +94,7 @@ void booking_settle(struct flow *flow) {
     }
 }
 
-void booking_cancel(struct flow *flow) {
+void cancel_first_message_reservation(struct flow *flow) {
     static size_t next; /* a ring, in which a new credit replaces the oldest */
     struct booking *booking = &flow->booking;
     cancel_reservation(booking);
@@ -107,10 +107,10 @@ void booking_cancel(struct flow *flow) {
     }
 }
 
-void booking_sweep(struct flow *flow, int64_t now) {
+void expire_first_message_reservation(struct flow *flow, int64_t now) {
     if (flow->state.stage == FLOW_CONNECTING && !flow->awaits_syn &&
         now - flow->since >= ANSWER_MS) {
-        booking_cancel(flow);
+        cancel_first_message_reservation(flow);
     } else if (now - flow->since >= MAIL_MS) {
         cancel_reservation(&flow->booking);
     }

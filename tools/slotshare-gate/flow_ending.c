@@ -106,17 +106,17 @@ void flow_half_close(struct flow *flow, const char *reason) {
     flow->state.is_fin_acked = false;
     flow->check_at = flow->since + CHECK_MS;
     flow_store_write(flow);
-    flow_label(flow);
+    flow_set_conntrack_labels(flow);
     send_fin(flow);
 }
 
 static void cancel_half_close(struct flow *flow) {
     flow_set_stage(flow, FLOW_OPEN);
     conntrack_reopen(&flow->state.tuple, flow->state.zone);
-    flow_label(flow);
+    flow_set_conntrack_labels(flow);
 }
 
-void ending_continue(struct flow *flow, int64_t now) {
+void continue_half_close(struct flow *flow, int64_t now) {
     enum { FIN_MS = 3000, SPARED_MS = 30000 };
     if (flow->state.is_fin_acked) {
         if (!flow->has_receiver_fin) {
@@ -167,7 +167,7 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
         flow->has_receiver_fin = true;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
-        flow_release(flow, CLAIM_NEEDLESS);
+        flow_release_slot(flow, CLAIM_NEEDLESS);
     }
     return true;
 }
@@ -182,7 +182,7 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
     if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == state->acked) {
         flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
         flow->ends_at = flow->has_receiver_fin ? clock_ms() : 0;
-        flow_label(flow);
+        flow_set_conntrack_labels(flow);
         return false;
     }
     const bool is_last = flow->has_receiver_fin && packet.ack == state->received;
@@ -214,11 +214,11 @@ void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
     char text[PACKET_TEXT_MAX];
     log_end(state, reason);
     format_421_reply(text, "4.4.2", state, reason);
-    flow_drop_held(flow);
+    flow_drop_held_packet(flow);
     flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;
     flow->has_got_421 = with_reply;
-    flow_label(flow);
+    flow_set_conntrack_labels(flow);
     /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
      * for too old, and does not apply NAT to it. */
     send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
@@ -246,7 +246,7 @@ static void inspect_reset_flow(const struct flow *flow, struct queued *queued, b
     }
 }
 
-bool ending_judge_packet(struct flow *flow, struct queued *queued, bool is_reply) {
+bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply) {
     if (flow->state.stage == FLOW_CUT) {
         inspect_reset_flow(flow, queued, is_reply);
         return true;

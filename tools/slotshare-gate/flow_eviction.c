@@ -28,7 +28,7 @@ static int32_t demand[COUNTERS];
 static int32_t total_demand;
 
 /* Return how long a waiter must have waited to be urgent. */
-static int64_t urgency_threshold_ms(void) {
+static int64_t wait_before_eviction_ms(void) {
     const int64_t wait_ms = settings.syn_wait_ms;
     return settings.ends_idle_early          ? 0
            : wait_ms > AHEAD_MS * INT64_C(2) ? wait_ms - AHEAD_MS
@@ -59,7 +59,7 @@ static bool flow_is_silent_too_long(const struct flow *flow, int64_t now) {
 /* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
 static bool evict_idle_flow(struct flow *flow) {
     struct local_socket socket;
-    if (flow_socket(&flow->state, &socket) && socket.unacked > 0) {
+    if (flow_query_local_socket(&flow->state, &socket) && socket.unacked > 0) {
         return false;
     }
     flow_half_close(flow, "others need this idle connection");
@@ -84,7 +84,8 @@ static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
 
 static void close_if_share_was_lost(struct flow *flow, int64_t now) {
     const int64_t left_ms = ms_until_forced_close(flow, now);
-    const bool is_wanted = flow->excess_at != 0 && now - flow->excess_at >= urgency_threshold_ms();
+    const bool is_wanted =
+        flow->excess_at != 0 && now - flow->excess_at >= wait_before_eviction_ms();
     const bool is_quiet = can_half_close(flow, now) && now - flow->state.active_at >= CHECK_MS;
     if (left_ms <= 0) {
         flow_reset(flow, "the slot of this connection has ended, try again later", false);
@@ -106,7 +107,7 @@ static bool connection_limit_is_full(const struct slotshare_limit *limit) {
 
 /* Add a waiter, or with -1 a slot that is about to be free. */
 static void adjust_waiter_counts(const struct flow *flow, int32_t count) {
-    const struct slotshare_explanation *limits = flow_limits(flow);
+    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
     total_demand += count;
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
         if (connection_limit_is_full(&limits->counter[i])) {
@@ -116,7 +117,7 @@ static void adjust_waiter_counts(const struct flow *flow, int32_t count) {
 }
 
 static bool slot_is_wanted_by_waiter(const struct flow *flow) {
-    const struct slotshare_explanation *limits = flow_limits(flow);
+    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
         if (connection_limit_is_full(&limits->counter[i]) &&
             *waiter_count_of_counter(limits->counter[i].counter) > 0) {
@@ -133,9 +134,10 @@ struct other_waiters {
     size_t count;
 };
 
-static int collect_urgent_waiter(const struct slotshare_owner_stat *owner, void *arg) {
+static int collect_waiter_near_timeout(const struct slotshare_owner_stat *owner, void *arg) {
     struct other_waiters *waiters = arg;
-    if (owner->waiting && owner->pid != getpid() && owner->waiting_ms >= urgency_threshold_ms()) {
+    if (owner->waiting && owner->pid != getpid() &&
+        owner->waiting_ms >= wait_before_eviction_ms()) {
         waiters->counter[waiters->count++] = owner->waiting_on;
     }
     return waiters->count == sizeof waiters->counter / sizeof *waiters->counter;
@@ -153,9 +155,10 @@ static int add_other_programs_waiters(const struct slotshare_counter_stat *count
  * unlikely to succeed. A guest that still waits repeats its SYN within 3 s (RFC 6298). */
 static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
     enum { REPEAT_MS = 3500 };
-    return flow->state.stage == FLOW_WAITING && now - flow->since >= urgency_threshold_ms() &&
+    return flow->state.stage == FLOW_WAITING && now - flow->since >= wait_before_eviction_ms() &&
            (flow->state.is_local || flow->syn_gap_ms != 0 || now - flow->held.since < REPEAT_MS) &&
-           !fallback_must_wait(flow) && !fallback_is_silent(flow) && !flow_is_abandoned(flow);
+           !fallback_must_wait_for_first_attempt(flow) && !address_drops_syns(flow) &&
+           !flow_is_abandoned(flow);
 }
 
 /* @return false: nobody is urgent */
@@ -171,7 +174,7 @@ static bool count_waiters_per_limit(int64_t now) {
         }
     }
     if (gate_segment.result == SLOTSHARE_OK) {
-        (void)slotshare_stat_owners(gate_segment.handle, collect_urgent_waiter, &others);
+        (void)slotshare_stat_owners(gate_segment.handle, collect_waiter_near_timeout, &others);
     }
     if (others.count > 0) {
         (void)slotshare_stat_counters(gate_segment.handle, add_other_programs_waiters, &others);

@@ -41,18 +41,18 @@ static struct silence *find_silent_address_entry(const union address *address) {
     return &silences[XXH3_64bits(address, address_size(address)) % SILENT_ADDRESSES];
 }
 
-static bool was_silent_within(const struct flow *flow, int64_t ms) {
+static bool address_was_silent_within(const struct flow *flow, int64_t ms) {
     const union address *to = &flow->state.tuple.to;
     const struct silence *known = find_silent_address_entry(to);
     return known->noted_at != 0 && clock_ms() - known->noted_at < ms &&
            memcmp(&known->address.any, &to->any, address_size(to)) == 0;
 }
 
-bool fallback_is_silent(const struct flow *flow) {
-    return was_silent_within(flow, SILENT_MS);
+bool address_drops_syns(const struct flow *flow) {
+    return address_was_silent_within(flow, SILENT_MS);
 }
 
-void fallback_note_unanswered(const struct flow *flow) {
+void note_unanswered_syn(const struct flow *flow) {
     const union address *to = &flow->state.tuple.to;
     const int64_t now = clock_ms();
     if (now - flow->since >= CLOSE_MS) {
@@ -60,8 +60,8 @@ void fallback_note_unanswered(const struct flow *flow) {
     }
 }
 
-void fallback_note_answer(const struct flow *flow) {
-    if (was_silent_within(flow, SUSPECT_MS)) {
+void note_answered_syn(const struct flow *flow) {
+    if (address_was_silent_within(flow, SUSPECT_MS)) {
         find_silent_address_entry(&flow->state.tuple.to)->noted_at = 0;
     }
 }
@@ -100,7 +100,7 @@ static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(cons
     return count;
 }
 
-static bool lacks_head_start(const struct flow *first) {
+static bool first_attempt_needs_head_start(const struct flow *first) {
     const struct attempt *attempt = &first->attempt;
     if (attempt->passed_at == 0) {
         return first->state.stage <= FLOW_CONNECTING;
@@ -109,14 +109,14 @@ static bool lacks_head_start(const struct flow *first) {
            clock_ms() - attempt->passed_at < HEAD_START_MS;
 }
 
-static bool can_get_fallback(const struct flow *first) {
-    return !first->attempt.has_fallback && !first->attempt.is_fallback && lacks_head_start(first) &&
-           !fallback_is_silent(first);
+static bool can_be_paired_with_fallback(const struct flow *first) {
+    return !first->attempt.has_fallback && !first->attempt.is_fallback &&
+           first_attempt_needs_head_start(first) && !address_drops_syns(first);
 }
 
 static uint32_t find_socket_inode(struct flow *flow) {
     struct local_socket socket;
-    if (flow->attempt.inode == 0 && flow_socket(&flow->state, &socket)) {
+    if (flow->attempt.inode == 0 && flow_query_local_socket(&flow->state, &socket)) {
         flow->attempt.inode = socket.inode;
     }
     return flow->attempt.inode;
@@ -134,15 +134,15 @@ static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, i
     for (int i = 0; i < count; i++) {
         inodes[i] = find_socket_inode(firsts[i]);
     }
-    return flow_socket(&flow->state, &socket) && socket.inode != 0
-               ? slot_owner_find_sibling(socket.inode, socket.user, inodes)
+    return flow_query_local_socket(&flow->state, &socket) && socket.inode != 0
+               ? slot_owner_find_socket_of_same_process(socket.inode, socket.user, inodes)
                : -1;
 }
 
-void fallback_pair(struct flow *flow) {
+void pair_happy_eyeballs_attempts(struct flow *flow) {
     struct flow *firsts[SIBLINGS_MAX];
     last_began_at[is_ipv6(flow)] = clock_ms();
-    const int count = find_earlier_attempts(flow, can_get_fallback, firsts);
+    const int count = find_earlier_attempts(flow, can_be_paired_with_fallback, firsts);
     const int chosen = count > 0 ? choose_first_attempt(flow, firsts, count) : -1;
     if (chosen >= 0 && chosen < count) {
         firsts[chosen]->attempt.has_fallback = true;
@@ -154,7 +154,7 @@ void fallback_pair(struct flow *flow) {
 /* @return NULL: it has ended, its address is silent, or this flow is no fallback */
 static const struct flow *find_first_attempt(const struct flow *flow) {
     const struct flow *first = flow->attempt.is_fallback ? flow_find(&flow->attempt.first) : NULL;
-    return first != NULL && first->attempt.has_fallback && !fallback_is_silent(first) ? first
+    return first != NULL && first->attempt.has_fallback && !address_drops_syns(first) ? first
                                                                                       : NULL;
 }
 
@@ -166,10 +166,10 @@ static bool is_about_to_be_refused(const struct flow *first) {
                (half_ms < LAST_RESORT_MS ? half_ms : LAST_RESORT_MS);
 }
 
-bool fallback_must_wait(const struct flow *flow) {
+bool fallback_must_wait_for_first_attempt(const struct flow *flow) {
     const struct flow *first = find_first_attempt(flow);
     return first != NULL && flow->state.stage == FLOW_WAITING &&
-           flow->state.claim == CLAIM_MISSING && lacks_head_start(first) &&
+           flow->state.claim == CLAIM_MISSING && first_attempt_needs_head_start(first) &&
            !is_about_to_be_refused(first);
 }
 
@@ -182,10 +182,10 @@ static bool flow_awaits_syn_ack(const struct flow *flow) {
 
 /* A 421 completes connect(), so it wins against each other attempt of the program. To put it off
  * costs no mail, so any program's earlier attempt on the wire is reason enough. */
-void fallback_refuse(struct flow *flow, const char *reason) {
+void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
     struct flow *earlier[SIBLINGS_MAX];
     const struct flow *first = find_first_attempt(flow);
-    if (was_silent_within(flow, SUSPECT_MS)) {
+    if (address_was_silent_within(flow, SUSPECT_MS)) {
         flow_end(flow); /* its next SYN asks again */
     } else if ((first == NULL || first->state.stage != FLOW_WAITING) &&
                find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) == 0) {

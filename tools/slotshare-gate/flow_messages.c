@@ -19,29 +19,29 @@ struct inspection {
     int64_t paused_at; /* since when a message waits; 0: none does */
 };
 
-void messages_note_limits(struct flow *flow, const struct slotshare_explanation *limits) {
-    flow->has_message_limit = limits != NULL && limits_count(limits, conf_counts_messages);
-    flow->has_recipient_limit = limits != NULL && limits_count(limits, conf_counts_recipients);
+void flow_note_message_limits(struct flow *flow, const struct slotshare_explanation *limits) {
+    flow->has_message_limit = limits != NULL && has_limit_of_kind(limits, conf_counts_messages);
+    flow->has_recipient_limit = limits != NULL && has_limit_of_kind(limits, conf_counts_recipients);
     flow->rules = segment_facts.rules;
 }
 
-void messages_note_opaque(const struct flow *flow, bool is_likely_over) {
+void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
     if (flow->has_message_limit && flow->state.claim == CLAIM_HELD) {
-        const struct slotshare_explanation *limits = flow_limits(flow);
+        const struct slotshare_explanation *limits = flow_look_up_limits(flow);
         if (limits != NULL) {
-            status_note_uncounted(limits, is_likely_over);
+            status_note_uncounted_messages(limits, is_likely_over);
         }
     }
 }
 
-void messages_catch_up(struct flow *flow) {
+void count_first_message_if_owed(struct flow *flow) {
     if (flow->state.owes_message && flow->state.claim == CLAIM_HELD) {
         (void)slotshare_message(gate_segment.handle, flow->state.slot, NULL);
     }
-    booking_settle(flow);
+    mark_first_message_counted(flow);
 }
 
-void messages_begin(struct flow *flow, bool is_new) {
+void start_or_stop_message_counting(struct flow *flow, bool is_new) {
     const bool is_needed =
         flow->has_message_limit && flow->state.claim == CLAIM_HELD && !flow->state.is_opaque;
     if (is_needed && flow->inspection == NULL) {
@@ -57,12 +57,12 @@ void messages_begin(struct flow *flow, bool is_new) {
             inspection->followed = flow->state.isn + 1;
         }
     } else if (!is_needed && flow->inspection != NULL) {
-        flow_accept_held(flow, false);
+        flow_accept_held_packet(flow, false);
         free(flow->inspection);
         flow->inspection = NULL;
     }
     if (flow->inspection == NULL) { /* nobody will see whether a message begins */
-        messages_catch_up(flow);
+        count_first_message_if_owed(flow);
     }
 }
 
@@ -84,7 +84,7 @@ static int count_message(struct flow *flow, enum smtp_step step) {
     }
     if (result == SLOTSHARE_OK) {
         inspection->is_paid = !flow->has_recipient_limit && step != STEP_MAIL; /* TLS can fail */
-        booking_settle(flow);
+        mark_first_message_counted(flow);
     }
     return result;
 }
@@ -105,8 +105,8 @@ static void pass_admitted_commands(struct flow *flow) {
     size_t at = old;
     int result = SLOTSHARE_OK;
     while (at < size && result == SLOTSHARE_OK) {
-        result =
-            count_message(flow, smtp_tracker_find_step(&inspection->smtp, data + at, size - at));
+        result = count_message(
+            flow, smtp_tracker_classify_command(&inspection->smtp, data + at, size - at));
         at += result == SLOTSHARE_OK
                   ? smtp_tracker_on_command(&inspection->smtp, data + at, size - at)
                   : 0;
@@ -120,12 +120,12 @@ static void pass_admitted_commands(struct flow *flow) {
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
         inspection->paused_at = at > old ? 0 : inspection->paused_at;
         if (inspection->smtp.messages > 0) { /* a MAIL that came in pieces was no step */
-            messages_catch_up(flow);
+            count_first_message_if_owed(flow);
         }
         if (is_shortened) {
             flow_pass_edited(flow, &flow->held.ticket, packet, false);
         }
-        flow_accept_held(flow, false);
+        flow_accept_held_packet(flow, false);
         return;
     }
     inspection->paused_at = inspection->paused_at != 0 ? inspection->paused_at : clock_ms();
@@ -163,13 +163,13 @@ static void stop_inspecting_if_encrypted(struct flow *flow) {
         flow->state.stage <= FLOW_OPEN) {
         flow->state.is_opaque = true;
         flow->is_dirty = true;
-        messages_begin(flow, false);
-        flow_label(flow);
-        messages_note_opaque(flow, false);
+        start_or_stop_message_counting(flow, false);
+        flow_set_conntrack_labels(flow);
+        report_uncountable_messages(flow, false);
     }
 }
 
-void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
+void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply) {
     struct inspection *inspection = flow->inspection;
     const struct packet *packet = &queued->packet;
     if (!is_reply && !inspection->is_in_step) {
@@ -181,10 +181,10 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
         /* Data can pass unseen: in a SYN, or while the labels were lost with conntrack's entry. */
         if (inspection->is_in_step && seq_after(packet->ack, inspection->followed)) {
             if (packet->ack - inspection->followed > 1) { /* more than the program's FIN */
-                messages_catch_up(flow);
+                count_first_message_if_owed(flow);
             }
             inspection->followed = packet->ack;
-            flow_drop_held(flow);
+            flow_drop_held_packet(flow);
         }
         packet_accept(&queued->ticket, NULL);
     } else if (packet->data_size == 0 ||
@@ -193,7 +193,7 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
     } else if (seq_after(packet->seq, inspection->followed)) {
         packet_drop(&queued->ticket); /* it is behind a held or lost packet, and TCP repeats it */
     } else {
-        flow_hold(flow, queued);
+        flow_hold_packet(flow, queued);
         if (flow->held.packet.bytes != NULL) {
             pass_admitted_commands(flow);
         }
@@ -201,12 +201,12 @@ void messages_inspect(struct flow *flow, struct queued *queued, bool is_reply) {
     stop_inspecting_if_encrypted(flow);
 }
 
-void messages_sweep(struct flow *flow) {
+void refresh_flow_message_limits(struct flow *flow) {
     if (flow->rules != segment_facts.rules && flow->state.claim == CLAIM_HELD &&
         gate_segment.result == SLOTSHARE_OK) {
-        messages_note_limits(flow, flow_limits(flow));
-        messages_begin(flow, false);
-        flow_label(flow);
+        flow_note_message_limits(flow, flow_look_up_limits(flow));
+        start_or_stop_message_counting(flow, false);
+        flow_set_conntrack_labels(flow);
     }
     if (flow->inspection != NULL && flow->held.packet.bytes != NULL) {
         pass_admitted_commands(flow);

@@ -69,7 +69,7 @@ bool flow_store_open(void (*take)(const struct flow_state *state, uint32_t row))
 
 void flow_store_read(void (*take)(const struct flow_state *state, uint32_t row)) {
     char path[PATH_MAX];
-    gate_path("flows", path);
+    gate_file_path("flows", path);
     const int fd = open(path, O_RDONLY | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC);
     if (fd >= 0) {
         (void)read_stored_flows(fd, take);

@@ -28,7 +28,7 @@ static void schedule_flow_end(struct flow *flow, int64_t now) {
 }
 
 static bool is_limit_full(const struct flow *flow) {
-    const struct slotshare_explanation *limits = flow_limits(flow);
+    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
     for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
         if (limits->counter[i].seconds == 0 && !limits->counter[i].would_admit) {
             return true;
@@ -43,7 +43,7 @@ static void revoke_admission(struct flow *flow) {
     conntrack_label(&flow->state.tuple, flow->state.zone, IS_CHOSEN);
     if (conntrack_find(&flow->state.tuple, flow->state.zone, &entry) && conntrack_is_open(&entry)) {
         flow_set_stage(flow, FLOW_OPEN);
-        flow_label(flow);
+        flow_set_conntrack_labels(flow);
     } else {
         flow_end(flow);
     }
@@ -54,17 +54,17 @@ static void check_connecting_flow(struct flow *flow, const struct tracked *entry
                                   bool is_reset) {
     enum { CONNECT_MS = 135000 }; /* until Linux gives up */
     struct local_socket socket;
-    const bool is_known = flow_socket(&flow->state, &socket);
+    const bool is_known = flow_query_local_socket(&flow->state, &socket);
     const int64_t waited_ms = now - flow->since;
     if ((entry != NULL && conntrack_is_open(entry)) || socket.state == TCP_ESTABLISHED) {
         flow_set_stage(flow, FLOW_OPEN);
-        fallback_note_answer(flow);
+        note_answered_syn(flow);
     } else if (is_reset || (entry != NULL && entry->state != TCP_CONNTRACK_SYN_SENT) ||
                (is_known ? socket.state != TCP_SYN_SENT : waited_ms >= CONNECT_MS) ||
                (waited_ms >= CLOSE_MS && !flow->awaits_syn && flow->state.claim != CLAIM_NEEDLESS &&
                 is_limit_full(flow))) {
         if (!is_reset && entry != NULL && entry->state == TCP_CONNTRACK_SYN_SENT) {
-            fallback_note_unanswered(flow);
+            note_unanswered_syn(flow);
         }
         revoke_admission(flow);
     } else {
@@ -82,7 +82,7 @@ static bool is_closed_by_receiver(const struct local_socket *socket) {
 static void check_socket_still_exists(struct flow *flow, int64_t now) {
     struct flow_state *state = &flow->state;
     struct local_socket socket;
-    if (!flow_socket(state, &socket)) {
+    if (!flow_query_local_socket(state, &socket)) {
         return;
     }
     if (is_closed_by_receiver(&socket)) {
@@ -98,7 +98,7 @@ static void check_socket_still_exists(struct flow *flow, int64_t now) {
 static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
     struct local_socket socket;
     flow->untracked_at = flow->untracked_at != 0 ? flow->untracked_at : now;
-    if (flow_socket(&flow->state, &socket)) {
+    if (flow_query_local_socket(&flow->state, &socket)) {
         check_socket_still_exists(flow, now);
     } else if (flow->is_half_closed || now - flow->untracked_at >= UNSEEN_MS) {
         flow_end(flow);
@@ -106,11 +106,12 @@ static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
 }
 
 /* Conntrack also takes a retransmitted FIN of the program for that of the receiver. */
-static void check_second_fin(struct flow *flow, const struct tracked *entry, int64_t now) {
+static void check_whether_receiver_sent_fin(struct flow *flow, const struct tracked *entry,
+                                            int64_t now) {
     struct local_socket socket;
     if (flow->has_receiver_fin || entry->server_closed_first) {
         flow_end(flow);
-    } else if (!flow_socket(&flow->state, &socket)) {
+    } else if (!flow_query_local_socket(&flow->state, &socket)) {
         flow->ends_at = flow->ends_at != 0 ? flow->ends_at : now + UNSEEN_MS;
     } else if (is_closed_by_receiver(&socket)) {
         schedule_flow_end(flow, now);
@@ -124,7 +125,7 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
     flow->state.active_at = entry->is_offloaded ? now : flow->state.active_at;
     flow->is_half_closed = entry->state > TCP_CONNTRACK_ESTABLISHED;
     if (entry->state == TCP_CONNTRACK_LAST_ACK || entry->state == TCP_CONNTRACK_TIME_WAIT) {
-        check_second_fin(flow, entry, now);
+        check_whether_receiver_sent_fin(flow, entry, now);
         return;
     }
     /* A guest that has given up while it waited resets before the receiver has accepted it. */
@@ -142,8 +143,8 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
         flow->socket_at = now + SOCKET_MS;
         check_socket_still_exists(flow, now);
     }
-    if (entry->labels != flow_labels(flow)) {
-        flow_label(flow);
+    if (entry->labels != flow_conntrack_labels(flow)) {
+        flow_set_conntrack_labels(flow);
     }
 }
 
@@ -161,11 +162,11 @@ static void check_flow(struct flow *flow, int64_t now, bool is_reset) {
     } else if (flow->state.stage == FLOW_OPEN || entry.state == TCP_CONNTRACK_CLOSE) {
         check_open_flow(flow, &entry, now, is_reset);
     } else {
-        ending_continue(flow, now);
+        continue_half_close(flow, now);
     }
 }
 
-void watch_sweep(struct flow *flow, int64_t now) {
+void check_admitted_flow_if_due(struct flow *flow, int64_t now) {
     if (flow->ends_at != 0 && now >= flow->ends_at) {
         flow_end(flow);
     } else if (now >= flow->check_at) {
@@ -235,7 +236,7 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
     if (!state->is_opaque) {
         track_smtp_text(flow, packet, is_reply);
     } else if (is_reply && !state->is_answered && ++flow->turns == TURNS_OF_ONE_MESSAGE) {
-        messages_note_opaque(flow, true);
+        report_uncountable_messages(flow, true);
     }
     flow->reports = is_reply ? flow->reports : 0;
     state->is_answered = is_reply;
@@ -265,10 +266,10 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
     }
 }
 
-void watch_packet(struct flow *flow, const struct packet *packet, bool is_reply) {
+void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply) {
     const bool is_reset = (packet->flags & FLAG_RST) != 0;
     if (flow->state.stage == FLOW_CONNECTING && is_reply && !is_reset) {
-        fallback_note_answer(flow);
+        note_answered_syn(flow);
         flow_set_stage(flow, FLOW_OPEN);
         flow->check_at = flow->since + CHECK_MS;
     }

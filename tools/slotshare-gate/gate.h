@@ -55,8 +55,8 @@ extern struct settings settings;
 /** Call take() for each word of an option's list. It returns false if the word is invalid.
  * @param what  that the option takes
  * @return false, after a message */
-bool gate_read_list(const char *option, const char *list, const char *what,
-                    bool (*take)(void *arg, const char *word), void *arg);
+bool gate_parse_option_list(const char *option, const char *list, const char *what,
+                            bool (*take)(void *arg, const char *word), void *arg);
 
 /** What the event loop calls for a descriptor. */
 struct watcher {
@@ -64,10 +64,10 @@ struct watcher {
 };
 
 /** Watch a descriptor. @return false, and errno */
-bool gate_watch(int fd, uint32_t events, struct watcher *watcher);
+bool gate_watch_fd(int fd, uint32_t events, struct watcher *watcher);
 
 /** Call this before close(), which is not enough while a new child process has a copy. */
-void gate_unwatch(int fd);
+void gate_unwatch_fd(int fd);
 
 /** Handle events for this time. */
 void gate_handle_events(int64_t for_ms);
@@ -77,10 +77,10 @@ void gate_handle_events(int64_t for_ms);
 pid_t gate_fork(const char *name, const int *fds, int count, void (*run)(void));
 
 /** The binding is the address that receivers see, unless --bindings has "ADDRESS=NAME". */
-void gate_name_binding(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]);
+void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]);
 
 /** Write the path of a file next to the segment. */
-void gate_path(const char *ending, char out[PATH_MAX]);
+void gate_file_path(const char *ending, char out[PATH_MAX]);
 
 /** Open a file next to the segment, or create it. @return -1, after a message */
 int gate_open_file(const char *ending, mode_t mode);
@@ -112,13 +112,14 @@ void status_withdraw(void);
 
 /** Note that the messages of a connection under these limits cannot be counted.
  * @param is_likely_over  it seems to carry more than the one message that was counted */
-void status_note_uncounted(const struct slotshare_explanation *limits, bool is_likely_over);
+void status_note_uncounted_messages(const struct slotshare_explanation *limits,
+                                    bool is_likely_over);
 
 /** Note that a SYN was dropped because conntrack does not follow it. */
-void status_note_untracked(void);
+void status_note_untracked_syn(void);
 
 /** Forget old notes of both kinds. Call this often. */
-void status_expire(void);
+void status_expire_old_notes(void);
 
 /* ---- interfaces and routes (host_networks.c) ---- */
 
@@ -181,8 +182,8 @@ void firewall_upkeep_stop(void);
 /* ---- limits ---- */
 
 /** Is one of these limits set by an option of this kind, such as conf_counts_messages()? */
-static inline bool limits_count(const struct slotshare_explanation *limits,
-                                bool (*is_kind)(enum conf_option option)) {
+static inline bool has_limit_of_kind(const struct slotshare_explanation *limits,
+                                     bool (*is_kind)(enum conf_option option)) {
     for (uint32_t i = 0; i < limits->count; i++) {
         const struct slotshare_limit *limit = &limits->counter[i];
         if (limit->limit != SLOTSHARE_UNLIMITED &&
@@ -194,7 +195,7 @@ static inline bool limits_count(const struct slotshare_explanation *limits,
 }
 
 /** Is this limit set for particular receivers? */
-static inline bool limit_names_destination(const struct slotshare_limit *limit) {
+static inline bool limit_is_for_specific_receiver(const struct slotshare_limit *limit) {
     return limit->limit != SLOTSHARE_UNLIMITED && limit->scope != SLOTSHARE_SCOPE_GLOBAL &&
            limit->scope != SLOTSHARE_SCOPE_BINDING;
 }
@@ -228,7 +229,8 @@ enum { SIBLINGS_MAX = 64 };
 /** Find the first of some sockets that is in the same process as this one, with slots or not.
  * @param others  inodes; 0: none
  * @return its index; -1: there is none, or the search would take too long */
-int slot_owner_find_sibling(uint32_t inode, uid_t user, const uint32_t others[SIBLINGS_MAX]);
+int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
+                                           const uint32_t others[SIBLINGS_MAX]);
 
 /** Return how many connections of a process have slots. */
 uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid);

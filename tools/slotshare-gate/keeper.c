@@ -37,7 +37,7 @@ static int open_socket(bool listens) {
     struct sockaddr_un address = {.sun_family = AF_UNIX};
     const struct sockaddr *any = (const struct sockaddr *)&address;
     char path[PATH_MAX];
-    gate_path("keep", path);
+    gate_file_path("keep", path);
     if (strlen(path) >= sizeof address.sun_path) {
         return -1;
     }
@@ -148,7 +148,7 @@ static int receive_descriptor(int from) {
     return fd;
 }
 
-void keeper_inherit(void) {
+void keeper_receive_previous_slots(void) {
     enum { FIRST_PASSED = 3 }; /* sd_listen_fds(3) */
     const char *pid = getenv("LISTEN_PID"), *count = getenv("LISTEN_FDS");
     is_stored = pid != NULL && count != NULL && strtol(pid, NULL, 10) == getpid() &&
@@ -158,7 +158,7 @@ void keeper_inherit(void) {
     inherited = is_stored ? FIRST_PASSED : receive_descriptor(predecessor);
 }
 
-int keeper_inherited(void) {
+int keeper_inherited_fd(void) {
     return inherited;
 }
 
@@ -185,7 +185,7 @@ static pid_t start_keeper_process(const int *fds, int count, void (*run)(void)) 
     return pid;
 }
 
-void keeper_abandon(void) {
+void keeper_hold_unadopted_slots(void) {
     if (inherited >= 0) {
         (void)start_keeper_process((const int[]){inherited, inherited}, 2,
                                    run_keeper_of_abandoned_slots);
@@ -228,7 +228,7 @@ void keeper_stop(void) {
     remove_from_fd_store();
 }
 
-void keeper_dismiss(void) {
+void keeper_stop_previous(void) {
     predecessor = open_socket(false);
     inherited = receive_descriptor(predecessor);
     dismiss_previous_keeper();

@@ -11,13 +11,13 @@
 #include <stdbool.h>
 
 /** Get the descriptor of the previous gate, if there is one. Call this before any fork. */
-void keeper_inherit(void);
+void keeper_receive_previous_slots(void);
 
 /** Return that descriptor, unless one of the calls below has used it. -1: there is none */
-int keeper_inherited(void);
+int keeper_inherited_fd(void);
 
 /** The gate cannot take the inherited slots over. Keep them until their connections have ended. */
-void keeper_abandon(void);
+void keeper_hold_unadopted_slots(void);
 
 /** Keep the slots of this descriptor from now on, and close it.
  * @param outlives  the gate's connections outlive it; otherwise the slots stay for CLOSE_MS */
@@ -27,4 +27,4 @@ void keeper_start(int kept, bool outlives);
 void keeper_stop(void);
 
 /** End the child of a gate that has ended. */
-void keeper_dismiss(void);
+void keeper_stop_previous(void);

@@ -96,8 +96,8 @@ static const struct command command = {
 static int epoll = -1;
 static char segment[BRIDGE_PATH_MAX]; /* a path next to the gate's files */
 
-bool gate_read_list(const char *option, const char *list, const char *what,
-                    bool (*take)(void *arg, const char *word), void *arg) {
+bool gate_parse_option_list(const char *option, const char *list, const char *what,
+                            bool (*take)(void *arg, const char *word), void *arg) {
     char word[256];
     for (const char *at = list; at != NULL && *(at += strspn(at, ", ")) != '\0';) {
         const size_t length = strcspn(at, ", ");
@@ -111,12 +111,12 @@ bool gate_read_list(const char *option, const char *list, const char *what,
     return true;
 }
 
-bool gate_watch(int fd, uint32_t events, struct watcher *watcher) {
+bool gate_watch_fd(int fd, uint32_t events, struct watcher *watcher) {
     struct epoll_event event = {.events = events, .data.ptr = watcher};
     return epoll_ctl(epoll, EPOLL_CTL_ADD, fd, &event) == 0;
 }
 
-void gate_unwatch(int fd) {
+void gate_unwatch_fd(int fd) {
     (void)epoll_ctl(epoll, EPOLL_CTL_DEL, fd, NULL);
 }
 
@@ -134,7 +134,7 @@ pid_t gate_fork(const char *name, const int *fds, int count, void (*run)(void)) 
     return child;
 }
 
-void gate_name_binding(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]) {
+void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]) {
     char own[INET6_ADDRSTRLEN];
     const char *name = own;
     (void)inet_ntop(source->any.sa_family, ip_bytes(&source->any), own, sizeof own);
@@ -144,7 +144,7 @@ void gate_name_binding(const union address *source, char out[SLOTSHARE_BINDING_M
     memcpy(out, name, strlen(name) + 1);
 }
 
-void gate_path(const char *ending, char out[PATH_MAX]) {
+void gate_file_path(const char *ending, char out[PATH_MAX]) {
     path_beside_segment(segment, ending, out);
 }
 
@@ -153,7 +153,7 @@ int gate_open_file(const char *ending, mode_t mode) {
     enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
     char path[PATH_MAX];
     struct stat file;
-    gate_path(ending, path);
+    gate_file_path(ending, path);
     int fd = open(path, FLAGS);
     if (fd < 0 || fstat(fd, &file) != 0 || file.st_uid != geteuid() || file.st_nlink != 1 ||
         file.st_mode != (S_IFREG | mode)) {
@@ -206,7 +206,7 @@ static int run_event_loop(void) {
     do {
         gate_handle_events(SWEEP_MS);
         mode->sweep();
-        status_expire();
+        status_expire_old_notes();
     } while (gate_segment_maintain(mode) && !restarts && !firewall_upkeep_has_failed());
     firewall_upkeep_stop();
     return firewall_upkeep_has_failed() ? EX_OSERR : EX_TEMPFAIL;
@@ -237,10 +237,10 @@ static bool switch_on(enum gate_mode chosen) {
     const sigset_t ends = block_signals();
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
-    keeper_inherit();
+    keeper_receive_previous_slots();
     epoll = epoll_create1(EPOLL_CLOEXEC);
     signals = signalfd(-1, &ends, SFD_CLOEXEC);
-    if (!slot_owner_start() || !gate_watch(signals, EPOLLIN, &watcher)) {
+    if (!slot_owner_start() || !gate_watch_fd(signals, EPOLLIN, &watcher)) {
         service_log("cannot start: %s", strerror(errno));
         return false;
     }
@@ -254,9 +254,9 @@ static int remove_rules_and_files(void) {
     if (!firewall_remove()) {
         return EX_OSERR;
     }
-    keeper_dismiss();
+    keeper_stop_previous();
     for (size_t i = 0; i < sizeof endings / sizeof *endings; i++) {
-        gate_path(endings[i], path);
+        gate_file_path(endings[i], path);
         (void)unlink(path);
     }
     publish_extra_ports(false);
@@ -343,10 +343,10 @@ static int read_settings(int argc, char **argv) {
     if (!settings.holds && strcmp(settings.if_ended, "pass") != 0) {
         return command_usage(&command, "--if-ended takes wait or pass");
     }
-    if (!gate_read_list("ports", settings.ports, "one of at most 64 ports for mail", add_port,
-                        &settings.further) ||
-        !gate_read_list("bindings", settings.bindings, "a pair such as 192.0.2.1=bulk", add_binding,
-                        &settings.binding)) {
+    if (!gate_parse_option_list("ports", settings.ports, "one of at most 64 ports for mail",
+                                add_port, &settings.further) ||
+        !gate_parse_option_list("bindings", settings.bindings, "a pair such as 192.0.2.1=bulk",
+                                add_binding, &settings.binding)) {
         return EX_USAGE;
     }
     if (segment[0] == '\0') {

@@ -224,11 +224,11 @@ enum { AFTER_NAT = -90, AFTER_GATE = -80 };
 /* Write the chains `ports` and `mail`, which go to the chain `lead` for a chosen connection. */
 static bool write_match_chains(FILE *out) {
     (void)fputs("chain mail { ", out);
-    if (!gate_read_list("except-to", settings.except_to,
-                        "an address or a network, such as 192.0.2.0/24", write_destination_match,
-                        out) ||
-        !gate_read_list("except-from", settings.except_from, "a user, an address or a network",
-                        write_source_match, out)) {
+    if (!gate_parse_option_list("except-to", settings.except_to,
+                                "an address or a network, such as 192.0.2.0/24",
+                                write_destination_match, out) ||
+        !gate_parse_option_list("except-from", settings.except_from,
+                                "a user, an address or a network", write_source_match, out)) {
         return false;
     }
     write_exempt_users(out, "slotshare");

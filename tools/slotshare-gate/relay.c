@@ -109,7 +109,7 @@ static struct slotshare_connection connection_names(const struct relayed *relaye
 
 static void close_side(struct side *side) {
     if (side->fd >= 0) {
-        gate_unwatch(side->fd);
+        gate_unwatch_fd(side->fd);
         (void)close(side->fd);
     }
     side->fd = -1;
@@ -192,7 +192,7 @@ static void on_socket_event(struct watcher *self, uint32_t events);
 
 static bool add_side_to_epoll(struct relayed *relayed, struct side *side, int fd) {
     *side = (struct side){.watcher = {on_socket_event}, .relayed = relayed, .fd = fd};
-    return gate_watch(fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, &side->watcher);
+    return gate_watch_fd(fd, EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET, &side->watcher);
 }
 
 static bool set_relay_socket_options(int fd) {
@@ -258,8 +258,8 @@ static void borrow_program_slot(struct relayed *relayed) {
 static void look_up_limits(struct relayed *relayed) {
     const struct slotshare_connection to = connection_names(relayed);
     const bool is_known = slotshare_explain(gate_segment.handle, &to, &why) == SLOTSHARE_OK;
-    relayed->has_message_limit = is_known && limits_count(&why, conf_counts_messages);
-    relayed->needs_recipients = is_known && limits_count(&why, conf_counts_recipients);
+    relayed->has_message_limit = is_known && has_limit_of_kind(&why, conf_counts_messages);
+    relayed->needs_recipients = is_known && has_limit_of_kind(&why, conf_counts_recipients);
 }
 
 /* Acquire a slot, or wait in the queue. If possible, count the first message with it, because then
@@ -301,7 +301,7 @@ static void request_slot(struct relayed *relayed) {
     }
 }
 
-static void begin_to_wait(struct relayed *relayed) {
+static void begin_to_wait_for_slot(struct relayed *relayed) {
     relayed->needs_at = relayed->look_at = clock_ms();
     set_stage(relayed, PENDING);
     request_slot(relayed);
@@ -341,12 +341,12 @@ static void report_reply(void *arg, const char *line) {
     }
 }
 
-static void report_if_uncountable(struct relayed *relayed) {
+static void report_if_messages_are_uncountable(struct relayed *relayed) {
     if (relayed->smtp.is_lost && relayed->has_message_limit && relayed->has_slot) {
         const struct slotshare_connection connection = connection_names(relayed);
         relayed->has_message_limit = false;
         if (slotshare_explain(gate_segment.handle, &connection, &why) == SLOTSHARE_OK) {
-            status_note_uncounted(&why, false);
+            status_note_uncounted_messages(&why, false);
         }
     }
 }
@@ -359,7 +359,7 @@ static void forward_from_server(struct relayed *relayed) {
             return;
         }
         smtp_tracker_on_reply(&relayed->smtp, chunk, (size_t)used, report_reply, relayed);
-        report_if_uncountable(relayed);
+        report_if_messages_are_uncountable(relayed);
         consume_socket_data(&relayed->server, used, size);
     }
     if (size < 0 && relayed->stage == RESUMING) {
@@ -389,7 +389,7 @@ static bool count_message(struct relayed *relayed) {
 }
 
 /* Can the program make this step now? */
-static bool admit_smtp_step(struct relayed *relayed, enum smtp_step step) {
+static bool limits_admit_smtp_command(struct relayed *relayed, enum smtp_step step) {
     const bool is_further = step == STEP_MAIL && relayed->smtp.messages > 0;
     if (!relayed->has_slot || relayed->is_counted) {
         return true;
@@ -404,8 +404,8 @@ static bool admit_smtp_step(struct relayed *relayed, enum smtp_step step) {
 static void forward_from_client(struct relayed *relayed) {
     ssize_t size;
     while ((size = peek_socket_data(&relayed->client)) > 0) {
-        if (!admit_smtp_step(relayed,
-                             smtp_tracker_find_step(&relayed->smtp, chunk, (size_t)size))) {
+        if (!limits_admit_smtp_command(
+                relayed, smtp_tracker_classify_command(&relayed->smtp, chunk, (size_t)size))) {
             return;
         }
         struct smtp_tracker after = relayed->smtp;
@@ -472,7 +472,7 @@ static void wake_parked_connection(struct relayed *relayed) {
     } else if (size < 0) {
         end_connection(relayed);
     } else if (size > 0) {
-        begin_to_wait(relayed);
+        begin_to_wait_for_slot(relayed);
     }
 }
 
@@ -543,7 +543,7 @@ static void choose_binding(struct relayed *relayed) {
         }
         (void)close(fd);
     }
-    gate_name_binding(&from, relayed->binding);
+    gate_binding_of_address(&from, relayed->binding);
 }
 
 /* The firewall can have changed the port of the program's socket. */
@@ -596,14 +596,14 @@ static void accept_relayed_connections(int listener, size_t most) {
         if (is_led && relayed_count < most) {
             relayed_count++;
             cds_list_add_tail(&relayed->place, &relays);
-            begin_to_wait(relayed);
+            begin_to_wait_for_slot(relayed);
             continue;
         }
         if (is_led) {
             send_refusal(relayed, "4.3.2",
                          "too many connections wait at the gate, try again later");
         }
-        gate_unwatch(fd);
+        gate_unwatch_fd(fd);
         (void)close(fd);
         free(relayed);
     }
@@ -825,7 +825,7 @@ static bool open_relay_listener(struct listener *listener, int family) {
         setsockopt(fd, SOL_SOCKET, SO_REUSEADDR, &yes, sizeof yes) != 0 ||
         setsockopt(fd, IPPROTO_TCP, TCP_MAXSEG, &segment_bytes, sizeof segment_bytes) != 0 ||
         bind(fd, &all.any, address_size(&all)) != 0 || listen(fd, SOMAXCONN) != 0 ||
-        !gate_watch(fd, EPOLLIN, &listener->watcher)) {
+        !gate_watch_fd(fd, EPOLLIN, &listener->watcher)) {
         service_log(
             "cannot listen on port %d: %s; if no other gate runs, choose a port with --listen",
             (int)settings.listen, strerror(errno));

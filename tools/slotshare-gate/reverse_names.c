@@ -162,7 +162,7 @@ bool reverse_names_start(void) {
     }
     /* One packet in a batch, so that an answer is here before the program has it. */
     answers = packet_log_open((int)settings.listen, UINT16_MAX, 1);
-    if (answers < 0 || !gate_watch(answers, EPOLLIN, &watcher)) {
+    if (answers < 0 || !gate_watch_fd(answers, EPOLLIN, &watcher)) {
         service_log(
             "cannot read DNS answers from netfilter's log group %d: %s; the gate needs root or "
             "CAP_NET_ADMIN",
@@ -183,7 +183,7 @@ static int score_names_by_limits(slotshare *handle, const char *binding,
         return -1;
     }
     for (uint32_t i = 0; i < why.count; i++) {
-        points += limit_names_destination(&why.counter[i]) ? 2 : 0;
+        points += limit_is_for_specific_receiver(&why.counter[i]) ? 2 : 0;
     }
     return points;
 }

@@ -25,15 +25,15 @@ static int open_segment(struct supervisor *self, slotshare **out, char *error, s
         result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
     }
     if (result != SLOTSHARE_OK) {
-        keeper_abandon(); /* without a segment, the slots cannot be taken over */
+        keeper_hold_unadopted_slots(); /* without a segment, the slots cannot be taken over */
     }
     return result;
 }
 
 static void hand_slots_to_keeper(struct supervisor *self) {
-    int kept = keeper_inherited();
+    int kept = keeper_inherited_fd();
     if (kept < 0 || mode->take_over == NULL || !mode->take_over(kept)) {
-        keeper_abandon();
+        keeper_hold_unadopted_slots();
         kept = slotshare_keep_fd(self->handle);
     }
     if (kept >= 0) {
@@ -45,12 +45,12 @@ static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
     static struct watcher queue;
     (void)self;
     queue.handle = mode->fetch;
-    return gate_watch(fd, EPOLLIN, &queue);
+    return gate_watch_fd(fd, EPOLLIN, &queue);
 }
 
-static void prepare_close(struct supervisor *self) {
+static void prepare_to_close_segment(struct supervisor *self) {
     keeper_stop();
-    gate_unwatch(slotshare_queue_fd(self->queue));
+    gate_unwatch_fd(slotshare_queue_fd(self->queue));
 }
 
 static void log_result(struct supervisor *self) {
@@ -67,7 +67,7 @@ static const struct supervisor_policy policy = {.open_every_ms = 500,
                                                 .open = open_segment,
                                                 .opened = hand_slots_to_keeper,
                                                 .watch = watch_slot_queue_fd,
-                                                .closing = prepare_close,
+                                                .closing = prepare_to_close_segment,
                                                 .changed = log_result};
 
 struct supervisor gate_segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
@@ -75,7 +75,7 @@ struct supervisor gate_segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
 /* The keeper has a descriptor already. But after an exec() this process has the same pid, so the
  * segment must know that it no longer has the slots. */
 void gate_segment_hand_over(void) {
-    gate_unwatch(slotshare_queue_fd(gate_segment.queue));
+    gate_unwatch_fd(slotshare_queue_fd(gate_segment.queue));
     slotshare_queue_close(gate_segment.queue);
     (void)close(slotshare_leave(gate_segment.handle));
     gate_segment.queue = NULL;

@@ -67,7 +67,7 @@ static bool process_has_socket(pid_t pid, uint32_t wanted) {
     return inode == wanted;
 }
 
-static bool pid_is_unlisted(const pid_t *all, size_t count, pid_t pid) {
+static bool pid_is_not_in_list(const pid_t *all, size_t count, pid_t pid) {
     while (count > 0 && all[count - 1] != pid) {
         count--;
     }
@@ -87,7 +87,7 @@ static size_t list_socket_service_clients(const struct question *question, pid_t
         struct ucred peer;
         socklen_t size = sizeof peer;
         if (getsockopt(copy, SOL_SOCKET, SO_PEERCRED, &peer, &size) == 0 && peer.pid > 0 &&
-            may_own_socket(peer.uid, question) && pid_is_unlisted(all, count, peer.pid)) {
+            may_own_socket(peer.uid, question) && pid_is_not_in_list(all, count, peer.pid)) {
             all[count++] = peer.pid;
         }
         (void)close(copy);
@@ -159,7 +159,7 @@ static bool search_process(pid_t pid, const struct question *question,
 }
 
 /* The process is most likely the last one that was found, or else a young one. */
-static int find_sibling(const struct question *question) {
+static int find_socket_of_same_process(const struct question *question) {
     enum { SOCKETS = 50000 };
     static pid_t last;
     struct sibling_search search = {.sockets_left = SOCKETS};
@@ -180,7 +180,8 @@ static int find_sibling(const struct question *question) {
 static void serve_socket_owner_queries(void) {
     struct question question;
     while (read(STDIN_FILENO, &question, sizeof question) == sizeof question) {
-        const int answer = question.pid != 0 ? is_in_family(&question) : find_sibling(&question);
+        const int answer =
+            question.pid != 0 ? is_in_family(&question) : find_socket_of_same_process(&question);
         (void)send(STDOUT_FILENO, &answer, sizeof answer, MSG_NOSIGNAL);
     }
 }
@@ -190,7 +191,7 @@ static void serve_socket_owner_queries(void) {
 static int line = -1;
 
 /* Some containers forbid the call that list_socket_service_clients() needs. */
-static void warn_if_forbidden(void) {
+static void warn_if_pidfd_getfd_is_forbidden(void) {
     const int self = (int)syscall(SYS_pidfd_open, getpid(), 0);
     const int copy = (int)syscall(SYS_pidfd_getfd, self, self, 0);
     if (copy < 0) {
@@ -208,7 +209,7 @@ bool slot_owner_start(void) {
     struct __user_cap_header_struct self = {.version = _LINUX_CAPABILITY_VERSION_3};
     struct __user_cap_data_struct caps[_LINUX_CAPABILITY_U32S_3] = {0};
     int pair[2];
-    warn_if_forbidden();
+    warn_if_pidfd_getfd_is_forbidden();
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
         gate_fork("slotshare-find", (const int[]){pair[1], pair[1]}, 2,
                   serve_socket_owner_queries) < 0 ||
@@ -233,7 +234,8 @@ static int ask_privileged_helper(const struct question *question) {
 }
 
 /* The gate waits for each answer, so a leaky bucket gives these searches a fifth of its time. */
-int slot_owner_find_sibling(uint32_t inode, uid_t user, const uint32_t others[SIBLINGS_MAX]) {
+int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
+                                           const uint32_t others[SIBLINGS_MAX]) {
     enum { SHARE = 5, BURST_MS = 2000 };
     static int64_t empty_at;
     struct question question = {.inode = inode, .user = user};

@@ -68,8 +68,8 @@ static bool is_tls_handshake_start(const struct smtp_tracker *smtp, const char *
     return smtp->code == 0 && size > 0 && data[0] == TLS_HANDSHAKE;
 }
 
-enum smtp_step smtp_tracker_find_step(const struct smtp_tracker *smtp, const char *data,
-                                      size_t size) {
+enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, const char *data,
+                                             size_t size) {
     if (smtp->is_lost || smtp->in_data || smtp->command.length > 0 || size < VERB) {
         return STEP_NONE;
     }
@@ -98,7 +98,7 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
     smtp->is_answered = false;
     for (size_t at = 0; at < size && !smtp->is_lost;) {
         bool is_whole;
-        if (at > 0 && smtp_tracker_find_step(smtp, data + at, size - at) != STEP_NONE) {
+        if (at > 0 && smtp_tracker_classify_command(smtp, data + at, size - at) != STEP_NONE) {
             return at;
         }
         at +=

@@ -52,8 +52,8 @@ enum smtp_step {
 };
 
 /** Return the step that begins with this data of the program. */
-enum smtp_step smtp_tracker_find_step(const struct smtp_tracker *smtp, const char *data,
-                                      size_t size);
+enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, const char *data,
+                                             size_t size);
 
 /** Follow data of the program, but stop before a step that begins later in it.
  * @return the bytes that were followed; at least one of any */

@@ -65,7 +65,8 @@ static void record_uncounted_limit(const struct slotshare_limit *limit, bool is_
     }
 }
 
-void status_note_uncounted(const struct slotshare_explanation *limits, bool is_likely_over) {
+void status_note_uncounted_messages(const struct slotshare_explanation *limits,
+                                    bool is_likely_over) {
     for (uint32_t i = 0; i < limits->count; i++) {
         const struct slotshare_limit *limit = &limits->counter[i];
         if (limit->limit != SLOTSHARE_UNLIMITED &&
@@ -75,7 +76,7 @@ void status_note_uncounted(const struct slotshare_explanation *limits, bool is_l
     }
 }
 
-void status_note_untracked(void) {
+void status_note_untracked_syn(void) {
     untracked_at = clock_ms();
     if (!report.drops_untracked) {
         report.drops_untracked = true;
@@ -83,7 +84,7 @@ void status_note_untracked(void) {
     }
 }
 
-void status_expire(void) {
+void status_expire_old_notes(void) {
     enum { KEPT_MS = 3600000, UNTRACKED_MS = 600000 };
     if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_MS) {
         report.drops_untracked = false;
