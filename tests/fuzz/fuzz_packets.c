@@ -14,8 +14,8 @@ static void edit(struct packet *packet) {
     uint32_t timestamp, renewed;
     const bool has_timestamp = packet_timestamp(packet, &timestamp);
     packet_set_timestamp(packet, timestamp + 1);
-    packet_set_numbers(packet, packet->seq + 1, packet->ack - 1);
-    packet_set_note(packet, 1);
+    packet_set_seq_and_ack(packet, packet->seq + 1, packet->ack - 1);
+    packet_set_note_in_urgent_pointer(packet, 1);
     packet_shorten(packet, packet->data_size / 2);
     must(packet_parse(packet->bytes, packet->size, &again), "an edited packet is invalid");
     must(again.seq == packet->seq && again.ack == packet->ack && again.flags == packet->flags &&

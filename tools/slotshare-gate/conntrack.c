@@ -15,7 +15,7 @@ _Static_assert(LABEL_CHOSEN / WORD_BITS == LABEL_REFUSED / WORD_BITS, "the label
 
 static int line = -1;
 
-void conntrack_forget_socket(void) {
+void conntrack_reset_after_fork(void) {
     line = -1;
 }
 
@@ -65,7 +65,7 @@ static struct nlmsghdr *begin_request(union netlink_request *room, int type, int
                                       const struct tuple *tuple, uint16_t zone) {
     memset(room, 0, sizeof *room);
     struct nlmsghdr *request =
-        netlink_begin(room, NFNL_SUBSYS_CTNETLINK, type, flags, tuple->to.any.sa_family, 0);
+        netlink_begin_request(room, NFNL_SUBSYS_CTNETLINK, type, flags, tuple->to.any.sa_family, 0);
     put_tuple(request, CTA_TUPLE_ORIG, tuple);
     if (zone != 0) {
         mnl_attr_put_u16(request, CTA_ZONE, htons(zone));
@@ -87,14 +87,14 @@ bool conntrack_has_zones(void) {
                NULL) == ENOENT;
 }
 
-void conntrack_label(const struct tuple *tuple, uint16_t zone, unsigned labels) {
+void conntrack_set_labels(const struct tuple *tuple, uint16_t zone, unsigned labels) {
     union netlink_request room;
     struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple, zone);
     put_labels(request, labels);
     (void)send_request(request, NULL);
 }
 
-void conntrack_reopen(const struct tuple *tuple, uint16_t zone) {
+void conntrack_set_established(const struct tuple *tuple, uint16_t zone) {
     enum { UNTIL_NEXT_PACKET_S = 86400 };
     union netlink_request room;
     struct nlmsghdr *request = begin_request(&room, IPCTNL_MSG_CT_NEW, NLM_F_ACK, tuple, zone);
@@ -117,7 +117,7 @@ static int create_refused_flow_entry(const struct tuple *tuple, uint16_t zone, u
     return send_request(request, NULL);
 }
 
-bool conntrack_create_refused(const struct tuple *tuple, uint16_t zone) {
+bool conntrack_add_entry_for_refusal(const struct tuple *tuple, uint16_t zone) {
     union netlink_request room;
     (void)send_request(begin_request(&room, IPCTNL_MSG_CT_DELETE, NLM_F_ACK, tuple, zone),
                        NULL); /* of an earlier SYN */
@@ -131,18 +131,23 @@ bool conntrack_create_refused(const struct tuple *tuple, uint16_t zone) {
 /* ---- answers ---- */
 
 static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
-    const struct nlattr *ip = netlink_nested(tuple, CTA_TUPLE_IP);
-    const struct nlattr *ports = netlink_nested(tuple, CTA_TUPLE_PROTO);
-    const bool v4 = netlink_nested(ip, CTA_IP_V4_SRC) != NULL;
+    const struct nlattr *ip = netlink_find_nested_attribute(tuple, CTA_TUPLE_IP);
+    const struct nlattr *ports = netlink_find_nested_attribute(tuple, CTA_TUPLE_PROTO);
+    const bool v4 = netlink_find_nested_attribute(ip, CTA_IP_V4_SRC) != NULL;
     const int family = v4 ? AF_INET : AF_INET6;
     struct in6_addr from, to;
     in_port_t from_port, to_port;
-    if (!netlink_copy(&from, netlink_nested(ip, v4 ? CTA_IP_V4_SRC : CTA_IP_V6_SRC),
-                      ip_size(family)) ||
-        !netlink_copy(&to, netlink_nested(ip, v4 ? CTA_IP_V4_DST : CTA_IP_V6_DST),
-                      ip_size(family)) ||
-        !netlink_copy(&from_port, netlink_nested(ports, CTA_PROTO_SRC_PORT), sizeof from_port) ||
-        !netlink_copy(&to_port, netlink_nested(ports, CTA_PROTO_DST_PORT), sizeof to_port)) {
+    if (!netlink_copy_attribute(
+            &from, netlink_find_nested_attribute(ip, v4 ? CTA_IP_V4_SRC : CTA_IP_V6_SRC),
+            ip_size(family)) ||
+        !netlink_copy_attribute(
+            &to, netlink_find_nested_attribute(ip, v4 ? CTA_IP_V4_DST : CTA_IP_V6_DST),
+            ip_size(family)) ||
+        !netlink_copy_attribute(&from_port,
+                                netlink_find_nested_attribute(ports, CTA_PROTO_SRC_PORT),
+                                sizeof from_port) ||
+        !netlink_copy_attribute(&to_port, netlink_find_nested_attribute(ports, CTA_PROTO_DST_PORT),
+                                sizeof to_port)) {
         return false;
     }
     *out = (struct tuple){address_make(family, &from, &from_port),
@@ -153,28 +158,32 @@ static bool read_tuple(const struct nlattr *tuple, struct tuple *out) {
 /* direction: CTA_TUPLE_ORIG or CTA_TUPLE_REPLY */
 static uint16_t read_zone(const struct nlmsghdr *answer, uint16_t direction) {
     uint16_t zone = 0;
-    (void)netlink_copy(&zone, netlink_find(answer, CTA_ZONE), sizeof zone);
-    (void)netlink_copy(&zone, netlink_nested(netlink_find(answer, direction), CTA_TUPLE_ZONE),
-                       sizeof zone);
+    (void)netlink_copy_attribute(&zone, netlink_find_attribute(answer, CTA_ZONE), sizeof zone);
+    (void)netlink_copy_attribute(
+        &zone,
+        netlink_find_nested_attribute(netlink_find_attribute(answer, direction), CTA_TUPLE_ZONE),
+        sizeof zone);
     return ntohs(zone);
 }
 
 static bool parse_conntrack_entry(const struct nlmsghdr *answer, struct tracked *out) {
-    const struct nlattr *tcp =
-        netlink_nested(netlink_find(answer, CTA_PROTOINFO), CTA_PROTOINFO_TCP);
+    const struct nlattr *tcp = netlink_find_nested_attribute(
+        netlink_find_attribute(answer, CTA_PROTOINFO), CTA_PROTOINFO_TCP);
     struct label_bits bits = {{0}};
     struct tuple reply;
-    const uint32_t status = netlink_get32(netlink_find(answer, CTA_STATUS));
+    const uint32_t status = netlink_get32(netlink_find_attribute(answer, CTA_STATUS));
     /* The kernel omits the state of an entry in a flowtable, which it leaves at its first FIN. */
     uint8_t state = TCP_CONNTRACK_ESTABLISHED, flags = 0;
-    if ((!netlink_copy(&state, netlink_nested(tcp, CTA_PROTOINFO_TCP_STATE), sizeof state) &&
+    if ((!netlink_copy_attribute(
+             &state, netlink_find_nested_attribute(tcp, CTA_PROTOINFO_TCP_STATE), sizeof state) &&
          (status & IPS_OFFLOAD) == 0) ||
-        !read_tuple(netlink_find(answer, CTA_TUPLE_ORIG), &out->tuple) ||
-        !read_tuple(netlink_find(answer, CTA_TUPLE_REPLY), &reply)) {
+        !read_tuple(netlink_find_attribute(answer, CTA_TUPLE_ORIG), &out->tuple) ||
+        !read_tuple(netlink_find_attribute(answer, CTA_TUPLE_REPLY), &reply)) {
         return false;
     }
-    (void)netlink_copy(&flags, netlink_nested(tcp, CTA_PROTOINFO_TCP_FLAGS_REPLY), sizeof flags);
-    (void)netlink_copy(&bits, netlink_find(answer, CTA_LABELS), sizeof bits);
+    (void)netlink_copy_attribute(
+        &flags, netlink_find_nested_attribute(tcp, CTA_PROTOINFO_TCP_FLAGS_REPLY), sizeof flags);
+    (void)netlink_copy_attribute(&bits, netlink_find_attribute(answer, CTA_LABELS), sizeof bits);
     out->outer = reply.to;
     out->zone = read_zone(answer, CTA_TUPLE_ORIG);
     out->reply_zone = read_zone(answer, CTA_TUPLE_REPLY);
@@ -207,7 +216,7 @@ static void on_dumped_entry(const struct nlmsghdr *answer, void *arg) {
 bool conntrack_list(void (*take)(const struct tracked *entry)) {
     union netlink_request room = {.bytes = {0}};
     struct lister lister = {take};
-    return netlink_dump(
-        netlink_begin(&room, NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_GET, NLM_F_DUMP, AF_UNSPEC, 0),
-        on_dumped_entry, &lister);
+    return netlink_dump(netlink_begin_request(&room, NFNL_SUBSYS_CTNETLINK, IPCTNL_MSG_CT_GET,
+                                              NLM_F_DUMP, AF_UNSPEC, 0),
+                        on_dumped_entry, &lister);
 }

@@ -47,17 +47,17 @@ bool conntrack_has_zones(void);
 bool conntrack_find(const struct tuple *tuple, uint16_t zone, struct tracked *out);
 
 /** Replace the gate's labels of an entry, and keep those of others. */
-void conntrack_label(const struct tuple *tuple, uint16_t zone, unsigned labels);
+void conntrack_set_labels(const struct tuple *tuple, uint16_t zone, unsigned labels);
 
 /** Set an entry back to ESTABLISHED, after a FIN that was not the client's own. */
-void conntrack_reopen(const struct tuple *tuple, uint16_t zone);
+void conntrack_set_established(const struct tuple *tuple, uint16_t zone);
 
 /** Create a short-lived entry with LABEL_REFUSED, so that the host's firewall takes the gate's
  * answers for those of the server. @return false, and errno */
-bool conntrack_create_refused(const struct tuple *tuple, uint16_t zone);
+bool conntrack_add_entry_for_refusal(const struct tuple *tuple, uint16_t zone);
 
 /** Call take() for each TCP entry with LABEL_CHOSEN. @return false, and errno */
 bool conntrack_list(void (*take)(const struct tracked *entry));
 
 /** Call this in a child process that has closed its descriptors. */
-void conntrack_forget_socket(void);
+void conntrack_reset_after_fork(void);

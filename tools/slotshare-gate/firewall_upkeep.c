@@ -24,7 +24,7 @@ static void *keep_rules_current(void *arg) {
     bool good = true;
     for (bool stops = false; good && !stops;) {
         stops = poll(&(struct pollfd){.fd = stop_fd, .events = POLLIN}, 1, SWEEP_MS) > 0;
-        good = firewall_restore();
+        good = firewall_reload_if_removed();
         if (good && !stops && clock_ms() >= rules_at) {
             good = firewall_update();
             rules_at = clock_ms() + RULES_MS;

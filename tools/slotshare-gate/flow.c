@@ -137,7 +137,7 @@ unsigned flow_conntrack_labels(const struct flow *flow) {
 }
 
 void flow_set_conntrack_labels(const struct flow *flow) {
-    conntrack_label(&flow->state.tuple, flow->state.zone, flow_conntrack_labels(flow));
+    conntrack_set_labels(&flow->state.tuple, flow->state.zone, flow_conntrack_labels(flow));
 }
 
 /* ---- limits ---- */

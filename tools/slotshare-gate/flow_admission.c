@@ -43,7 +43,7 @@ static void let_held_syn_pass(struct flow *flow) {
     const bool needs_inspection = flow->inspection != NULL;
     const bool has_note = needs_inspection && is_editable;
     if (has_note) {
-        packet_set_note(syn, 1);
+        packet_set_note_in_urgent_pointer(syn, 1);
     }
     flow_accept_held_packet(flow, is_renewed || has_note);
     flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();

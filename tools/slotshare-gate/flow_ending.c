@@ -79,7 +79,7 @@ bool refuse_syn(const struct flow_state *state, const char *reason) {
     const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, state->isn + 1, NULL, 0};
     const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, state->isn + 1, text,
                                        strlen(text)};
-    return conntrack_create_refused(&state->tuple, state->zone) &&
+    return conntrack_add_entry_for_refusal(&state->tuple, state->zone) &&
            packet_send(&reply, state->zone, (struct route){0}, &answer) &&
            packet_send(&reply, state->zone, (struct route){0}, &refusal);
 }
@@ -112,7 +112,7 @@ void flow_half_close(struct flow *flow, const char *reason) {
 
 static void cancel_half_close(struct flow *flow) {
     flow_set_stage(flow, FLOW_OPEN);
-    conntrack_reopen(&flow->state.tuple, flow->state.zone);
+    conntrack_set_established(&flow->state.tuple, flow->state.zone);
     flow_set_conntrack_labels(flow);
 }
 
@@ -122,7 +122,7 @@ void continue_half_close(struct flow *flow, int64_t now) {
         if (!flow->has_receiver_fin) {
             /* Conntrack forgets a half-closed connection after a minute, and a reply can take ten.
              */
-            conntrack_reopen(&flow->state.tuple, flow->state.zone);
+            conntrack_set_established(&flow->state.tuple, flow->state.zone);
         }
         return;
     }
@@ -137,7 +137,7 @@ void continue_half_close(struct flow *flow, int64_t now) {
 static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queued, bool is_reply,
                                     uint32_t seq, uint32_t ack) {
     if (packet_is_editable(&queued->packet)) {
-        packet_set_numbers(&queued->packet, seq, ack);
+        packet_set_seq_and_ack(&queued->packet, seq, ack);
         flow_pass_edited(flow, &queued->ticket, &queued->packet, is_reply);
     } else {
         packet_accept(&queued->ticket, NULL);
@@ -197,7 +197,7 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
                                 state->is_fin_acked ? state->acked + 1 : packet.seq, packet.ack);
     }
     if (is_last) {
-        conntrack_label(&state->tuple, state->zone, IS_CHOSEN | IS_ADMITTED);
+        conntrack_set_labels(&state->tuple, state->zone, IS_CHOSEN | IS_ADMITTED);
         flow_end(flow);
     }
     return true;

@@ -40,7 +40,7 @@ static bool is_limit_full(const struct flow *flow) {
 /* Without LABEL_ADMITTED, the firewall drops a late SYN-ACK. One may have come just before. */
 static void revoke_admission(struct flow *flow) {
     struct tracked entry;
-    conntrack_label(&flow->state.tuple, flow->state.zone, IS_CHOSEN);
+    conntrack_set_labels(&flow->state.tuple, flow->state.zone, IS_CHOSEN);
     if (conntrack_find(&flow->state.tuple, flow->state.zone, &entry) && conntrack_is_open(&entry)) {
         flow_set_stage(flow, FLOW_OPEN);
         flow_set_conntrack_labels(flow);

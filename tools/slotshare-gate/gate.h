@@ -147,7 +147,7 @@ bool host_network_has(uint32_t device, const union address *address);
 #define LOG_ZONE "zone " /**< prefix of a further copy of a SYN; one bit of its zone follows */
 
 /** Check the settings for the rules. @return false, after a message */
-bool firewall_check(void);
+bool firewall_check_settings(void);
 
 /** Load the rules, if they have changed. Call this every few seconds, because they depend on the
  * users, addresses and routes of this host. @return false, after a message */
@@ -155,16 +155,16 @@ bool firewall_update(void);
 
 /** Load the rules again if somebody has removed those that outlive the gate. This is cheap.
  * @return false, after a message */
-bool firewall_restore(void);
+bool firewall_reload_if_removed(void);
 
 /** Has this process loaded the rules? */
 bool firewall_is_loaded(void);
 
 /** Let new connections to the relay wait. */
-void firewall_hold(void);
+void firewall_hold_new_connections(void);
 
 /** Leave only the rules for the time without a gate. */
-void firewall_leave(void);
+void firewall_keep_only_hold_table(void);
 
 /** Remove all rules, also those of an earlier gate. @return false, after a message */
 bool firewall_remove(void);

@@ -92,7 +92,7 @@ static bool pass_slots_to_next_gate(void) {
 
 static void wait_until_connections_end(int listener) {
     enum { LOOK_MS = 200 };
-    conntrack_forget_socket();
+    conntrack_reset_after_fork();
     flows_start();
     flow_store_read(remember_open_flow);
     /* After a reset by the program, the receiver needs a moment to notice. */

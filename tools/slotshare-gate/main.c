@@ -352,7 +352,7 @@ static int read_settings(int argc, char **argv) {
     if (segment[0] == '\0') {
         return command_usage(&command, "the path of the segment is too long");
     }
-    return settings.off || firewall_check() ? -1 : EX_USAGE;
+    return settings.off || firewall_check_settings() ? -1 : EX_USAGE;
 }
 
 /* Refuse a connection before connect() gives up, which is after 2^(retries + 1) - 1 seconds. */
@@ -423,7 +423,7 @@ int main(int argc, char **argv) {
         status = remove_rules_and_files();
         service_log("off");
     } else if (status == EX_TEMPFAIL && geteuid() == 0 && getenv("NOTIFY_SOCKET") == NULL) {
-        firewall_leave();
+        firewall_keep_only_hold_table();
         (void)execvp(argv[0], argv); /* only root gets all its rights back this way */
     }
     return status;

@@ -19,7 +19,8 @@ int netlink_open(void) {
     return fd;
 }
 
-struct nlmsghdr *netlink_begin(void *room, int subsystem, int type, int flags, int family, int id) {
+struct nlmsghdr *netlink_begin_request(void *room, int subsystem, int type, int flags, int family,
+                                       int id) {
     struct nlmsghdr *message = mnl_nlmsg_put_header(room);
     struct nfgenmsg *kind = mnl_nlmsg_put_extra_header(message, sizeof *kind);
     message->nlmsg_type = (uint16_t)(subsystem << 8 | type);
@@ -52,7 +53,7 @@ int netlink_ask(int fd, const void *requests, size_t size, const struct nlmsghdr
     return -error;
 }
 
-int netlink_claim(int fd, const void *requests, size_t size) {
+int netlink_ask_with_retry(int fd, const void *requests, size_t size) {
     enum { TRIES = 40, PAUSE_MS = 50 };
     int why = 0;
     for (int i = 0; i < TRIES; i++) {
@@ -118,18 +119,18 @@ static const struct nlattr *find_attribute_in_range(const void *first, const voi
     return NULL;
 }
 
-const struct nlattr *netlink_find(const struct nlmsghdr *message, uint16_t type) {
+const struct nlattr *netlink_find_attribute(const struct nlmsghdr *message, uint16_t type) {
     return find_attribute_in_range(mnl_nlmsg_get_payload_offset(message, sizeof(struct nfgenmsg)),
                                    (const char *)message + message->nlmsg_len, type);
 }
 
-const struct nlattr *netlink_nested(const struct nlattr *nest, uint16_t type) {
+const struct nlattr *netlink_find_nested_attribute(const struct nlattr *nest, uint16_t type) {
     return nest != NULL ? find_attribute_in_range(mnl_attr_get_payload(nest),
                                                   (const char *)nest + nest->nla_len, type)
                         : NULL;
 }
 
-bool netlink_copy(void *out, const struct nlattr *attribute, size_t size) {
+bool netlink_copy_attribute(void *out, const struct nlattr *attribute, size_t size) {
     if (attribute == NULL || mnl_attr_get_payload_len(attribute) < size) {
         return false;
     }
@@ -139,6 +140,6 @@ bool netlink_copy(void *out, const struct nlattr *attribute, size_t size) {
 
 uint32_t netlink_get32(const struct nlattr *attribute) {
     uint32_t value = 0;
-    (void)netlink_copy(&value, attribute, sizeof value);
+    (void)netlink_copy_attribute(&value, attribute, sizeof value);
     return ntohl(value);
 }

@@ -22,7 +22,8 @@ union netlink_datagram {
 int netlink_open(void);
 
 /** Begin a request at `room`. id: the queue, the log group or the subsystem of a batch */
-struct nlmsghdr *netlink_begin(void *room, int subsystem, int type, int flags, int family, int id);
+struct nlmsghdr *netlink_begin_request(void *room, int subsystem, int type, int flags, int family,
+                                       int id);
 
 /** Add a number in network order. */
 void netlink_put32(struct nlmsghdr *message, uint16_t type, uint32_t value);
@@ -34,7 +35,7 @@ int netlink_ask(int fd, const void *requests, size_t size, const struct nlmsghdr
 
 /** As netlink_ask(), for something that only one socket can have. A gate that was killed just now
  * may still have it, so try for a moment. */
-int netlink_claim(int fd, const void *requests, size_t size);
+int netlink_ask_with_retry(int fd, const void *requests, size_t size);
 
 /** Send a request with NLM_F_DUMP, and call take() for each answer. @return false, and errno */
 bool netlink_dump(const struct nlmsghdr *request,
@@ -46,11 +47,11 @@ bool netlink_read(int fd, union netlink_datagram *room,
                   void (*take)(const struct nlmsghdr *message, void *arg), void *arg);
 
 /** Find an attribute of a message, or a nested one. @return NULL: there is none, or no `nest` */
-const struct nlattr *netlink_find(const struct nlmsghdr *message, uint16_t type);
-const struct nlattr *netlink_nested(const struct nlattr *nest, uint16_t type);
+const struct nlattr *netlink_find_attribute(const struct nlmsghdr *message, uint16_t type);
+const struct nlattr *netlink_find_nested_attribute(const struct nlattr *nest, uint16_t type);
 
 /** Copy the beginning of a value. @return false: there is no attribute, or it is shorter */
-bool netlink_copy(void *out, const struct nlattr *attribute, size_t size);
+bool netlink_copy_attribute(void *out, const struct nlattr *attribute, size_t size);
 
 /** Return a number that is in network order; 0: there is none. */
 uint32_t netlink_get32(const struct nlattr *attribute);

@@ -298,7 +298,7 @@ static void claim_hold_table(void) {
     (void)close(fd);
 }
 
-static bool write_relay_gate(FILE *out) {
+static bool write_relay_mode_table(FILE *out) {
     (void)fprintf(out, "chain lead { meta l4proto tcp redirect to :%d; }; ", (int)settings.listen);
     return write_relay_match_rules(out, "nat", AFTER_NAT);
 }
@@ -366,7 +366,7 @@ static void write_log_rules(FILE *out, int group) {
                   LABEL_REFUSED, LABEL_CHOSEN);
 }
 
-static bool write_direct_gate(FILE *out) {
+static bool write_direct_mode_table(FILE *out) {
     const int group = (int)settings.listen - 1;
     (void)fprintf(out,
                   "chain lead { ct state { invalid, untracked } log prefix \"" LOG_UNTRACKED
@@ -415,7 +415,7 @@ static char *write_nftables_tables(void) {
     (void)fputs("table " GATE " { flags owner; }; flush table " GATE "; table " GATE
                 " { flags owner; ",
                 out);
-    bool good = settings.relay ? write_relay_gate(out) : write_direct_gate(out);
+    bool good = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
     (void)fprintf(out,
                   "chain answers { type filter hook prerouting priority 0; %s; }; "
                   "chain own_answers { type filter hook output priority 0; "
@@ -431,7 +431,7 @@ static char *write_nftables_tables(void) {
     return text;
 }
 
-bool firewall_check(void) {
+bool firewall_check_settings(void) {
     char *text = write_nftables_tables();
     const bool good = text != NULL;
     free(text);
@@ -454,8 +454,8 @@ static void add_rule_to_hash(const struct nlmsghdr *rule, void *arg) {
 static uint64_t hash_hold_rules(const char *chain) {
     union netlink_request room = {.bytes = {0}};
     uint64_t hash = 0;
-    struct nlmsghdr *request =
-        netlink_begin(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE, NLM_F_DUMP, NFPROTO_INET, 0);
+    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_NFTABLES, NFT_MSG_GETRULE,
+                                                     NLM_F_DUMP, NFPROTO_INET, 0);
     mnl_attr_put_strz(request, NFTA_RULE_TABLE, "slotshare_hold");
     if (chain != NULL) {
         mnl_attr_put_strz(request, NFTA_RULE_CHAIN, chain);
@@ -499,16 +499,16 @@ bool firewall_is_loaded(void) {
     return is_loaded;
 }
 
-bool firewall_restore(void) {
+bool firewall_reload_if_removed(void) {
     return hash_hold_rules(settings.relay ? "ends" : "host") != 0 || line < 0 || load_tables(1) ||
            firewall_update();
 }
 
-void firewall_hold(void) {
+void firewall_hold_new_connections(void) {
     (void)run_nft("insert rule " GATE " lead drop", 1);
 }
 
-void firewall_leave(void) {
+void firewall_keep_only_hold_table(void) {
     (void)close(line);
     if (child > 0) {
         (void)waitpid(child, NULL, 0);
@@ -517,6 +517,6 @@ void firewall_leave(void) {
 
 bool firewall_remove(void) {
     const bool good = run_nft("table " HOLD "; delete table " HOLD, 1);
-    firewall_leave();
+    firewall_keep_only_hold_table();
     return good;
 }

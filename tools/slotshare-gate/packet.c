@@ -180,7 +180,7 @@ void packet_set_timestamp(struct packet *packet, uint32_t value) {
     }
 }
 
-void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack) {
+void packet_set_seq_and_ack(struct packet *packet, uint32_t seq, uint32_t ack) {
     packet->seq = seq;
     packet->ack = ack;
     put32(packet->bytes + packet->tcp_at + TCP_SEQ, seq);
@@ -188,7 +188,7 @@ void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack) {
     write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
 }
 
-void packet_set_note(struct packet *packet, uint16_t note) {
+void packet_set_note_in_urgent_pointer(struct packet *packet, uint16_t note) {
     memcpy(packet->bytes + packet->tcp_at + TCP_URGENT, &note, sizeof note);
     write_length_and_checksums(packet->bytes, packet->size, packet->tcp_at);
 }

@@ -66,10 +66,10 @@ bool packet_is_editable(const struct packet *packet);
 
 /* Each of these also corrects the checksums. */
 void packet_set_timestamp(struct packet *packet, uint32_t value);
-void packet_set_numbers(struct packet *packet, uint32_t seq, uint32_t ack);
+void packet_set_seq_and_ack(struct packet *packet, uint32_t seq, uint32_t ack);
 /** A note is for the gate's own rules, which remove it: see packet_queue.c. It is in the unused
  * urgent pointer, in host order. 0: none */
-void packet_set_note(struct packet *packet, uint16_t note);
+void packet_set_note_in_urgent_pointer(struct packet *packet, uint16_t note);
 /** Keep only the beginning of the data, and no FIN. TCP retransmits the rest. */
 void packet_shorten(struct packet *packet, uint32_t data_size);
 

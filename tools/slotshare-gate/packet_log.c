@@ -12,8 +12,8 @@ int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
     enum { BATCH_BYTES = 16000 };
     const struct nfulnl_msg_config_mode mode = {htonl(bytes), NFULNL_COPY_PACKET, 0};
     union netlink_request room = {.bytes = {0}};
-    struct nlmsghdr *request =
-        netlink_begin(&room, NFNL_SUBSYS_ULOG, NFULNL_MSG_CONFIG, NLM_F_ACK, AF_UNSPEC, group);
+    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_ULOG, NFULNL_MSG_CONFIG,
+                                                     NLM_F_ACK, AF_UNSPEC, group);
     mnl_attr_put_u8(request, NFULA_CFG_CMD, NFULNL_CFG_CMD_BIND);
     mnl_attr_put(request, NFULA_CFG_MODE, sizeof mode, &mode);
     netlink_put32(request, NFULA_CFG_QTHRESH, batch);
@@ -22,7 +22,7 @@ int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
         netlink_put32(request, NFULA_CFG_NLBUFSIZ, BATCH_BYTES);
     }
     const int fd = netlink_open();
-    const int why = fd < 0 ? errno : netlink_claim(fd, request, request->nlmsg_len);
+    const int why = fd < 0 ? errno : netlink_ask_with_retry(fd, request, request->nlmsg_len);
     if (why != 0) {
         (void)close(fd);
         errno = why;
@@ -37,8 +37,8 @@ struct reader {
 
 static void on_log_message(const struct nlmsghdr *message, void *arg) {
     const struct reader *reader = arg;
-    const struct nlattr *packet = netlink_find(message, NFULA_PAYLOAD);
-    const struct nlattr *prefix = netlink_find(message, NFULA_PREFIX);
+    const struct nlattr *packet = netlink_find_attribute(message, NFULA_PAYLOAD);
+    const struct nlattr *prefix = netlink_find_attribute(message, NFULA_PREFIX);
     const bool has_prefix = prefix != NULL && mnl_attr_validate(prefix, MNL_TYPE_NUL_STRING) == 0;
     if (packet != NULL) {
         reader->take(mnl_attr_get_payload(packet), mnl_attr_get_payload_len(packet),

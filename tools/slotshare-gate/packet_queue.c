@@ -42,7 +42,8 @@ static void end_expression(struct nlmsghdr *rule, struct expression expression) 
     mnl_attr_nest_end(rule, expression.element);
 }
 
-static void put_value(struct nlmsghdr *rule, uint16_t type, const void *value, uint32_t size) {
+static void put_data_attribute(struct nlmsghdr *rule, uint16_t type, const void *value,
+                               uint32_t size) {
     struct nlattr *nest = mnl_attr_nest_start(rule, type);
     mnl_attr_put(rule, NFTA_DATA_VALUE, size, value);
     mnl_attr_nest_end(rule, nest);
@@ -56,18 +57,19 @@ static void put_comparison(struct nlmsghdr *rule, enum nft_cmp_ops operation, co
     netlink_put32(rule, NFTA_BITWISE_SREG, NFT_REG_1);
     netlink_put32(rule, NFTA_BITWISE_DREG, NFT_REG_1);
     netlink_put32(rule, NFTA_BITWISE_LEN, size);
-    put_value(rule, NFTA_BITWISE_MASK, mask, size);
-    put_value(rule, NFTA_BITWISE_XOR, &zero, size);
+    put_data_attribute(rule, NFTA_BITWISE_MASK, mask, size);
+    put_data_attribute(rule, NFTA_BITWISE_XOR, &zero, size);
     end_expression(rule, expression);
     expression = begin_expression(rule, "cmp");
     netlink_put32(rule, NFTA_CMP_SREG, NFT_REG_1);
     netlink_put32(rule, NFTA_CMP_OP, operation);
-    put_value(rule, NFTA_CMP_DATA, value, size);
+    put_data_attribute(rule, NFTA_CMP_DATA, value, size);
     end_expression(rule, expression);
 }
 
 /* direction: NFTA_CT_DREG reads the key into the register, NFTA_CT_SREG sets it or adds labels */
-static void put_ct(struct nlmsghdr *rule, enum nft_ct_keys key, uint16_t direction) {
+static void put_conntrack_expression(struct nlmsghdr *rule, enum nft_ct_keys key,
+                                     uint16_t direction) {
     const struct expression expression = begin_expression(rule, "ct");
     netlink_put32(rule, NFTA_CT_KEY, key);
     netlink_put32(rule, direction, NFT_REG_1);
@@ -98,39 +100,40 @@ static void put_tcp_field(struct nlmsghdr *rule, uint16_t direction, uint32_t at
     end_expression(rule, expression);
 }
 
-static void put_constant(struct nlmsghdr *rule, const void *value, uint32_t size) {
+static void put_immediate_value(struct nlmsghdr *rule, const void *value, uint32_t size) {
     const struct expression expression = begin_expression(rule, "immediate");
     netlink_put32(rule, NFTA_IMMEDIATE_DREG, NFT_REG_1);
-    put_value(rule, NFTA_IMMEDIATE_DATA, value, size);
+    put_data_attribute(rule, NFTA_IMMEDIATE_DATA, value, size);
     end_expression(rule, expression);
 }
 
 /* Match a connection with this label, and packets with these TCP flags. */
-static void put_match(struct nlmsghdr *rule, unsigned labels, uint8_t mask, uint8_t flags) {
+static void put_label_and_flags_match(struct nlmsghdr *rule, unsigned labels, uint8_t mask,
+                                      uint8_t flags) {
     const struct label_bits label = conntrack_label_bits(labels);
-    put_ct(rule, NFT_CT_LABELS, NFTA_CT_DREG);
+    put_conntrack_expression(rule, NFT_CT_LABELS, NFTA_CT_DREG);
     put_comparison(rule, NFT_CMP_EQ, &label, &label, sizeof label);
     put_tcp_match(rule);
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
     put_comparison(rule, NFT_CMP_EQ, &mask, &flags, 1);
 }
 
-static void put_labelling(struct nlmsghdr *rule, unsigned labels) {
+static void put_set_conntrack_labels(struct nlmsghdr *rule, unsigned labels) {
     const struct label_bits bits = conntrack_label_bits(labels);
-    put_constant(rule, &bits, sizeof bits);
-    put_ct(rule, NFT_CT_LABELS, NFTA_CT_SREG);
+    put_immediate_value(rule, &bits, sizeof bits);
+    put_conntrack_expression(rule, NFT_CT_LABELS, NFTA_CT_SREG);
 }
 
 /* Match a packet with a note (packet.h), and leave that in the register. */
-static void put_note_match(struct nlmsghdr *rule) {
+static void put_packet_note_match(struct nlmsghdr *rule) {
     const uint16_t all = UINT16_MAX, none = 0;
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_URGENT_AT, sizeof none);
     put_comparison(rule, NFT_CMP_NEQ, &all, &none, sizeof none);
 }
 
-static void put_note_removal(struct nlmsghdr *rule) {
+static void put_packet_note_removal(struct nlmsghdr *rule) {
     const uint16_t none = 0;
-    put_constant(rule, &none, sizeof none);
+    put_immediate_value(rule, &none, sizeof none);
     put_tcp_field(rule, NFTA_PAYLOAD_SREG, TCP_URGENT_AT, sizeof none);
 }
 
@@ -141,7 +144,7 @@ bool packet_queue_can_edit(void) {
     return can_edit;
 }
 
-static void put_queueing(struct nlmsghdr *rule, enum queue queue) {
+static void put_queue_verdict(struct nlmsghdr *rule, enum queue queue) {
     const struct expression expression =
         begin_expression(rule, has_native_queue ? "queue" : "target");
     if (has_native_queue) {
@@ -161,42 +164,42 @@ static void put_queueing(struct nlmsghdr *rule, enum queue queue) {
 /* ---- rules ---- */
 
 /* A reset is never queued: the kernel loses a queued one that the host's own `reject` has made. */
-static void put_inspect_rule(struct nlmsghdr *rule) {
-    put_match(rule, IS_INSPECTED, FLAG_SYN | FLAG_RST, 0);
-    put_queueing(rule, QUEUE_INSPECTED);
+static void put_rule_queueing_inspected_packets(struct nlmsghdr *rule) {
+    put_label_and_flags_match(rule, IS_INSPECTED, FLAG_SYN | FLAG_RST, 0);
+    put_queue_verdict(rule, QUEUE_INSPECTED);
 }
 
-static void put_hold_rule(struct nlmsghdr *rule) {
-    put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
-    put_queueing(rule, QUEUE_SYN);
+static void put_rule_queueing_syn(struct nlmsghdr *rule) {
+    put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
+    put_queue_verdict(rule, QUEUE_SYN);
 }
 
-static void put_admit_rule(struct nlmsghdr *rule) {
-    put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
-    put_labelling(rule, can_edit ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
+static void put_rule_labelling_admitted(struct nlmsghdr *rule) {
+    put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK, FLAG_SYN);
+    put_set_conntrack_labels(rule, can_edit ? IS_ADMITTED : IS_ADMITTED | IS_INSPECTED);
 }
 
 /* The gate can label a connection only after its SYN has passed, when a command may have slipped
  * by. So a note in the SYN says that it is inspected. */
-static void put_admit_inspected_rule(struct nlmsghdr *rule) {
-    put_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK | FLAG_URG, FLAG_SYN);
-    put_note_match(rule);
-    put_labelling(rule, IS_INSPECTED);
-    put_note_removal(rule);
+static void put_rule_labelling_inspected(struct nlmsghdr *rule) {
+    put_label_and_flags_match(rule, IS_CHOSEN, FLAG_SYN | FLAG_ACK | FLAG_URG, FLAG_SYN);
+    put_packet_note_match(rule);
+    put_set_conntrack_labels(rule, IS_INSPECTED);
+    put_packet_note_removal(rule);
 }
 
 /* The host's rules choose a conntrack zone by the interface, say, which a forged packet lacks. So
  * its note is the zone. The first zone that a rule sets counts. */
-static void put_zone_rule(struct nlmsghdr *rule) {
+static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
     const uint16_t all = UINT16_MAX, window = htons(FORGED_WINDOW);
     put_tcp_match(rule);
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_WINDOW_AT, sizeof window);
     put_comparison(rule, NFT_CMP_EQ, &all, &window, sizeof window);
     put_tcp_field(rule, NFTA_PAYLOAD_DREG, TCP_FLAGS_AT, 1);
     put_comparison(rule, NFT_CMP_EQ, &(uint8_t){FLAG_URG}, &(uint8_t){0}, 1);
-    put_note_match(rule);
-    put_ct(rule, NFT_CT_ZONE, NFTA_CT_SREG);
-    put_note_removal(rule);
+    put_packet_note_match(rule);
+    put_conntrack_expression(rule, NFT_CT_ZONE, NFTA_CT_SREG);
+    put_packet_note_removal(rule);
 }
 
 static const char table[] = "slotshare_queue";
@@ -207,16 +210,16 @@ static const struct rule {
     uint32_t hook;
     int32_t priority;
     void (*put)(struct nlmsghdr *rule);
-} rules[] = {{"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_inspect_rule},
-             {"inspect_out", NF_INET_POST_ROUTING, -400, put_inspect_rule},
-             {"hold", NF_INET_POST_ROUTING, 2000000000, put_hold_rule},
-             {"admit", NF_INET_POST_ROUTING, 2000000001, put_admit_rule},
-             {"admit", NF_INET_POST_ROUTING, 2000000001, put_admit_inspected_rule},
-             {"forged", NF_INET_LOCAL_OUT, -401, put_zone_rule}};
+} rules[] = {{"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_rule_queueing_inspected_packets},
+             {"inspect_out", NF_INET_POST_ROUTING, -400, put_rule_queueing_inspected_packets},
+             {"hold", NF_INET_POST_ROUTING, 2000000000, put_rule_queueing_syn},
+             {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_admitted},
+             {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_inspected},
+             {"forged", NF_INET_LOCAL_OUT, -401, put_rule_setting_conntrack_zone}};
 
 static struct nlmsghdr *next_in_batch(const struct nlmsghdr *last, int type, int family) {
-    return netlink_begin(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type, NLM_F_CREATE,
-                         family, 0);
+    return netlink_begin_request(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type,
+                                 NLM_F_CREATE, family, 0);
 }
 
 static void put_chain(struct nlmsghdr *request, const struct rule *rule) {
@@ -243,7 +246,7 @@ static int load_table(int owner, int family) {
     union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
-        netlink_begin(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
+        netlink_begin_request(batch, 0, NFNL_MSG_BATCH_BEGIN, 0, AF_UNSPEC, NFNL_SUBSYS_NFTABLES);
     at = next_in_batch(at, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(at, NFTA_TABLE_NAME, table);
     netlink_put32(at, NFTA_TABLE_FLAGS, OWNED);
@@ -256,10 +259,10 @@ static int load_table(int owner, int family) {
         put_rule(at, &rules[i]);
     }
     at->nlmsg_flags |= NLM_F_ACK;
-    at = netlink_begin(mnl_nlmsg_get_payload_tail(at), 0, NFNL_MSG_BATCH_END, 0, AF_UNSPEC,
-                       NFNL_SUBSYS_NFTABLES);
-    return netlink_claim(owner, batch,
-                         (size_t)((char *)mnl_nlmsg_get_payload_tail(at) - (char *)batch));
+    at = netlink_begin_request(mnl_nlmsg_get_payload_tail(at), 0, NFNL_MSG_BATCH_END, 0, AF_UNSPEC,
+                               NFNL_SUBSYS_NFTABLES);
+    return netlink_ask_with_retry(owner, batch,
+                                  (size_t)((char *)mnl_nlmsg_get_payload_tail(at) - (char *)batch));
 }
 
 static int load_table_for_family(int owner, int family) {
@@ -276,14 +279,14 @@ static int bind_queue(enum queue queue) {
     const struct nfqnl_msg_config_cmd bind = {.command = NFQNL_CFG_CMD_BIND};
     const struct nfqnl_msg_config_params copy = {htonl(UINT16_MAX), NFQNL_COPY_PACKET};
     union netlink_request room = {.bytes = {0}};
-    struct nlmsghdr *request = netlink_begin(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_CONFIG, NLM_F_ACK,
-                                             AF_UNSPEC, queue_number(queue));
+    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_CONFIG,
+                                                     NLM_F_ACK, AF_UNSPEC, queue_number(queue));
     mnl_attr_put(request, NFQA_CFG_CMD, sizeof bind, &bind);
     mnl_attr_put(request, NFQA_CFG_PARAMS, sizeof copy, &copy);
     netlink_put32(request, NFQA_CFG_QUEUE_MAXLEN, MOST);
     netlink_put32(request, NFQA_CFG_FLAGS, NFQA_CFG_F_UID_GID);
     netlink_put32(request, NFQA_CFG_MASK, NFQA_CFG_F_UID_GID);
-    return netlink_claim(line, request, request->nlmsg_len);
+    return netlink_ask_with_retry(line, request, request->nlmsg_len);
 }
 
 int packet_queue_open(int number) {
@@ -310,8 +313,8 @@ static void send_packet_verdict(struct ticket *ticket, uint32_t verdict,
         return;
     }
     const struct nfqnl_msg_verdict_hdr head = {htonl(verdict), htonl(ticket->id)};
-    struct nlmsghdr *request = netlink_begin(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT, 0,
-                                             AF_UNSPEC, queue_number(ticket->queue));
+    struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_QUEUE, NFQNL_MSG_VERDICT, 0,
+                                                     AF_UNSPEC, queue_number(ticket->queue));
     mnl_attr_put(request, NFQA_VERDICT_HDR, sizeof head, &head);
     if (edited != NULL) {
         mnl_attr_put(request, NFQA_PAYLOAD, edited->size, edited->bytes);
@@ -334,15 +337,16 @@ struct reader {
 
 static void on_queue_message(const struct nlmsghdr *message, void *arg) {
     const struct nfgenmsg *kind = mnl_nlmsg_get_payload(message);
-    const struct nlattr *bytes = netlink_find(message, NFQA_PAYLOAD);
+    const struct nlattr *bytes = netlink_find_attribute(message, NFQA_PAYLOAD);
     struct queued queued = {
         .ticket = {ntohs(kind->res_id) == syn_queue ? QUEUE_SYN : QUEUE_INSPECTED,
-                   netlink_get32(netlink_find(message, NFQA_PACKET_HDR))},
-        .route = {netlink_get32(netlink_find(message, NFQA_IFINDEX_OUTDEV)),
-                  netlink_get32(netlink_find(message, NFQA_MARK))},
-        .is_local = netlink_find(message, NFQA_UID) != NULL};
+                   netlink_get32(netlink_find_attribute(message, NFQA_PACKET_HDR))},
+        .route = {netlink_get32(netlink_find_attribute(message, NFQA_IFINDEX_OUTDEV)),
+                  netlink_get32(netlink_find_attribute(message, NFQA_MARK))},
+        .is_local = netlink_find_attribute(message, NFQA_UID) != NULL};
     struct nfqnl_msg_packet_hw sender;
-    if (netlink_copy(&sender, netlink_find(message, NFQA_HWADDR), sizeof sender)) {
+    if (netlink_copy_attribute(&sender, netlink_find_attribute(message, NFQA_HWADDR),
+                               sizeof sender)) {
         memcpy(&queued.guest, sender.hw_addr, sizeof queued.guest);
     }
     if (bytes != NULL && packet_parse(mnl_attr_get_payload(bytes), mnl_attr_get_payload_len(bytes),

@@ -863,7 +863,7 @@ static void finish_busy_connections(int64_t for_ms) {
 static void stop_relay(bool is_off) {
     enum { FINISH_MS = 10000 };
     (void)is_off;
-    firewall_hold();
+    firewall_hold_new_connections();
     finish_busy_connections(FINISH_MS);
     end_all_connections();
     finish_busy_connections(CLOSE_MS + SWEEP_MS);
