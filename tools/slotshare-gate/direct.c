@@ -265,7 +265,7 @@ static bool start_direct_mode(void) {
         return false;
     }
     settings.has_zones = conntrack_has_zones();
-    flows_start();
+    flows_probe_sock_diag();
     return flow_store_open(restore_flow);
 }
 

@@ -169,7 +169,7 @@ static bool ignore_socket(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-void flows_start(void) {
+void flows_probe_sock_diag(void) {
     const struct inet_diag_req_v2 none = {.sdiag_family = AF_INET,
                                           .idiag_states = 1U << TCP_LISTEN};
     sees_sockets = sock_diag_query(&none, true, ignore_socket, NULL);

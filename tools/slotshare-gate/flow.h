@@ -176,7 +176,7 @@ void expire_first_message_reservation(struct flow *flow, int64_t now);
 extern struct cds_list_head flows; /**< the oldest first */
 
 /** Find out whether the kernel can be asked for sockets. */
-void flows_start(void);
+void flows_probe_sock_diag(void);
 
 /** @return NULL: there is none */
 struct flow *flow_find(const struct tuple *tuple);

@@ -85,7 +85,7 @@ struct lender {
     uint64_t found; /* hash of a counter with a slot to spare */
 };
 
-static int64_t count_flows_on_borrowed_slots(pid_t slot_owner, uint64_t counter) {
+static int64_t count_flows_using_programs_own_slots(pid_t slot_owner, uint64_t counter) {
     const struct flow *flow;
     int64_t count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
@@ -118,7 +118,8 @@ static bool is_destination_connection_limit(const struct slotshare_limit *limit)
     return limit->seconds == 0 && limit_is_for_specific_receiver(limit);
 }
 
-static int try_borrow_from_counter(const struct slotshare_counter_stat *counter, void *arg) {
+static int find_programs_own_slot_in_counter(const struct slotshare_counter_stat *counter,
+                                             void *arg) {
     struct lender *lender = arg;
     for (uint32_t i = 0; counter->in_use > 0 && counter->seconds == 0 && i < lender->limits->count;
          i++) {
@@ -130,7 +131,7 @@ static int try_borrow_from_counter(const struct slotshare_counter_stat *counter,
             lender->slots = 0;
             (void)slotshare_stat_slots(gate_segment.handle, count_slot_of_owning_program, lender);
             lender->found =
-                lender->slots > count_flows_on_borrowed_slots(lender->pid, hash) ? hash : 0;
+                lender->slots > count_flows_using_programs_own_slots(lender->pid, hash) ? hash : 0;
             return lender->found != 0;
         }
     }
@@ -139,13 +140,13 @@ static int try_borrow_from_counter(const struct slotshare_counter_stat *counter,
 
 static int64_t count_unused_slots(pid_t slot_owner) {
     return slot_owner_count_slots(gate_segment.handle, slot_owner) -
-           count_flows_on_borrowed_slots(slot_owner, 0);
+           count_flows_using_programs_own_slots(slot_owner, 0);
 }
 
 static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
-static bool borrow_program_slot(struct flow *flow) {
+static bool use_slot_held_by_program(struct flow *flow) {
     struct lender lender = {.pid = flow->state.slot_owner};
     bool has_own_limit = false;
     if (lender.pid == 0 || count_unused_slots(lender.pid) <= 0) {
@@ -158,7 +159,8 @@ static bool borrow_program_slot(struct flow *flow) {
             has_own_limit || is_destination_connection_limit(&lender.limits->counter[i]);
     }
     if (has_own_limit) {
-        (void)slotshare_stat_counters(gate_segment.handle, try_borrow_from_counter, &lender);
+        (void)slotshare_stat_counters(gate_segment.handle, find_programs_own_slot_in_counter,
+                                      &lender);
         if (lender.found == 0) {
             return false;
         }
@@ -171,7 +173,7 @@ static bool borrow_program_slot(struct flow *flow) {
 
 /* If the program has released the slot or has ended, its connection needs one of the gate. Look
  * twice, because the gate may not know yet that another connection has ended. */
-static void check_borrowed_slot(struct flow *flow, int64_t now) {
+static void check_program_still_holds_slot(struct flow *flow, int64_t now) {
     if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
         flow->look_at = now + CHECK_MS;
         flow->doubts = count_unused_slots(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
@@ -206,7 +208,7 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
 }
 
 /* Take a slot for a message that another flow has counted and not sent. */
-static bool acquire_with_message_credit(struct flow *flow) {
+static bool acquire_with_prepaid_message(struct flow *flow) {
     const struct slotshare_connection to = flow_connection_names(flow);
     slotshare_slot slot;
     if (!prepaid_message_is_available(flow) ||
@@ -238,7 +240,7 @@ static bool acquire_and_reserve_message(struct flow *flow,
     struct message_rates rates;
     message_rates_read(gate_segment.handle, &to, limits, &rates);
     flow->booking.key = rates.key;
-    if (acquire_with_message_credit(flow)) {
+    if (acquire_with_prepaid_message(flow)) {
         return true;
     }
     if (!rates.can_wait) {
@@ -355,7 +357,7 @@ static void request_slot(struct flow *flow) {
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
     } else if (gate_segment.result == SLOTSHARE_OK && choose_domain_and_host(flow) &&
-               !fallback_must_wait_for_first_attempt(flow) && !borrow_program_slot(flow)) {
+               !fallback_must_wait_for_first_attempt(flow) && !use_slot_held_by_program(flow)) {
         acquire_for_flow(flow);
     }
 }
@@ -533,16 +535,16 @@ void admission_check_waiting_flow(struct flow *flow, int64_t now) {
         flow_release_slot(flow, CLAIM_MISSING);
     }
     if (state->claim == CLAIM_QUEUED && flow->counts_first) {
-        (void)acquire_with_message_credit(flow);
+        (void)acquire_with_prepaid_message(flow);
     }
     if (state->claim == CLAIM_MISSING) {
         request_slot(flow);
     } else if (state->claim == CLAIM_HELD) {
         expire_first_message_reservation(flow, now);
     } else if (state->claim == CLAIM_QUEUED && state->slot_owner != exhausted_asker) {
-        (void)borrow_program_slot(flow);
+        (void)use_slot_held_by_program(flow);
     } else if (state->claim == CLAIM_BORROWED) {
-        check_borrowed_slot(flow, now);
+        check_program_still_holds_slot(flow, now);
     }
     if (fallback_must_wait_for_first_attempt(flow)) {
         flow->since = now; /* it is not in the queue yet, so its --wait has not begun */

@@ -93,7 +93,7 @@ static bool pass_slots_to_next_gate(void) {
 static void wait_until_connections_end(int listener) {
     enum { LOOK_MS = 200 };
     conntrack_reset_after_fork();
-    flows_start();
+    flows_probe_sock_diag();
     flow_store_read(remember_open_flow);
     /* After a reset by the program, the receiver needs a moment to notice. */
     for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {

@@ -334,7 +334,7 @@ static bool write_direct_match_rules(FILE *out, int priority) {
 
 /* Not all kernels tell the log a packet's conntrack zone, so log a SYN once for each bit of that.
  */
-static void write_zone_rules(FILE *out, int group) {
+static void write_conntrack_zone_log_rules(FILE *out, int group) {
     (void)fputs("chain zone { ct original zone 0 accept; ", out);
     for (unsigned bit = 1; bit <= UINT16_MAX; bit <<= 1) {
         (void)fprintf(out,
@@ -375,7 +375,7 @@ static bool write_direct_mode_table(FILE *out) {
                   " tcp dport %d " SYN "ct label set %d; }; ",
                   group, LABEL_CHOSEN, AFTER_NAT, (int)settings.listen, LABEL_CHOSEN);
     if (settings.has_zones) {
-        write_zone_rules(out, group);
+        write_conntrack_zone_log_rules(out, group);
     }
     write_log_rules(out, group);
     return write_direct_match_rules(out, AFTER_NAT);

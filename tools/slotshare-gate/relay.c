@@ -246,7 +246,7 @@ static void apply_acquire_result(struct relayed *relayed, int result) {
     }
 }
 
-static void borrow_program_slot(struct relayed *relayed) {
+static void use_slot_held_by_program(struct relayed *relayed) {
     if (relayed->slot_owner != 0 && count_unused_slots(relayed, true) > 0) {
         close_server(relayed);
         relayed->borrows = true;
@@ -293,7 +293,7 @@ static void request_slot(struct relayed *relayed) {
     if (gate_segment.result != SLOTSHARE_OK) {
         return;
     }
-    borrow_program_slot(relayed);
+    use_slot_held_by_program(relayed);
     if (relayed->stage == PENDING &&
         (relayed->is_parked || reverse_names_choose(gate_segment.handle, relayed->binding,
                                                     &relayed->to, &relayed->names))) {
@@ -464,7 +464,7 @@ static void resume_session(struct relayed *relayed) {
     }
 }
 
-static void wake_parked_connection(struct relayed *relayed) {
+static void reconnect_on_client_command(struct relayed *relayed) {
     const ssize_t size = peek_socket_data(&relayed->client);
     if (size >= 4 && strncasecmp(chunk, "QUIT", 4) == 0) {
         send_text(&relayed->client, "221 2.0.0 Bye\r\n");
@@ -499,7 +499,7 @@ static void advance_connection(struct relayed *relayed) {
         } else if (stage == RESUMING || stage == OPEN || stage == LEAVING) {
             forward_from_server(relayed);
         } else if (stage == PARKED) {
-            wake_parked_connection(relayed);
+            reconnect_on_client_command(relayed);
         } else if (stage == ENDING) {
             discard_client_data(relayed);
         }
@@ -638,7 +638,7 @@ static void check_waiting_connection(struct relayed *relayed, int64_t now) {
     if (relayed->stage == PENDING) {
         request_slot(relayed);
     } else if (relayed->slot_owner != last_asker) {
-        borrow_program_slot(relayed);
+        use_slot_held_by_program(relayed);
         last_asker = relayed->stage == QUEUED ? relayed->slot_owner : 0;
     }
     if (relayed->stage == QUEUED && left_ms > 0 && refresh_limits(relayed, now)) {
