@@ -207,7 +207,7 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
     return host_network_has(flow->state.route.device, &flow->state.tuple.to);
 }
 
-/* Take a slot for a message that another flow has counted and not sent. */
+/* Acquire a slot for a message that another flow has counted and not sent. */
 static bool acquire_with_prepaid_message(struct flow *flow) {
     const struct slotshare_connection to = flow_connection_names(flow);
     slotshare_slot slot;
