@@ -11,7 +11,7 @@
  * Each file calls only those before it:
  *
  *   flow_store.c      the file from which the next gate continues
- *   flow_booking.c    room in rate limits for the first message
+ *   flow_booking.c    capacity in rate limits for the first message
  *   flow.c            the table of flows, and what the kernel says about one
  *   flow_ending.c     refusing, closing and cutting a connection
  *   flow_messages.c   limits for messages and recipients
@@ -83,7 +83,7 @@ struct held_packet {
 struct booking {
     uint64_t key;    /**< of its limits for messages, as in struct message_rates; 0: none */
     int64_t paid_at; /**< when its first message was counted, if that has not begun; else 0 */
-    uint32_t count;  /**< of limits in which it has reserved room */
+    uint32_t count;  /**< of limits in which it has reserved capacity */
     uint16_t bucket[SLOTSHARE_COUNTERS_MAX];
 };
 
@@ -154,7 +154,7 @@ void flow_store_erase(uint32_t row);
 
 /* ---- flow_booking.c ---- */
 
-/** Do these limits have room for a message, besides what flows have reserved? */
+/** Do these limits have capacity for a message, besides what flows have reserved? */
 bool rate_limits_can_reserve_message(const struct message_rates *rates);
 void reserve_first_message(struct flow *flow, const struct message_rates *rates);
 
@@ -165,7 +165,7 @@ void use_prepaid_message(struct flow *flow);
 /** Its first message has begun, and is counted. */
 void mark_first_message_counted(struct flow *flow);
 
-/** Leave its room to other flows. If it sends a message after all, that is counted then. */
+/** Leave its capacity to other flows. If it sends a message after all, that is counted then. */
 void cancel_first_message_reservation(struct flow *flow);
 
 /** Call this at each sweep of an admitted flow. */

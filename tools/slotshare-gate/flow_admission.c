@@ -261,7 +261,7 @@ static bool acquire_and_reserve_message(struct flow *flow,
     return true;
 }
 
-/* @return false: its limits have no room for a message any more */
+/* @return false: its limits have no capacity for a message any more */
 static bool reserve_message_after_wait(struct flow *flow) {
     const struct slotshare_connection to = flow_connection_names(flow);
     const struct slotshare_explanation *limits = flow_look_up_limits(flow);

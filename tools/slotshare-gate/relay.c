@@ -62,7 +62,7 @@ struct relayed {
     struct side client, server; /* the program, and the receiver */
     enum stage stage;
     int64_t since;     /* when the stage began, in ms */
-    int64_t needs_at;  /* since when it needs a slot, or room for a message */
+    int64_t needs_at;  /* since when it needs a slot, or capacity for a message */
     int64_t active_at; /* when data was last passed on */
     int64_t look_at;   /* when to ask about its limits again */
     union address from, to;
@@ -73,7 +73,7 @@ struct relayed {
     bool is_mute;          /* the program gets no more data of the receiver */
     bool is_greeted;       /* while it resumes, `hello` was sent */
     bool must_yield;       /* others need its slot */
-    bool is_paused;        /* a message waits for room in a rate limit */
+    bool is_paused;        /* a message waits for capacity in a rate limit */
     bool is_counted;       /* the next message */
     bool needs_recipients; /* a limit counts them, so messages are counted at STEP_TEXT */
     bool has_message_limit; /* and `status` has not been told that it cannot be kept */
@@ -372,7 +372,7 @@ static void forward_from_server(struct relayed *relayed) {
     }
 }
 
-/* Count a message, unless a limit has no room for it. */
+/* Count a message, unless a limit has no capacity for it. */
 static bool count_message(struct relayed *relayed) {
     const unsigned recipients =
         clamp_recipient_count(relayed->needs_recipients ? relayed->smtp.recipients : 0);
