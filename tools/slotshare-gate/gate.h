@@ -26,7 +26,7 @@
 
 enum {
     GATE_MARK = 25, /**< of the relay's own packets, which the firewall lets pass */
-    SWEEP_MS = 100  /**< between two looks at all connections */
+    SWEEP_MS = 100  /**< between two checks of all connections */
 };
 
 /* ---- the process (main.c) ---- */
