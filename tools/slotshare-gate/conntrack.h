@@ -1,6 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The kernel's connection tracking (ctnetlink). Its labels hold the state that rules act on. */
+/**
+ * Query and change the kernel's connection tracking table, over ctnetlink. The gate stores the
+ * state of each connection, such as "admitted", in its conntrack labels, which the firewall rules
+ * match.
+ */
 #include <linux/netfilter/nf_conntrack_tcp.h>
 
 #include "tools/slotshare-gate/packet.h"

@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Book the first message of a connection, so that a rate limit counts only mail that is sent.
+/*
+ * Reserve rate-limit capacity for the first message of a connection, and count that message only
+ * when it is really sent.
  *
  * Many connections carry none: an attempt at an unreachable IPv6 address, the loser of happy
  * eyeballs, a health check. But a connection should not open while its message could not leave.

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Messages to and from netfilter, on top of libmnl. */
+/**
+ * Build, send and parse the netlink messages with which the gate talks to netfilter, on top of
+ * libmnl.
+ */
 #include <libmnl/libmnl.h>
 #include <linux/netfilter/nfnetlink.h>
 #include <stdbool.h>

@@ -1,7 +1,13 @@
 /* SPDX-License-Identifier: MIT */
-/* The rules that queue packets are in tables of their own, which are loaded by netlink. Some
- * kernels have only the xtables target NFQUEUE, which `nft` cannot write, and refuse it in the
- * family inet. The tables belong to a socket of the gate, so they never outlive the queues. */
+/*
+ * Receive packets from NFQUEUE and return their verdicts, and load the nftables rules that queue
+ * them.
+ *
+ * These rules are in tables of their own, which are loaded by netlink and not by `nft`. The reason
+ * is that some kernels have only the xtables target NFQUEUE, which `nft` cannot write, and refuse
+ * it in the family inet. The tables belong to a socket of the gate, so they never outlive the
+ * queues.
+ */
 #include "tools/slotshare-gate/packet_queue.h"
 
 #include <arpa/inet.h>

@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Write NAME.gate, from which `slotshare status` knows the gate: see shm/monitor/gate_state.h. */
+/*
+ * Write the gate's status file, NAME.gate, from which `slotshare status` learns whether the gate
+ * runs and what it cannot count. shm/monitor/gate_state.h describes the format.
+ */
 #include <errno.h>
 #include <fcntl.h>
 #include <stdio.h>
