@@ -428,6 +428,26 @@ class ReadyQueueTest(KumoCase):
         self.connect()
         self.assertLessEqual([self.delay() for _ in range(5)].count(-1), 2)
 
+    def test_a_round_does_not_try_all_refused_sites(self) -> None:
+        """Thousands of them would leave the service no time for other mail. Each try counts as a refusal."""
+        self.serve("[global]\ncount_per = host\ncluster_max_outbound_connections = 0\n")
+        waiting = self.pool.connect()  # while it waits, the other requests are refused at once
+        self.addCleanup(waiting.close)
+
+        def refusals(number: int) -> int:
+            return int((self.counter(f"host:mx{number}.example") or {"refusals": 0})["refusals"])
+
+        def newest_is_left_out() -> bool:
+            for number in range(100):
+                self.pool.ask("EVALSHA", "0", 1, f"slotshare host=mx{number}.example", 0, 9, 9, "0" * 36)
+            newest, oldest = refusals(99), refusals(0)
+            time.sleep(0.2)
+            return refusals(0) > oldest + 2 and refusals(99) == newest
+
+        sender.send_request(waiting, "EVALSHA", "0", 1, "slotshare host=mx100.example", 0, 9, 9, "0" * 36)
+        eventually("a request waits", lambda: refusals(100))
+        self.assertTrue(any(newest_is_left_out() for _ in range(10)))
+
     def test_a_closed_host_is_skipped(self) -> None:
         site, hosts = "(mx|other).one.example", f"{HOST}.,other.one.example."
         self.serve(limit(0))

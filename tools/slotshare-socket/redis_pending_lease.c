@@ -44,6 +44,7 @@ enum {
     IMPATIENT_MS = 200, /* the same, if KumoMTA does not wait */
     AGAIN_MS = 4000,    /* after a refusal, KumoMTA asks again within this time */
     TRY_MS = 50,        /* slots can come from other processes and nodes, too */
+    REFUSED_MAX = 64,   /* refused requests that are tried in each round; all ask again anyway */
     HOUR_MS = 60 * 60000
 };
 
@@ -253,8 +254,10 @@ int redis_try(struct service *service) {
         return INT_MAX;
     }
     if (now >= service->try_at) {
+        unsigned refused = 0;
         for (struct pending_lease **link = &service->pending_leases; *link != NULL;) {
-            if (try_pending_lease(service, *link)) {
+            const bool is_tried = (*link)->client != NULL || refused++ < REFUSED_MAX;
+            if (is_tried ? try_pending_lease(service, *link) : now < (*link)->until) {
                 link = &(*link)->next;
             } else {
                 forget_pending_lease(service, link);
