@@ -1,12 +1,13 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
-"""The Lua module of KumoMTA names its leases so that the service understands them, whichever version that is."""
+"""The Lua module of KumoMTA with a current service, an older one, and one that does not answer."""
 import os
 import shutil
 import subprocess
 import sys
 import unittest
+import uuid
 
 MODULE = os.path.join(os.environ["SLOTSHARE_SOURCE"], "tools/adapters/socket/kumomta/slotshare.lua")
 SHORT = "slotshare binding=source domain=d.example host=mx.example"
@@ -18,6 +19,34 @@ local function shaper() return { refresh_strategy = 'Epoch' } end
 local path = dofile(arg[1]).setup { shaper = shaper } ('d.example', 'source', 'mx.example')
 print(next(path.additional_connection_limits), path.refresh_strategy)
 """
+EVENT = """
+local handlers = {}
+local function same(value) return value end
+local function make_throttle(name)
+  return { throttle = function() return name:find 'slotshare%%-mail' and %(throttle)s end,
+           delay_message_if_throttled = function() print 'held' end }
+end
+package.loaded.kumo = {
+  memoize = same, make_throttle = make_throttle, log_error = print, on = function(event, handler) handlers[event] = handler end,
+  dns = { lookup_mx = function() return { site_name = 'mx.example' } end },
+  time = { parse_duration = function(text) return { seconds = tonumber(text:match '%%d+') } end },
+  invoke_get_queue_config = function() return { protocol = { %(protocol)s = { mx_list = {} } }, max_age = '100000s' } end }
+package.loaded.redis = { open = function() return { query = function(_, verb) %(service)s end } end }
+dofile(arg[1]).setup()
+handlers.%(event)s({ queue_name = function() return 'd.example' end, id = function() return '%(id)s' end }, '', {}, %(is_attempt)s)
+"""
+
+
+def fire(event, **changes):
+    """Return what the handler of an event does with a message. changes: other Lua for the fields of EVENT."""
+    fields = {"event": event, "service": "return { { 'closed' } }", "throttle": "{ throttled = false }", "protocol": "smtp",
+              "id": "", "is_attempt": "false", **changes}
+    return subprocess.run(["lua5.4", "-", MODULE], input=EVENT % fields, stdout=subprocess.PIPE, text=True, check=True).stdout
+
+
+def message_id(age):
+    ticks = uuid.uuid1().time - age * 10 ** 7
+    return uuid.UUID(fields=(ticks & 0xffffffff, ticks >> 32 & 0xffff, ticks >> 48, 0, 0, 0), version=1).hex
 
 
 def configure_path(service):
@@ -35,6 +64,23 @@ class Module(unittest.TestCase):
 
     def test_a_service_that_is_away_is_asked_again(self):
         self.assertEqual(configure_path("error 'connection refused'"), [SHORT, "Ttl"])
+
+    def test_mail_enters_a_ready_queue_only_if_the_service_knows_its_domain(self):
+        event = "throttle_insert_ready_queue"
+        self.assertEqual(fire(event), "")
+        self.assertEqual(fire(event, service="return {}"), "")
+        self.assertEqual(fire(event, service="error 'timeout'"), "held\n")
+        self.assertEqual(fire(event, throttle="error 'timeout'"), "held\n")
+        self.assertNotIn("held", fire(event, service="return verb == 'COMMAND' and {} or error 'unknown command'"))
+
+    def test_webhooks_do_not_wait_for_the_service(self):
+        self.assertEqual(fire("throttle_insert_ready_queue", service="error 'timeout'", protocol="custom_lua"), "")
+
+    def test_mail_that_a_limit_would_let_expire_is_logged(self):
+        self.assertIn("Raise max_age", fire("requeue_message", id=message_id(60000)))
+        self.assertEqual(fire("requeue_message", id=message_id(20000)), "")
+        self.assertEqual(fire("requeue_message", id=message_id(60000), is_attempt="true"), "")
+        self.assertEqual(fire("requeue_message", id=uuid.uuid4().hex), "")
 
 
 if __name__ == "__main__":

@@ -617,7 +617,7 @@ class ClusterTest(KumoCase):
 # Enough of KumoMTA to run a policy: it has its own handler for init, and the service is there at the second attempt.
 MOCK = """
 handlers, attempts = {}, 0
-local several = { pre_init = true, should_enqueue_log_record = true, throttle_insert_ready_queue = true }
+local several = { pre_init = true, should_enqueue_log_record = true, throttle_insert_ready_queue = true, requeue_message = true }
 local function same(value) return value end
 kumo = { make_egress_path = same, memoize = same, time = { sleep = same }, configure_log_hook = same, log_error = print }
 function kumo.on(event, handler)
