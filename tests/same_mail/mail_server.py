@@ -72,6 +72,10 @@ class MailServer:
     def files(self, *folders):
         return [name for folder in folders for _, _, names in os.walk(self.host.path(folder)) for name in names]
 
+    def signal_service(self, number):
+        if self.service:
+            self.service.send_signal(number)
+
     def kill_slotshare(self):
         """Kill slotshare-socket, and start it again as systemd would."""
         if self.service:

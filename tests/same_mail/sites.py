@@ -99,6 +99,29 @@ def many_tenants(t):
     t.finish()
 
 
+@site(*EXIM, *HARAKA)
+def many_domains(t):
+    """200 domains, half of them with an MX host of their own, wait for one limit. Mail without a limit passes them while it
+    is closed, and while it is full. `--scale 25` makes that 5,000."""
+    domains = [f"tenant{n}.example" for n in range(t.scaled(200))]
+    provider = t.receiver("mx.provider.example", *domains[::2], tls="none", message_s=0)
+    for n, domain in enumerate(domains[1::2]):
+        t.mx(f"mx{n}.provider.example", [domain])
+        t.dns.addresses[f"mx{n}.provider.example"] = t.dns.addresses[provider.name]
+    t.receiver("mx.free.example", "free.example")
+    closed = t.limit(host="*.provider.example", scope=False, connections=10, closed=True)
+    t.start(connect_timeout=600)  # Haraka also waits so long for a reply, which the provider withholds
+    t.send([(SENDER, f"u@{domain}") for domain in domains])
+    t.until_arrived(t.send(to("free.example", 5)), "mail has passed the closed limit")
+    if t.with_slotshare:
+        provider.flowing.clear()
+    t.open(closed)
+    t.until("the provider gets mail", lambda: len(t.ledger.messages) > 5)
+    t.until_arrived(t.send(to("free.example", 5)), "mail has passed the full limit")
+    provider.flowing.set()
+    t.finish()
+
+
 def queue_command(t, command, stays):
     receiver = t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=1)
@@ -361,4 +384,20 @@ def slotshare_killed(t):
     for count in (5, 25):
         t.until("mail flows", lambda count=count: len(t.ledger.messages) >= count)
         t.each("kill_slotshare")
+    t.finish()
+
+
+@site("exim-light", *HARAKA)
+def service_stalls(t, **settings):
+    """slotshare-socket stands still while connections await their greeting, for longer than the mail server waits for a
+    reply. That is no failure of the primary MX host."""
+    t.receiver("mx1.one.example", "one.example", "two.example", greeting_s=2)
+    t.receiver("mx2.one.example", *([] if settings else ["one.example", "two.example"]), preference=20)
+    t.limit(host="mx1.one.example", connections=3, messages=(100, 2))
+    t.start(connect_timeout=12, **settings)  # Haraka also waits so long for a reply
+    time.sleep(3)  # a new rate limit allows nothing for one window
+    t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(6)])
+    t.until("the mail server has connected", lambda: t.ledger.sessions)
+    with t.service_stopped():
+        time.sleep(20)
     t.finish()

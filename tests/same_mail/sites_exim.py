@@ -3,7 +3,7 @@
 
 import time
 
-from sites import EXIM, greylist
+from sites import EXIM, greylist, service_stalls
 from trial import SENDER, mixed, site, to
 
 
@@ -149,6 +149,12 @@ def equal_mx_expired(t):
 def fallback_after_expiry(t):
     """The same with a fallback host."""
     beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
+
+
+@site("exim-light")
+def stall_before_fallback(t):
+    """slotshare-socket stands still during a delivery. That is no reason to use a fallback host."""
+    service_stalls(t, transport="  fallback_hosts = mx2.one.example\n")
 
 
 @site(*EXIM)

@@ -10,7 +10,7 @@ from trial import SENDER, site, to
 for common in (sites.backup_mx, sites.shared_mx, sites.closed_on_shared_mx, sites.closed_limits, sites.many_tenants,
                sites.greylisting, sites.deferred_elsewhere, sites.closed_equal_mx, sites.equal_mx_down, sites.dead_primary,
                sites.no_ipv6_route, sites.dual_stack, sites.relay_alias, sites.unusual_port, sites.closing_receivers,
-               sites.slotshare_killed):
+               sites.slotshare_killed, sites.many_domains):
     site("kumomta")(common)
 
 # As the example in KumoMTA's reference, this ignores the name of the hook.
@@ -139,6 +139,22 @@ def closed_over_restart(t):
         t.each("kill_slotshare")
         time.sleep(15)
     behind_closed_domain(t, restart_service)
+
+
+@site("kumomta")
+def closed_during_stall(t):
+    """Mail for a closed domain comes while slotshare-socket stands still, and so cannot learn of it."""
+    t.receiver("mx.shared.example", "open.example", "closed.example")
+    closed = t.limit(domain="closed.example", connections=2, closed=True)
+    t.start()
+    t.until_arrived(t.send(to("open.example", 1)), "mail without a limit has arrived")
+    with t.service_stopped():
+        time.sleep(5)
+        t.send(to("closed.example", 4))
+    t.until_arrived(t.send(to("open.example", 3)), "mail without a limit has arrived")
+    time.sleep(5)  # for mail that should not come
+    t.open(closed)
+    t.finish()
 
 
 @site("kumomta")
