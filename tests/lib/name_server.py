@@ -25,6 +25,7 @@ class NameServer:
         self.aliases = {}  # name: canonical name
         self.silent = set()  # names that get no answer
         self.unanswered = 0
+        self.asked = collections.Counter()  # by name
         self.socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
         self.socket.bind((address, 53))
         threading.Thread(target=self.serve, daemon=True).start()
@@ -41,6 +42,7 @@ class NameServer:
             labels.append(query[at + 1:at + 1 + query[at]].decode(errors="replace").lower())
             at += 1 + query[at]
         name, kind = ".".join(labels), int.from_bytes(query[at + 1:at + 3], "big")
+        self.asked[name] += 1
         if name in self.silent:
             self.unanswered += 1
             return None

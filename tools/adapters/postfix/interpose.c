@@ -61,14 +61,14 @@ EXPORT int close(int fd) {
     return NEXT(close)(fd);
 }
 
-/* ---- lookups. A delivery waits for its turn in the first one that finds an address ---- */
+/* ---- lookups. A delivery asks for its turn in the first one that finds an address ---- */
 
 static int learn_dns_answer(const unsigned char *answer, int size, int length) {
     if (shim_is_active() && length > 0 && length <= size) {
         const int error = errno;
         struct turn turn;
         if (next_hop_learn_answer(answer, length, &turn)) {
-            delivery_await_turn(turn.names.domain, turn.hosts);
+            delivery_request_turn(turn.names.domain, turn.hosts);
         }
         errno = error;
     }
@@ -119,7 +119,7 @@ EXPORT int getaddrinfo(const char *node, const char *service, const struct addri
         const int error = errno;
         struct turn turn;
         if (next_hop_learn_addresses(node, *out, &turn)) {
-            delivery_await_turn(turn.names.domain, turn.hosts);
+            delivery_request_turn(turn.names.domain, turn.hosts);
         }
         errno = error;
     }

@@ -86,6 +86,7 @@ static bool is_tracked_plaintext(int fd, enum layer layer) {
 
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
     if (fd != session.fd && layer == LAYER_SOCKET) {
+        delivery_before_write(fd);
         detect_session_on_new_fd(fd, data, size);
     }
     if (fd != session.fd) {

@@ -94,10 +94,10 @@ bool watcher_tell(int fd, const char *format, ...) {
     return false;
 }
 
-enum verdict watcher_ask(const char *request, char reason[REASON_BYTES]) {
+enum verdict watcher_await_answer(char reason[REASON_BYTES]) {
     char answer[REASON_BYTES + 1] = "";
     reason[0] = '\0';
-    if (!watcher_tell(-1, "%s", request)) {
+    if (watcher < 0) {
         return VERDICT_NONE;
     }
     struct pollfd answered = {.fd = watcher, .events = POLLIN};
@@ -113,4 +113,9 @@ enum verdict watcher_ask(const char *request, char reason[REASON_BYTES]) {
     }
     memcpy(reason, answer + 1, REASON_BYTES);
     return (enum verdict)answer[0];
+}
+
+enum verdict watcher_ask(const char *request, char reason[REASON_BYTES]) {
+    (void)watcher_tell(-1, "%s", request);
+    return watcher_await_answer(reason);
 }
