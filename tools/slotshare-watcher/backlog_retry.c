@@ -279,6 +279,10 @@ static bool deferral_is_stale(const struct parked *entry) {
                entry->noted_at;
 }
 
+static int64_t nearly_full_active_queue(void) {
+    return settings->active_limit - settings->active_limit / 4;
+}
+
 /* The listing replaces what was known, except for the refusals that it may have missed. */
 static void apply_queue_listing(bool succeeded) {
     const int64_t oldest = scan_began_at - ARRIVAL_MS;
@@ -313,12 +317,18 @@ static void apply_queue_listing(bool succeeded) {
                     "others wait until those have left",
                     entry_count);
     }
-    const int64_t room = settings->active_limit;
-    pressure = active >= room - room / 4                   ? PRESSURE_ACUTE
-               : active + (int64_t)entry_count >= room / 2 ? PRESSURE_LATENT
-                                                           : PRESSURE_NONE;
+    pressure = active >= nearly_full_active_queue()                          ? PRESSURE_ACUTE
+               : active + (int64_t)entry_count >= settings->active_limit / 2 ? PRESSURE_LATENT
+                                                                             : PRESSURE_NONE;
     is_scanning = is_overflowing = false;
     scan_ended_at = now;
+}
+
+/* Listings slow Postfix down, so there are fewer while its active queue is far from full. */
+static int64_t ms_until_active_queue_can_fill(void) {
+    enum { MESSAGES_PER_MS = 5 }; /* assumed to be the most that the queue manager reads */
+    const int64_t ms = (nearly_full_active_queue() - active) / MESSAGES_PER_MS;
+    return pressure == PRESSURE_NONE && ms > SCAN_MIN_MS ? ms : SCAN_MIN_MS;
 }
 
 static void scan_if_due(void) {
@@ -329,7 +339,9 @@ static void scan_if_due(void) {
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
     pause = may_grow && pause > SCAN_MAX_MS ? SCAN_MAX_MS : pause;
     const bool may_clog = pressure == PRESSURE_ACUTE || now - waited_at < SCAN_MIN_MS;
-    pause = may_clog ? SCAN_MIN_MS : pause;
+    if (may_clog && ms_until_active_queue_can_fill() < pause) {
+        pause = ms_until_active_queue_can_fill();
+    }
     if (is_scanning || (!may_grow && !may_clog && entry_count == 0) ||
         now - scan_ended_at < pause ||
         now - scan_ended_at < SCAN_DUTY * (scan_ended_at - scan_began_at)) {
