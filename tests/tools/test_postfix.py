@@ -82,21 +82,27 @@ class OnTest(Case):
                 self.assertRegex(command.concurrency_advice(f"directory={self.folder}"), advice)
 
     def test_what_could_bounce(self) -> None:
-        """A rate needs no window, and a lifetime without a unit is in days."""
+        """A rate needs no window, a warm-up lowers it, and a lifetime without a unit is in days."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
-        self.assertEqual(command.lowest_recipient_rate("config=" + self.config("outbound_throttle_recipients = 30\n")), 30)
+        for lines, lowest in (("outbound_throttle_recipients = 30", 30),
+                              ("cluster_outbound_throttle_recipients = 900/1d\nwarm_up = 20 + 50% daily from 2090-01-01", 20),
+                              ("max_outbound_connections = 0", 0),
+                              ("cluster_outbound_throttle_recipients = 30/60\nenforce = no", 0)):
+            self.assertEqual(command.lowest_recipient_rate("config=" + self.config(f'[host "a"]\n{lines}\n')), lowest, lines)
         for line, lifetime, days in (("cluster_outbound_throttle_messages = 500/1d", "5d", 0),
                                      ("cluster_outbound_throttle_messages = 500/1d", "1", 2),
                                      ("cluster_outbound_throttle_messages = 3000/31d", "5d", 35),
                                      ("cluster_outbound_throttle_messages = 3000/31d\nenforce = no", "5d", 0),
                                      ("outbound_throttle_recipients = 90/7200", "1h", 1),
-                                     ("hours = 09:00-17:00 UTC", "2d", 0), ("hours = Mon-Fri UTC", "2d", 4),
-                                     ("hours = Mon-Fri UTC", "5d", 0), ('Hours = "Sat-Sun 9-17 Europe/Monaco"', "5d", 7),
-                                     ("hours = Mon UTC\nhours = Thu UTC", "5d", 0), ("hours = Tue UTC", "5d", 8)):
+                                     ("hours = 09:00-17:00 UTC", "2d", 0), ("hours = Mon-Fri UTC", "2d", 3),
+                                     ("hours = Mon-Fri UTC", "5d", 0), ("hours = Sat-Sun 09:00-17:00 Europe/Monaco", "5d", 7),
+                                     ("hours = Mon UTC\nhours = Thu UTC", "5d", 0), ("hours = Tue UTC", "5d", 7)):
             with self.subTest(line):
                 answers = {"maximal_queue_lifetime": lifetime, "bounce_queue_lifetime": "50d"}
                 command.postconf = lambda *words, answers=answers: answers[words[-1]]
-                self.assertRegex(command.lifetime_advice("config=" + self.config(f'[host "a"]\n{line}\n')),
+                config = self.config(f'[host "a"]\ncluster_max_outbound_connections = 2\n{line}\n')
+                self.assertEqual(self.call(SLOTSHARE, "check", config)[0], 0)
+                self.assertRegex(command.lifetime_advice(f"config={config}"),
                                  f"postconf -e maximal_queue_lifetime={days}d;" if days else "^$")
 
     def test_systemd_runs_it_outside_of_the_sandbox(self) -> None:

@@ -64,7 +64,7 @@ void expiry_end_listing(void) {
                     "maximal_queue_lifetime and bounce_queue_lifetime, or keep such mail with "
                     "'postsuper -h'",
                     endangered.count, endangered.count == 1 ? "" : "s", endangered.queue_id,
-                    text_when(endangered.expires_at).text);
+                    text_day_and_time(endangered.expires_at).text);
     }
     endangered.count = 0;
     json_decref(listed);

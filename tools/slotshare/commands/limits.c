@@ -1,0 +1,49 @@
+/* SPDX-License-Identifier: MIT */
+/* slotshare __limits FILE: list the enforced limits of a configuration as JSON. It is private to
+ * the commands that are scripts, so that they need no parser of their own. */
+#include <sysexits.h>
+
+#include "conf/time/hours.h"
+#include "tools/slotshare/commands.h"
+
+enum { WEEK_MINUTES = 7 * 24 * 60 };
+
+/* Return the longest time for which its hours close a limit within the next two weeks. */
+static uint32_t longest_closure_minutes(const struct conf *conf, const struct conf_limit *limit) {
+    const uint32_t end = conf->changes.minute + 2 * WEEK_MINUTES;
+    uint32_t longest = 0;
+    for (uint32_t minute = conf->changes.minute, next; limit->hours != 0 && minute < end;
+         minute = next) {
+        int32_t utc_offset_min;
+        next = hours_next_open_or_close(conf, limit, minute, &utc_offset_min);
+        if (!hours_are_open(conf, limit, minute) && next - minute > longest) {
+            longest = next - minute;
+        }
+    }
+    return longest;
+}
+
+int list_limits(const char *path) {
+    struct conf *conf = load_file(path);
+    if (conf == NULL) {
+        return EX_CONFIG;
+    }
+    json_t *list = json_array();
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        const int32_t value = conf_limit_while_open(conf, limit);
+        char section[CONF_SECTION_TEXT];
+        if (value >= 0 && !limit->observed) {
+            (void)json_array_append_new(
+                list, json_pack("{s:o, s:i, s:b, s:I, s:I}", "section",
+                                text_json(conf_format_section_and_option(limit, section)), "limit",
+                                value, "recipients", conf_counts_recipients(limit->option),
+                                "window_s", (json_int_t)limit->seconds, "closed_s",
+                                (json_int_t)60 * longest_closure_minutes(conf, limit)));
+        }
+    }
+    const int status = json_dumpf(list, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;
+    json_decref(list);
+    conf_free(conf);
+    return command_flush_stdout("slotshare", status);
+}
