@@ -7,10 +7,12 @@ import ssl
 import time
 
 import fates
+import overlay
 from mail_server import OUTPUT
 from server_postfix import SASL, TRACE, table
 from sites import POSTFIX, unknown_users
 from trial import SENDER, mixed, site, to
+from upgrade import replace_files
 
 LIFETIME_S = 4
 
@@ -606,13 +608,85 @@ def probe(t):
 
 @site(*POSTFIX, short=POSTFIX)
 def beside_the_gate(t):
-    """slotshare-gate runs on the host, too. It asks for no second slot, which a limit of 1 would never have."""
+    """slotshare-gate runs on the host, too. It asks for no second slot, which a limit of 1 would never have. If Postfix's
+    user has left the exempt group, `check` says so, and `on` returns when the gate knows that it is back."""
     t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=1)
     t.start()
     for server in t.servers * t.with_slotshare:
+        server.run("gpasswd", "-d", "postfix", "slotshare-exempt")
         gate = server.host.start("slotshare-gate", "--wait", "1", log=OUTPUT)
         t.until("the gate is on, or cannot run on this kernel",
                 lambda host=server.host, gate=gate: gate.poll() is not None or "slotshare-gate: on;" in host.read(OUTPUT))
+        if gate.poll() is None:
+            printed = server.run("slotshare", "postfix", "check", check=False)
+            t.require("not in the group slotshare-exempt" in printed, f"check printed: {printed}")
+            server.turn_on()
+            rule = f"skuid {server.run('id', '-u', 'postfix').strip()} accept"
+            t.require(rule in server.run("nft", "--numeric", "list", "ruleset"), "'on' has not waited for the gate")
     t.send(to("one.example", 3))
     t.finish()
+
+
+@site(*POSTFIX)
+def near_expiry(t):
+    """Mail has waited behind a closed limit for most of its lifetime. `check` names it until the operator holds it."""
+    t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start()
+    sent = t.send(to("one.example", len(t.servers)))
+    for message in sent * t.with_slotshare:
+        def is_named(message=message):
+            return message.queue_id in message.server.run("slotshare", "postfix", "check", check=False)
+
+        t.until("the mail is deferred", lambda server=message.server: server.files("/var/spool/postfix/deferred"))
+        t.require(not is_named(), "check names new mail")
+        message.server.run("postconf", "-e", "maximal_queue_lifetime = 1s")  # without a reload, only the watcher notices
+        t.until("check names the mail", is_named)
+        message.server.hold([message.queue_id])
+        t.until("check is content", lambda: not is_named())
+        message.server.run("postsuper", "-H", "ALL")
+    t.open(closed)
+    t.finish(flush=True)
+
+
+@site(*POSTFIX)
+def lookups_while_waiting(t):
+    """A delivery that waits for a slot has finished its lookups, so they take none of the slot's time."""
+    receiver = t.receiver("mx1.one.example", "one.example")
+    t.mx("mx2.one.example", ["one.example"], 20)
+    t.address("mx2.one.example")
+    t.limit(host="mx1.one.example", connections=1)
+    t.start(on=["--set", "wait=600"])
+    with t.slots_taken(receiver, "one.example"):
+        before = t.dns.asked["mx2.one.example"]
+        t.let_wait(t.send([(SENDER, "u@one.example")]))
+        t.until("the backup host is looked up", lambda: t.dns.asked["mx2.one.example"] > before)
+    t.finish()
+
+
+@site(*POSTFIX)
+def upgraded(t):
+    """slotshare is upgraded as its package does it, while mail flows in plain text and in reused TLS sessions, and while
+    more waits for a closed limit. --build is the version before, and --upgrade the one after."""
+    t.receiver("mx.one.example", "one.example", message_s=0.2, tls="none")
+    t.receiver("mx.two.example", "two.example", message_s=0.2)
+    t.receiver("mx.three.example", "three.example")
+    t.receiver("mx.backup.example", "one.example", "two.example", "three.example", preference=20)
+    t.limit(host="mx.one.example", connections=3)
+    t.limit(host="mx.two.example", connections=3)
+    closed = t.limit(host="mx.three.example", connections=2, closed=True)
+    t.start(tls_reuse=True, on=["--lane"])
+    for server in t.servers * t.with_slotshare:
+        overlay.install(server.host.path("/next"), t.options.upgrade or t.options.build)
+    t.send(mixed(to("one.example", t.scaled(150)), to("two.example", t.scaled(150)), to("three.example", 5)))
+    t.until("mail flows", lambda: len(t.ledger.messages) >= 30)
+    for server in t.servers * t.with_slotshare:
+        replace_files(server.host.path("/next"), server.host.root)
+        server.run("ldconfig")
+        server.run("slotshare", "postfix", "upgrade")
+    t.send(mixed(to("one.example", 20), to("two.example", 20)))
+    t.open(closed)
+    t.finish()
+    for server in t.servers * t.with_slotshare:
+        t.require("slotshare-watcher" in server.run("postconf", "-M"), "Postfix has not been moved over")
