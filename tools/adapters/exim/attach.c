@@ -60,22 +60,22 @@ static void log_problem(const struct settings *settings, int result, const char 
 }
 
 /* If some processes can use the segment and others cannot, do not fill the log. */
-static bool problem_file_is_old(const struct settings *settings) {
+static bool logged_problem_marker_is_old(const struct settings *settings) {
     enum { OLD_S = 60 };
     struct stat found;
     return settings->mark != NULL && lstat(settings->mark, &found) == 0 &&
            time(NULL) - found.st_mtime >= OLD_S;
 }
 
-int segment_call(const struct settings *settings, struct call *call,
-                 int (*function)(struct call *)) {
+int call_segment_and_log_errors(const struct settings *settings, struct call *call,
+                                int (*function)(struct call *)) {
     call->place = &settings->place;
     const int result = safe_call(call, function);
     if (result == SLOTSHARE_ERECIPIENTS) { /* of one message, so no mark */
         exim_log(call->reason);
     } else if (result < 0) {
         log_problem(settings, result, call->reason);
-    } else if (problem_file_is_old(settings) && unlink(settings->mark) == 0) {
+    } else if (logged_problem_marker_is_old(settings) && unlink(settings->mark) == 0) {
         exim_log("the segment is there again");
     }
     return result;

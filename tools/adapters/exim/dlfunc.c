@@ -109,7 +109,8 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
         const size_t length = strcspn(hosts, blanks);
         if (length < sizeof host) {
             (void)snprintf(host, sizeof host, "%.*s", (int)length, hosts);
-            hold = result_without_segment(&settings, slot_peek(&settings, &connection, 1));
+            hold =
+                result_without_segment(&settings, slot_check_available(&settings, &connection, 1));
         }
         hosts += length;
     } while (hold && hosts[strspn(hosts, blanks)] != '\0');
@@ -136,7 +137,7 @@ static const char *on_tcp_connect(const struct settings *settings,
         return no_slot;
     }
     if (!settings->equal) {
-        refused_clear(recipient);
+        refused_hosts_clear_awaited(recipient);
     }
     return "";
 }
@@ -166,7 +167,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     }
     const struct slotshare_connection to = names_for_limits(&settings, &connection);
     if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
-        result_without_segment(&settings, slot_greeted(&settings, &to))) {
+        result_without_segment(&settings, slot_on_smtp_greeting(&settings, &to))) {
         refused_hosts_add(connection.host, recipient);
         return set_expansion_result(yield, no_slot);
     }
@@ -175,8 +176,8 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     }
     for (size_t i = 0; i < sizeof replies / sizeof replies[0]; i++) {
         if (strcmp(event, replies[i][0]) == 0) {
-            slot_failed(&settings, &to);
-            slot_report(&settings, &to, data, replies[i][1]);
+            slot_on_connection_failure(&settings, &to);
+            slot_report_smtp_reply(&settings, &to, data, replies[i][1]);
         }
     }
     return set_expansion_result(yield, "");
@@ -188,7 +189,7 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
     refused_hosts_init();
-    slots_prepare_child();
+    slots_prepare_for_fork();
     return set_expansion_result(yield, "false");
 }
 
@@ -203,12 +204,12 @@ int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
 int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return set_expansion_result(yield, awaited_host());
+    return set_expansion_result(yield, first_refused_host());
 }
 
 /* Return the pattern of the retry rule for such records. */
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return set_expansion_result(yield, refused_hosts_pattern());
+    return set_expansion_result(yield, refused_hosts_retry_regex());
 }

@@ -77,7 +77,7 @@ void refused_hosts_add(const char *host, const char *recipient) {
     }
 }
 
-const char *awaited_host(void) {
+const char *first_refused_host(void) {
     return first_refusal;
 }
 
@@ -95,7 +95,7 @@ bool waits_for_other_host(const char *host, const char *recipient) {
     return awaited[0] != '\0' && strcasecmp(awaited, host) != 0;
 }
 
-void refused_clear(const char *recipient) {
+void refused_hosts_clear_awaited(const char *recipient) {
     struct refusal *refusal = refused_hosts_find_awaited(shared, message, recipient);
     if (refusal != NULL) {
         refusal->recipient = 0;
@@ -103,7 +103,7 @@ void refused_clear(const char *recipient) {
     skipped[0] = first_refusal[0] = '\0';
 }
 
-const char *refused_hosts_pattern(void) {
+const char *refused_hosts_retry_regex(void) {
     enum { HOSTS = 64 /* at least so many fit */, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
     static char text[HOSTS * HOST_MAX + END];
     size_t length = 0;
@@ -166,7 +166,7 @@ static size_t box_count;
 static int box[2] = {-1, -1}; /* of the next child, or of this one: the ends to read and to write */
 static pid_t box_maker;
 
-void slots_prepare_child(void) {
+void slots_prepare_for_fork(void) {
     char byte;
     size_t kept = 0;
     if (box[0] >= 0 && box_count < BOXES_MAX) { /* otherwise, it stays open */
@@ -189,7 +189,7 @@ void slots_prepare_child(void) {
 }
 
 /* Put a copy of a descriptor into the box. A child has one connection at a time. */
-static void stash_descriptor_copy(int keep) {
+static void send_slot_descriptor_to_parent(int keep) {
     char byte = 0;
     if (box_maker != getpid()) {
         (void)fd_passing_send(box[1], &byte, 1, keep, MSG_DONTWAIT | MSG_NOSIGNAL);
@@ -235,10 +235,10 @@ static bool has_too_many_waiters(const struct settings *settings,
                                   : settings->waiters);
 }
 
-int slot_peek(const struct settings *settings, const struct slotshare_connection *connection,
-              unsigned recipients) {
+int slot_check_available(const struct settings *settings,
+                         const struct slotshare_connection *connection, unsigned recipients) {
     struct call call = {.connection = *connection, .recipients = recipients};
-    const int result = segment_call(settings, &call, call_explain);
+    const int result = call_segment_and_log_errors(settings, &call, call_explain);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -291,7 +291,7 @@ static int call_acquire_connection(struct call *call) {
     return result;
 }
 
-static int call_count_takes(struct call *call) {
+static int call_count_acquires(struct call *call) {
     struct attempt_call *attempt_call = (struct attempt_call *)call;
     attempt_call->takes = count_acquires(call->handle, attempt_call->counter);
     return SLOTSHARE_OK;
@@ -307,7 +307,7 @@ struct slotshare_connection names_for_limits(const struct settings *settings,
                                              const struct slotshare_connection *connection) {
     struct attempt_call names = {.call.connection = *connection, .alias = settings->alias};
     if (settings->alias != NULL && settings->alias[0] != '\0') {
-        (void)segment_call(settings, &names.call, call_resolve_alias);
+        (void)call_segment_and_log_errors(settings, &names.call, call_resolve_alias);
     }
     return names.call.connection;
 }
@@ -315,7 +315,7 @@ struct slotshare_connection names_for_limits(const struct settings *settings,
 static void release_slot(const struct settings *settings, struct slot *slot) {
     struct call call = {.held = slot->held};
     clear_stashed_descriptor();
-    (void)segment_call(settings, &call, call_release);
+    (void)call_segment_and_log_errors(settings, &call, call_release);
     (void)close(call.held.keep);
     slot->held.keep = 0;
     if (slot == attempt.unused) {
@@ -356,8 +356,8 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
 }
 
 /* Wait for a slot as new mail does: see BURST_SLICE_MS. */
-static int wait_in_slices(const struct settings *settings, struct attempt_call *take,
-                          int (*function)(struct call *)) {
+static int wait_while_slots_turn_over(const struct settings *settings, struct attempt_call *take,
+                                      int (*function)(struct call *)) {
     struct call *call = &take->call;
     const int64_t end = clock_ms() + call->wait_ms;
     int result = SLOTSHARE_FULL;
@@ -366,14 +366,14 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
     for (int64_t left = call->wait_ms; result == SLOTSHARE_FULL && left > 0;
          left = end - clock_ms()) {
         const uint64_t before = take->takes;
-        if (segment_call(settings, call, call_count_takes) == SLOTSHARE_OK &&
+        if (call_segment_and_log_errors(settings, call, call_count_acquires) == SLOTSHARE_OK &&
             take->takes == before) {
             break;
         }
         call->wait_ms = left < BURST_SLICE_MS ? (int)left : BURST_SLICE_MS;
-        result = segment_call(settings, call, function);
+        result = call_segment_and_log_errors(settings, call, function);
         if (result == SLOTSHARE_FULL &&
-            segment_call(settings, call, call_explain) == SLOTSHARE_OK &&
+            call_segment_and_log_errors(settings, call, call_explain) == SLOTSHARE_OK &&
             find_closed_limit(&call->why) != NULL) {
             break;
         }
@@ -385,7 +385,7 @@ static int wait_in_slices(const struct settings *settings, struct attempt_call *
 static int acquire_slot_with_wait(const struct settings *settings, struct attempt_call *take,
                                   bool later) {
     struct call *call = &take->call;
-    int result = segment_call(settings, call, call_read_rate_limits);
+    int result = call_segment_and_log_errors(settings, call, call_read_rate_limits);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -400,11 +400,13 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         /* Without a wait first, because count_acquires() reads the whole table. */
         const int wait_ms = call->wait_ms;
         call->wait_ms = 0;
-        result = call->why.would_admit ? segment_call(settings, call, function) : SLOTSHARE_FULL;
+        result = call->why.would_admit ? call_segment_and_log_errors(settings, call, function)
+                                       : SLOTSHARE_FULL;
         call->wait_ms = wait_ms;
-        result = result == SLOTSHARE_FULL ? wait_in_slices(settings, take, function) : result;
+        result = result == SLOTSHARE_FULL ? wait_while_slots_turn_over(settings, take, function)
+                                          : result;
     } else {
-        result = segment_call(settings, call, function);
+        result = call_segment_and_log_errors(settings, call, function);
     }
     waited_ms += clock_ms() - began;
     if (result == SLOTSHARE_OK) {
@@ -436,7 +438,8 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
         if (result == SLOTSHARE_OK && attempt.due != 0 &&
-            segment_call(settings, &look.call, call_read_rate_limits) == SLOTSHARE_OK &&
+            call_segment_and_log_errors(settings, &look.call, call_read_rate_limits) ==
+                SLOTSHARE_OK &&
             !look.rates.can_wait) { /* others have used it meanwhile */
             release_slot(settings, slot);
             result = acquire_slot_with_wait(settings, &look, false);
@@ -448,7 +451,7 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         }
         (void)fcntl(slot->held.keep, F_SETFD, 0); /* cannot fail */
     }
-    stash_descriptor_copy(slot->held.keep);
+    send_slot_descriptor_to_parent(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
     (void)snprintf(attempt.host, sizeof attempt.host, "%s", host);
     attempt.unused = is_transport_process() ? slot : NULL;
@@ -456,7 +459,8 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
     return SLOTSHARE_OK;
 }
 
-int slot_greeted(const struct settings *settings, const struct slotshare_connection *connection) {
+int slot_on_smtp_greeting(const struct settings *settings,
+                          const struct slotshare_connection *connection) {
     enum { WAIT_MS = 5000, POLL_MS = 20 };
     const struct slot *slot = attempt.unused;
     if (slot == NULL || !process_has_connection_to(slot->remote)) {
@@ -474,7 +478,8 @@ int slot_greeted(const struct settings *settings, const struct slotshare_connect
     attempt.is_open = true;
     memcpy(attempt.greeted, attempt.host, sizeof attempt.greeted);
     while (due != 0 &&
-           (result = segment_call(settings, &count.call, call_count_message)) == SLOTSHARE_FULL &&
+           (result = call_segment_and_log_errors(settings, &count.call, call_count_message)) ==
+               SLOTSHARE_FULL &&
            clock_ms() + (count.retry_ms != UINT64_MAX ? (int64_t)count.retry_ms : 0) < end) {
         (void)poll(NULL, 0, POLL_MS);
     }
@@ -482,7 +487,8 @@ int slot_greeted(const struct settings *settings, const struct slotshare_connect
     return result;
 }
 
-void slot_failed(const struct settings *settings, const struct slotshare_connection *connection) {
+void slot_on_connection_failure(const struct settings *settings,
+                                const struct slotshare_connection *connection) {
     if (attempt.unused != NULL) {
         clear_stashed_descriptor();
     } else {
@@ -490,8 +496,9 @@ void slot_failed(const struct settings *settings, const struct slotshare_connect
     }
 }
 
-void slot_report(const struct settings *settings, const struct slotshare_connection *connection,
-                 const char *text, const char *digits) {
+void slot_report_smtp_reply(const struct settings *settings,
+                            const struct slotshare_connection *connection, const char *text,
+                            const char *digits) {
     struct call call = {.connection = *connection};
     const char *host = connection->host != NULL ? connection->host : "";
     if (host[0] != '\0' && strcmp(host, reported) == 0) {
@@ -502,7 +509,8 @@ void slot_report(const struct settings *settings, const struct slotshare_connect
         if (at[2] != '\0' && strchr(digits, at[2]) != NULL && isdigit((unsigned char)at[3]) &&
             isdigit((unsigned char)at[4])) {
             call.reply = at + 2;
-            if (segment_call(settings, &call, call_report_closed) > SLOTSHARE_REPLY_OTHER) {
+            if (call_segment_and_log_errors(settings, &call, call_report_closed) >
+                SLOTSHARE_REPLY_OTHER) {
                 (void)snprintf(reported, sizeof reported, "%s", host);
             }
             return;
@@ -532,7 +540,8 @@ void slots_release_closed(const struct settings *settings,
             continue;
         }
         struct call call = {.connection = *connection};
-        if (closed != NULL && segment_call(settings, &call, call_explain) == SLOTSHARE_OK &&
+        if (closed != NULL &&
+            call_segment_and_log_errors(settings, &call, call_explain) == SLOTSHARE_OK &&
             has_limit(&call.why)) {
             wait_for_receiver_to_close(slot, closed);
         }

@@ -96,7 +96,7 @@ static int acquire_with_timeout(struct call *call, int wait_ms) {
 }
 
 /* Has a rate limit no room within this time? Then it is the reason of the refusal. */
-static bool rate_outlasts_timeout(struct call *call, int wait_ms) {
+static bool rate_limit_outlasts_timeout(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
     const struct slotshare_limit *rate = call_outside_chroot(&look, call_explain) == SLOTSHARE_OK
                                              ? find_rate_beyond_timeout(&look.why, wait_ms)
@@ -112,7 +112,7 @@ static bool rate_outlasts_timeout(struct call *call, int wait_ms) {
 static int acquire_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
     int result = SLOTSHARE_FULL;
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
-        const bool alone = connections_with_slots(stalled) == 0;
+        const bool alone = count_connections_with_slots(stalled) == 0;
         if (*stalled) {
             break;
         }
@@ -125,7 +125,8 @@ static int acquire_unless_stalled(struct call *call, int wait_ms, bool *stalled)
 
 static int acquire_before_deadline(struct call *call, struct connection *connection) {
     const int wait_ms = (int)settings.wait_ms;
-    const bool in_vain = call->why.counter[0].limit == 0 || rate_outlasts_timeout(call, wait_ms);
+    const bool in_vain =
+        call->why.counter[0].limit == 0 || rate_limit_outlasts_timeout(call, wait_ms);
     return in_vain ? SLOTSHARE_FULL : acquire_unless_stalled(call, wait_ms, &connection->stalls);
 }
 
@@ -215,7 +216,7 @@ bool segment_acquire(struct connection *connection, bool known, char why[REASON_
     return result_allows_mail(result);
 }
 
-void segment_note_port(uint16_t port) {
+void segment_publish_limited_port(uint16_t port) {
     struct call call = {.port = port};
     (void)call_outside_chroot(&call, call_publish_limited_port);
 }
@@ -226,12 +227,12 @@ void segment_release(const struct connection *connection) {
     (void)close(call.held.keep);
 }
 
-void segment_report(const struct connection *connection, const char *reply) {
+void segment_report_smtp_reply(const struct connection *connection, const char *reply) {
     struct call call = {.held = connection->held, .reply = reply};
     (void)call_outside_chroot(&call, call_report);
 }
 
-bool segment_is_limited(const struct connection *connection) {
+bool connection_is_limited(const struct connection *connection) {
     struct call call = {.connection = connection_names(connection)};
     return call_outside_chroot(&call, call_explain) != SLOTSHARE_OK || has_limit(&call.why);
 }

@@ -60,7 +60,7 @@ void postfix_load_shim(char **argv) {
  * pass on. Postfix would take that for an error, and tlsproxy(8) for a failed handshake. So drop
  * the two. One of them had the slot. While tlsproxy has a connection, the sender keeps a copy of
  * that; a cached connection would have none, so it ends here. */
-ssize_t postfix_receive(int from, struct msghdr *message, int flags) {
+ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int flags) {
     int fds[FD_PASSING_MAX];
     if (message->msg_control == NULL || message->msg_controllen < CMSG_LEN(sizeof *fds) ||
         message->msg_controllen > CMSG_SPACE(sizeof *fds)) {

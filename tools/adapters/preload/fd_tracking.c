@@ -77,7 +77,7 @@ bool connection_has_slot(const struct connection *connection) {
     return !connection->passed && (connection->held.keep >= 0 || connection->held.handle != NULL);
 }
 
-void connection_has_read(int fd, const char *data, size_t size) {
+void connection_after_read(int fd, const char *data, size_t size) {
     struct connection *connection = connection_at(fd);
     if (connection == NULL || !connection_has_slot(connection)) {
         return;
@@ -92,13 +92,13 @@ void connection_has_read(int fd, const char *data, size_t size) {
         connection->reply[connection->length] = '\0';
         connection->length = 0;
         if (connection->reply[0] == '4' || connection->reply[0] == '5') {
-            segment_report(connection, connection->reply);
+            segment_report_smtp_reply(connection, connection->reply);
         }
     }
 }
 
 /* Has the receiver waited for the program for STALL_MS? On port 465, the program sends first. */
-static bool connection_is_neglected(int fd) {
+static bool receiver_is_waiting_for_program(int fd) {
     struct tcp_info info = {0};
     struct sockaddr_in6 peer = {0}; /* IPv4 has its port at the same offset */
     socklen_t size = sizeof info;
@@ -111,7 +111,7 @@ static bool connection_is_neglected(int fd) {
             (ntohs(peer.sin6_port) == PORT_SUBMISSIONS && info.tcpi_data_segs_out == 0));
 }
 
-int connections_with_slots(bool *stalled) {
+int count_connections_with_slots(bool *stalled) {
     int count = 0;
     *stalled = false;
     (void)pthread_mutex_lock(&mutex);
@@ -119,7 +119,7 @@ int connections_with_slots(bool *stalled) {
          fd = next_tracked_descriptor(fd)) {
         if (connection_has_slot(table[fd])) {
             count++;
-            *stalled = connection_is_neglected(fd);
+            *stalled = receiver_is_waiting_for_program(fd);
         }
     }
     (void)pthread_mutex_unlock(&mutex);
@@ -156,27 +156,27 @@ void connection_end(struct connection *connection) {
 
 /* After execve(), the new program has the descriptor that keeps the slot, if it has the
  * connection. */
-static void keep_over_exec(int fd) {
+static void keep_slot_across_exec(int fd) {
     const int keep = table[fd]->held.keep;
     if (keep >= 0 && (fcntl(fd, F_GETFD) & FD_CLOEXEC) == 0) {
         (void)fcntl(keep, F_SETFD, 0);
     }
 }
 
-void connection_copied(int from, int to) {
+void connection_after_dup(int from, int to) {
     if (from == to) {
         return;
     }
     connection_end(connection_remove(to));
     if (connection_at(from) != NULL && to >= 0 && to < DESCRIPTORS) {
         track_descriptor(to, table[from]);
-        keep_over_exec(to);
+        keep_slot_across_exec(to);
     }
 }
 
 void connections_share_with_child(void) {
     for (int fd = next_tracked_descriptor(-1); fd >= 0; fd = next_tracked_descriptor(fd)) {
         table[fd]->passed = true;
-        keep_over_exec(fd);
+        keep_slot_across_exec(fd);
     }
 }

@@ -66,7 +66,7 @@ int connection_close(int fd) {
         return NEXT(close)(fd);
     }
     const bool lingers = connection_has_slot(connection) && closes_without_reset(fd) &&
-                         segment_is_limited(connection);
+                         connection_is_limited(connection);
     connection->copy = lingers ? NEXT(fcntl)(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY) : -1;
     const int result = NEXT(close)(fd);
     const int why = errno;
@@ -81,7 +81,7 @@ int connection_close(int fd) {
 }
 
 /* A program can end right after its last connection. Its slots would be free at once then. */
-__attribute__((destructor)) void linger_finish(void) {
+__attribute__((destructor)) void linger_wait_at_exit(void) {
     enum { PAUSE_MS = 5 };
     const int64_t end = clock_ms() + CLOSE_MS;
     while (atomic_load(&threads) > 0 && clock_ms() < end) {
@@ -89,6 +89,6 @@ __attribute__((destructor)) void linger_finish(void) {
     }
 }
 
-void linger_forget(void) {
+void linger_reset_after_fork(void) {
     atomic_store(&threads, 0);
 }
