@@ -70,7 +70,7 @@ static bool answer_next_line_request(struct service *service, struct client *cli
     client->in_length -= used;
     memmove(client->in, client->in + used, client->in_length);
     if (!client->answered) {
-        request_answer(service, client);
+        dispatch_line_request(service, client);
     }
     client->answered = end == NULL;
     return true;
@@ -99,7 +99,7 @@ static bool answer_next_redis_request(struct service *service, struct client *cl
 
 /* While a request waits, read nothing, and only notice a disconnect, which cancels it. KumoMTA can
  * give up a request, and then uses the connection for the next one. */
-void client_watch(struct service *service, struct client *client) {
+void client_update_epoll_events(struct service *service, struct client *client) {
     struct epoll_event event = {.data.ptr = client};
     bool reads = !client->ended && (!client->waits || client->reader != NULL) &&
                  client->in_length < sizeof client->in;
@@ -108,7 +108,7 @@ void client_watch(struct service *service, struct client *client) {
 }
 
 /* Has KumoMTA sent another request while one waits? */
-static bool has_given_up(const struct client *client) {
+static bool client_abandoned_request(const struct client *client) {
     return client->waits && client->reader != NULL &&
            (client->in_length > 0 || client->reader->pos < client->reader->len);
 }
@@ -119,27 +119,28 @@ void client_serve(struct service *service, struct client *client) {
     bool good = receive_input(client);
     bool more = true;
     while (good && more) {
-        if (has_given_up(client)) {
-            redis_forget(service, client, true);
+        if (client_abandoned_request(client)) {
+            redis_cancel_pending_lease(service, client, true);
         }
         while (more && !client->waits && client->out_length < ROOM) {
             more = answer(service, client);
         }
         good = send_output(client);
-        more = has_given_up(client) || (more && !client->waits && client->out_length < ROOM);
+        more = client_abandoned_request(client) ||
+               (more && !client->waits && client->out_length < ROOM);
     }
     bool done = client->ended && !client->waits && !client->in_length && !client->out_length;
     if (!good || done) {
         client_drop(service, client);
     } else {
-        client_watch(service, client);
+        client_update_epoll_events(service, client);
     }
 }
 
 void client_drop(struct service *service, struct client *client) {
     struct client **link = &service->clients;
     if (client->waits && client->reader != NULL) {
-        redis_forget(service, client, false);
+        redis_cancel_pending_lease(service, client, false);
     } else if (client->waits && service->segment.queue != NULL) {
         (void)slotshare_queue_cancel(service->segment.queue, client);
     }

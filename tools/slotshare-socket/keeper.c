@@ -54,7 +54,7 @@ static void become_keeper(void) {
 }
 
 /* The parent of the service may wait for the end of its output. */
-static void close_output(void) {
+static void redirect_stdio_to_null(void) {
     const int null = open("/dev/null", O_RDWR | O_CLOEXEC);
     for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
         (void)dup2(null, fd);
@@ -63,7 +63,7 @@ static void close_output(void) {
 }
 
 /* Clients must notice when the service ends. */
-static void close_service(struct service *service) {
+static void close_service_sockets(struct service *service) {
     for (const struct client *client = service->clients; client != NULL; client = client->next) {
         (void)close(client->fd);
     }
@@ -99,7 +99,7 @@ static void run_keeper(struct service *service, int keep, int line,
         service_log("killed; its %u slots stay counted until their connections have ended",
                     holdings->leases);
     }
-    close_output();
+    redirect_stdio_to_null();
     if (holdings->redis_clients > 0 && fork() == 0) {
         (void)close(keep);
         (void)close(line);
@@ -130,7 +130,7 @@ struct holdings *keeper_open(struct service *service) {
     const pid_t child = fork();
     if (child == 0) {
         become_keeper();
-        close_output();
+        redirect_stdio_to_null();
         wait_until_connections_end(&candidates, &service->outgoing_table);
         _exit(0);
     }
@@ -160,7 +160,7 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
     if (child == 0) {
         become_keeper();
         (void)close(line[1]);
-        close_service(service);
+        close_service_sockets(service);
         run_keeper(service, keep, line[0], stand_in);
         (void)close(keep); /* before the service sees the end of the line */
         _exit(0);
@@ -176,7 +176,7 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
     service->keeper = line[1];
 }
 
-bool keeper_leave(struct service *service, bool keep) {
+bool keeper_hand_over_or_stop(struct service *service, bool keep) {
     enum { END_MS = 5000 };
     const char stopped = (char)keep;
     const bool kept = keep && service->holdings->leases > 0;

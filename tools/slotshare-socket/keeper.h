@@ -24,4 +24,4 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
 /** Prepare for the end of the service, or of its segment.
  * @param keep  the slots that are held are still in use
  * @return whether any are kept. Otherwise the keeper has ended */
-bool keeper_leave(struct service *service, bool keep);
+bool keeper_hand_over_or_stop(struct service *service, bool keep);

@@ -59,7 +59,7 @@ void log_reason(struct service *service, const char *name, const char *reason) {
 
 enum name_kind read_name(struct lease_name *out, char *text, const char *name) {
     (void)snprintf(text, NAME_LENGTH_MAX + 1, "%s", name);
-    return kumomta_read_name(out, text);
+    return kumomta_parse_lease_name(out, text);
 }
 
 const char *explain_refusal(struct service *service, int result,
@@ -69,5 +69,5 @@ const char *explain_refusal(struct service *service, int result,
         return why->reason;
     }
     return result == SLOTSHARE_EINVAL ? "too many hosts or limits for one site"
-                                      : service_reason(service, result);
+                                      : service_error_text(service, result);
 }

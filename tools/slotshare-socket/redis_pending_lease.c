@@ -18,8 +18,8 @@ enum {
     OUTDATED = INT_MAX
 }; /* a result besides those of the library: see request_waits_for_skipped_host() */
 
-void give_lease(struct service *service, struct client *client, const char *name, const char *id,
-                int64_t lasts, struct site_slots *slots) {
+void grant_redis_lease(struct service *service, struct client *client, const char *name,
+                       const char *id, int64_t lasts, struct site_slots *slots) {
     struct limited *limited = find_or_add_name(service, name);
     struct lease *lease =
         limited != NULL ? lease_add(service, &limited->leases, client, true) : NULL;
@@ -29,7 +29,7 @@ void give_lease(struct service *service, struct client *client, const char *name
         return;
     }
     if (slots->count > 0) {
-        lease_fill(service, lease, slots);
+        lease_set_slots(service, lease, slots);
         slots->count = 0;
     }
     memcpy(lease->id, id, sizeof lease->id);
@@ -94,8 +94,8 @@ static void forget_pending_lease(struct service *service, struct pending_lease *
     free(pending_lease);
 }
 
-static struct limited *find_skipping(struct service *service, const char *binding, const char *site,
-                                     bool add) {
+static struct limited *find_skipped_hosts_entry(struct service *service, const char *binding,
+                                                const char *site, bool add) {
     char name[NAME_LENGTH_MAX + 1];
     (void)snprintf(name, sizeof name, "\nskip %s %s", binding != NULL ? binding : "",
                    site != NULL ? site : "");
@@ -103,7 +103,7 @@ static struct limited *find_skipping(struct service *service, const char *bindin
 }
 
 void note_skipped_hosts(struct service *service, const char *binding, const char *site) {
-    struct limited *skipping = find_skipping(service, binding, site, true);
+    struct limited *skipping = find_skipped_hosts_entry(service, binding, site, true);
     if (skipping != NULL) {
         skipping->quiet_until = service_clock() + AGAIN_MS;
     }
@@ -113,10 +113,10 @@ void note_skipped_hosts(struct service *service, const char *binding, const char
 static void list_blocking_hosts(slotshare *handle, const struct lease_name *name,
                                 char out[HOST_BYTES]) {
     const struct slotshare_connection to = {.binding = name->to.binding, .host = name->to.host};
-    site_list_closed(handle, &to, name->skip, out, HOST_BYTES);
+    site_list_closed_hosts(handle, &to, name->skip, out, HOST_BYTES);
 }
 
-uint32_t hash_blocked_requests(struct service *service, pid_t pid) {
+uint32_t hash_requests_blocked_by_closed_host(struct service *service, pid_t pid) {
     slotshare *handle = service->segment.handle;
     uint32_t hash = 0;
     for (const struct pending_lease *at = service->pending_leases; at != NULL && handle != NULL;
@@ -135,7 +135,8 @@ uint32_t hash_blocked_requests(struct service *service, pid_t pid) {
 
 /* Does a request wait for a host that KumoMTA has just been told to skip? */
 static bool request_waits_for_skipped_host(struct service *service, const struct lease_name *name) {
-    struct limited *skipping = find_skipping(service, name->to.binding, name->site, false);
+    struct limited *skipping =
+        find_skipped_hosts_entry(service, name->to.binding, name->site, false);
     char closed[HOST_BYTES] = "";
     if (skipping != NULL && skipping->quiet_until > service_clock()) {
         skipping->quiet_until = 0;
@@ -150,18 +151,18 @@ static int try_acquire(struct service *service, struct pending_lease *pending_le
     struct lease_name name;
     (void)read_name(&name, line, pending_lease->name);
     const struct limited *limited = *find_name(service, pending_lease->name);
-    const struct ready_queue *queue =
-        ready_queue_update(service, pending_lease->pid, &name,
-                           limited != NULL ? limited->leases : NULL, SILENT_AFTER_ACQUIRE_MS);
+    const struct ready_queue *queue = ready_queue_find_and_update(
+        service, pending_lease->pid, &name, limited != NULL ? limited->leases : NULL,
+        SILENT_AFTER_ACQUIRE_MS);
     if (pending_lease->slots.count > 0 && pending_lease->segment == service->segment.generation) {
-        if (ready_queue_is_covered(queue, &pending_lease->slots)) {
+        if (slots_cover_ready_queue_domains(queue, &pending_lease->slots)) {
             return SLOTSHARE_OK;
         }
         site_release(service->segment.handle, &pending_lease->slots);
     }
     pending_lease->slots.count = 0;
     pending_lease->segment = service->segment.generation;
-    if (queue_is_limited(service, pending_lease->name, &name)) {
+    if (queue_is_in_slow_start(service, pending_lease->name, &name)) {
         return SLOTSHARE_FULL;
     }
     if (pending_lease->client != NULL && request_waits_for_skipped_host(service, &name)) {
@@ -174,7 +175,7 @@ static int acquire_for_pending_lease(struct service *service, struct pending_lea
                                      int wanted) {
     int result = service->end_at != 0 ? SLOTSHARE_FULL : SLOTSHARE_EGONE;
     for (int tries = 0; result == SLOTSHARE_EGONE && tries < 2; tries++) {
-        result = service_segment(service);
+        result = service_ensure_segment_open(service);
         result = result == SLOTSHARE_OK ? try_acquire(service, pending_lease, wanted) : result;
         service_handle_error(service, result != OUTDATED ? result : SLOTSHARE_FULL);
     }
@@ -201,8 +202,8 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
     if (result == SLOTSHARE_OK) {
         const int64_t lasts =
             late && pending_lease->lasts > USED_MS ? USED_MS : pending_lease->lasts;
-        give_lease(service, client, pending_lease->name, pending_lease->id, lasts,
-                   &pending_lease->slots);
+        grant_redis_lease(service, client, pending_lease->name, pending_lease->id, lasts,
+                          &pending_lease->slots);
     } else if (result == OUTDATED) {
         append_error(client,
                      "slotshare: a host of this site is closed, and the next attempt skips it");
@@ -213,7 +214,7 @@ static void answer_pending_lease(struct service *service, struct pending_lease *
         client_append(client, "-ERR slotshare: %s\r\n", explain_refusal(service, result, &why));
     }
     if (late) {
-        client_watch(service, client);
+        client_update_epoll_events(service, client);
     }
 }
 
@@ -248,7 +249,7 @@ static bool try_pending_lease(struct service *service, struct pending_lease *pen
     return now < pending_lease->until;
 }
 
-int redis_try(struct service *service) {
+int redis_retry_pending_leases(struct service *service) {
     const int64_t now = service_clock();
     if (service->pending_leases == NULL) {
         return INT_MAX;
@@ -268,7 +269,7 @@ int redis_try(struct service *service) {
     return (int)(service->try_at - now);
 }
 
-void redis_forget(struct service *service, struct client *client, bool impatient) {
+void redis_cancel_pending_lease(struct service *service, struct client *client, bool impatient) {
     const int64_t now = service_clock();
     struct pending_lease **link = &service->pending_leases;
     while ((*link)->client != client) {
@@ -283,7 +284,7 @@ void redis_forget(struct service *service, struct client *client, bool impatient
     forget_pending_lease(service, link);
 }
 
-bool redis_end(struct service *service) {
+bool redis_drain_before_exit(struct service *service) {
     enum { END_MS = 10000 };
     bool found = false;
     const int64_t now = service_clock();

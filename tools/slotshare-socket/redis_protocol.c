@@ -21,11 +21,11 @@
 
 enum { WORDS_MAX = 8 };
 
-void redis_sweep(struct service *service) {
+void redis_sweep_leases_and_names(struct service *service) {
     for (struct limited **hash = service->limited; hash < service->limited + NAME_HASHES; hash++) {
         for (struct limited **link = hash; *link != NULL;) {
             struct limited *limited = *link;
-            ready_sweep(service, limited);
+            ready_queue_expire_old_entries(service, limited);
             if (lease_sweep(service, &limited->leases) > 0 ||
                 limited->whole_at > (double)service_clock() ||
                 limited->shared_until > service_clock() || limited->site != NULL ||
@@ -68,7 +68,7 @@ static void answer_acquire(struct service *service, struct client *client, char 
     } else if (kind == NAME_SLOT) {
         acquire_slots(service, client, name, id, lasts);
     } else {
-        give_lease(service, client, name, id, lasts, &(struct site_slots){0});
+        grant_redis_lease(service, client, name, id, lasts, &(struct site_slots){0});
     }
 }
 
@@ -117,8 +117,8 @@ record_queue_activity(struct service *service, const struct client *client, cons
     char line[NAME_LENGTH_MAX + 1];
     struct lease_name name;
     return read_name(&name, line, text) == NAME_SLOT
-               ? ready_queue_update(service, client->pid, &name,
-                                    (*find_name(service, text))->leases, SILENT_MS)
+               ? ready_queue_find_and_update(service, client->pid, &name,
+                                             (*find_name(service, text))->leases, SILENT_MS)
                : NULL;
 }
 
@@ -135,7 +135,7 @@ static void answer_lease_extension(struct service *service, struct client *clien
     if (lease != NULL) {
         for (struct lease *other = limited->leases; other != NULL; other = other->next) {
             if (other->over) {
-                candidates_note_extension(&other->candidates, service_clock());
+                candidates_on_lease_extension(&other->candidates, service_clock());
             }
         }
         lease->used_at = service_clock();
@@ -145,7 +145,7 @@ static void answer_lease_extension(struct service *service, struct client *clien
                                                                     : CANDIDATES_FOUND;
     }
     append_number(client, lease != NULL && !is_in_excess(service, limited, lease) &&
-                              ready_queue_is_covered(
+                              slots_cover_ready_queue_domains(
                                   record_queue_activity(service, client, word[1]), &lease->slots));
 }
 
@@ -164,14 +164,14 @@ static void answer_release(struct service *service, struct client *client, char 
 
 /* Answer DOMAIN SITE DOMAIN: KumoMTA has mail for this domain, which belongs to the site. */
 static void answer_domain_command(struct service *service, struct client *client, char **word) {
-    ready_note_domain(service, word[1], kumomta_read_domain(word[2]));
+    ready_queue_note_domain(service, word[1], kumomta_read_domain(word[2]));
     client_append(client, "+OK\r\n");
 }
 
 /* Answer START: this kumod has no mail in its ready queues yet. */
-static void answer_start(struct service *service, struct client *client, char **word) {
+static void answer_kumod_started(struct service *service, struct client *client, char **word) {
     (void)word;
-    ready_note_start(service, client->pid);
+    ready_queue_note_kumod_start(service, client->pid);
     client_append(client, "+OK\r\n");
 }
 
@@ -182,7 +182,7 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
     char closed[LINE_BYTES / 4] = "";
     if (service->segment.handle != NULL && !site_is_closed(service->segment.handle, &to, -1)) {
         to.host = word[4];
-        site_list_closed(service->segment.handle, &to, NULL, closed, sizeof closed);
+        site_list_closed_hosts(service->segment.handle, &to, NULL, closed, sizeof closed);
     }
     if (closed[0] != '\0') {
         note_skipped_hosts(service, to.binding, word[2]);
@@ -193,7 +193,8 @@ static void answer_closed_hosts_query(struct service *service, struct client *cl
 static void answer_blocked_requests_query(struct service *service, struct client *client,
                                           char **word) {
     (void)word;
-    client_append(client, ":%" PRIu32 "\r\n", hash_blocked_requests(service, client->pid));
+    client_append(client, ":%" PRIu32 "\r\n",
+                  hash_requests_blocked_by_closed_host(service, client->pid));
 }
 
 /* Have replies lowered a limit of this connection? They do not with `back_off = no`, or if the
@@ -217,7 +218,7 @@ static void answer_report(struct service *service, struct client *client, char *
     char host[HOST_BYTES], reply[REASON_BYTES];
     const char *rest = word[4];
     int count = 0;
-    if (service->segment.handle != NULL && kumomta_read_record(&to, word[1], word[2])) {
+    if (service->segment.handle != NULL && kumomta_parse_log_record(&to, word[1], word[2])) {
         const struct slotshare_connection queue = to;
         const bool has_peer = word[3][0] != '\0';
         bool refused = false;
@@ -226,14 +227,14 @@ static void answer_report(struct service *service, struct client *client, char *
         to.host = host;
         while (omit_invalid_name(service->segment.handle, &to)) {
         }
-        while (kumomta_next_reply(&rest, reply, sizeof reply)) {
+        while (kumomta_next_smtp_reply_in_log(&rest, reply, sizeof reply)) {
             const int meaning = slotshare_report_closed(service->segment.handle, &to, reply);
             count += meaning >= 0;
             refused = refused || meaning == SLOTSHARE_REPLY_TOO_MANY ||
                       (meaning == SLOTSHARE_REPLY_TOO_FAST && !has_peer);
         }
         if (refused && is_throttled_by_reply(service, &to)) {
-            limit_queue_leases(find_queue(service, queue.binding, queue.host, true));
+            reduce_queue_connections(find_queue(service, queue.binding, queue.host, true));
         }
     }
     append_number(client, count);
@@ -284,7 +285,7 @@ static const struct {
                 {"SELECT", 2, 2, NULL, "+OK\r\n"},
                 {"CLIENT", 2, 4, NULL, "+OK\r\n"},
                 {"DOMAIN", 3, 3, answer_domain_command, NULL},
-                {"START", 1, 1, answer_start, NULL},
+                {"START", 1, 1, answer_kumod_started, NULL},
                 {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
                 {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},
                 {"REPORT", 5, 5, answer_report, NULL}};

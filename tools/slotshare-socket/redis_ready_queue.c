@@ -137,7 +137,8 @@ static void record_mail_for_domain(struct service *service, struct site *site, c
     site->newest = domain;
 }
 
-static bool is_closed_in(slotshare *handle, const struct ready_queue *queue, const char *domain) {
+static bool domain_is_closed_for_queue(slotshare *handle, const struct ready_queue *queue,
+                                       const char *domain) {
     return site_is_closed(handle,
                           &(struct slotshare_connection){queue->binding, domain, queue->site->name},
                           EXHAUSTED_MS);
@@ -150,13 +151,14 @@ static bool domain_is_closed(slotshare *handle, const struct site *site, const c
         site->queues != NULL &&
         site_is_closed(handle, &(struct slotshare_connection){.domain = domain}, EXHAUSTED_MS);
     for (const struct ready_queue *at = site->queues; at != NULL && closed; at = at->next) {
-        closed = is_closed_in(handle, at, domain);
+        closed = domain_is_closed_for_queue(handle, at, domain);
     }
     return closed;
 }
 
 /* Return the newest domain that is not closed; NULL: there is none among the last few. */
-static const struct mail_domain *find_open(slotshare *handle, const struct site *site) {
+static const struct mail_domain *find_newest_open_domain(slotshare *handle,
+                                                         const struct site *site) {
     const struct mail_domain *domain = site->newest;
     for (int i = 0; domain != NULL && domain_is_closed(handle, site, domain->name); i++) {
         domain = i < COUNTED_MAX ? domain->older : NULL;
@@ -164,7 +166,7 @@ static const struct mail_domain *find_open(slotshare *handle, const struct site 
     return domain;
 }
 
-void ready_note_domain(struct service *service, const char *site, const char *domain) {
+void ready_queue_note_domain(struct service *service, const char *site, const char *domain) {
     enum { MEMOIZED_MS = 10000 };
     const struct limited *limited = find_site(service, site);
     if (limited != NULL) {
@@ -173,7 +175,7 @@ void ready_note_domain(struct service *service, const char *site, const char *do
 }
 
 /* Mail that blocks no other mail waits in the ready queue, where it costs nothing. */
-bool ready_admit(struct service *service, const char *site, const char *domain) {
+bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain) {
     const struct limited *limited = find_site(service, site);
     slotshare *handle = service->segment.handle;
     if (limited == NULL) {
@@ -181,7 +183,7 @@ bool ready_admit(struct service *service, const char *site, const char *domain) 
     }
     limited->site->is_announced = true;
     if (handle != NULL && domain_is_closed(handle, limited->site, domain) &&
-        find_open(handle, limited->site) != NULL) {
+        find_newest_open_domain(handle, limited->site) != NULL) {
         return false;
     }
     record_mail_for_domain(service, limited->site, domain, ENTER_MS);
@@ -197,12 +199,12 @@ static void stop_counting_domain(struct site_domain **link) {
 }
 
 /* Count for a domain from now on, if it has a limit. Of too many, keep those with the lowest. */
-static void count_domain_if_limited(struct service *service, struct ready_queue *queue,
-                                    const char *hosts, const struct mail_domain *mail) {
+static void apply_domain_limits_to_queue(struct service *service, struct ready_queue *queue,
+                                         const char *hosts, const struct mail_domain *mail) {
     bool has_rate = false;
     const struct slotshare_connection to = {queue->binding, mail->name, hosts};
     const int limit = strcasecmp(mail->name, queue->domain) != 0
-                          ? site_domain_limit(service->segment.handle, &to, &has_rate)
+                          ? site_lowest_domain_limit(service->segment.handle, &to, &has_rate)
                           : SLOTSHARE_UNLIMITED;
     if (limit < 0) {
         return;
@@ -235,7 +237,7 @@ static void count_domain_if_limited(struct service *service, struct ready_queue 
 static void count_newly_limited_domains(struct service *service, struct ready_queue *queue,
                                         const struct lease_name *name) {
     const struct mail_domain *newest = queue->site->newest;
-    const uint64_t rules = site_rules(service->segment.handle, &name->to);
+    const uint64_t rules = site_limits_generation(service->segment.handle, &name->to);
     if (rules != queue->rules || service->segment.generation != queue->segment) {
         queue->rules = rules;
         queue->segment = service->segment.generation;
@@ -243,7 +245,7 @@ static void count_newly_limited_domains(struct service *service, struct ready_qu
     }
     for (const struct mail_domain *at = newest;
          at != NULL && at->number > queue->seen && at->until > queue->clean_at; at = at->older) {
-        count_domain_if_limited(service, queue, name->to.host, at);
+        apply_domain_limits_to_queue(service, queue, name->to.host, at);
     }
     queue->seen = newest != NULL ? newest->number : 0;
 }
@@ -252,8 +254,9 @@ static void count_newly_limited_domains(struct service *service, struct ready_qu
  * because all connections end when one is added again. */
 static void prune_domains(slotshare *handle, struct ready_queue *queue) {
     for (struct site_domain **at = &queue->counted; *at != NULL;) {
-        if ((*at)->until <= queue->clean_at && ((*at)->until + KEEP_MS <= service_clock() ||
-                                                is_closed_in(handle, queue, (*at)->name))) {
+        if ((*at)->until <= queue->clean_at &&
+            ((*at)->until + KEEP_MS <= service_clock() ||
+             domain_is_closed_for_queue(handle, queue, (*at)->name))) {
             stop_counting_domain(at);
             queue->seen = queue->has_dropped ? 0 : queue->seen;
             queue->has_dropped = false;
@@ -274,7 +277,7 @@ static void flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue 
     for (const struct site_domain *at = queue->counted; at != NULL && !blocks; at = at->next) {
         blocks = domain_is_closed(handle, site, at->name);
     }
-    const struct mail_domain *open = blocks ? find_open(handle, site) : NULL;
+    const struct mail_domain *open = blocks ? find_newest_open_domain(handle, site) : NULL;
     if (open != NULL && open->until > queue->clean_at) {
         queue->state = TO_FLUSH;
         if (is_own_closed) { /* it becomes one of the others */
@@ -285,7 +288,7 @@ static void flush_if_closed_domain_blocks(slotshare *handle, struct ready_queue 
 }
 
 /* Warn if the limit of one domain holds back the mail of another one. */
-static void warn_of_domains(struct limited *site, const struct ready_queue *queue) {
+static void warn_if_domain_blocks_others(struct limited *site, const struct ready_queue *queue) {
     const struct site_domain *other = queue->counted;
     while (other != NULL && (other->limit == 0 || strcasecmp(other->name, queue->domain) == 0)) {
         other = other->next;
@@ -302,14 +305,14 @@ static void warn_of_domains(struct limited *site, const struct ready_queue *queu
 
 /* ---- queues ---- */
 
-static struct limited *find_start(struct service *service, pid_t pid, bool add) {
+static struct limited *find_kumod_start_entry(struct service *service, pid_t pid, bool add) {
     char name[32];
     (void)snprintf(name, sizeof name, "\nstart %d", pid);
     return add ? find_or_add_name(service, name) : *find_name(service, name);
 }
 
-void ready_note_start(struct service *service, pid_t pid) {
-    struct limited *start = find_start(service, pid, true);
+void ready_queue_note_kumod_start(struct service *service, pid_t pid) {
+    struct limited *start = find_kumod_start_entry(service, pid, true);
     if (start != NULL) {
         start->quiet_until = service->started_at + RESTART_MS;
     }
@@ -326,7 +329,7 @@ static struct ready_queue *find_or_add_queue(struct service *service, struct sit
         (queue = calloc(1, sizeof *queue)) != NULL) {
         const bool is_unknown = name->idle_s > 0 &&
                                 service_clock() < service->started_at + RESTART_MS &&
-                                find_start(service, pid, false) == NULL;
+                                find_kumod_start_entry(service, pid, false) == NULL;
         *queue = (struct ready_queue){.next = site->queues,
                                       .site = site,
                                       .pid = pid,
@@ -352,13 +355,13 @@ static int count_connections(const struct ready_queue *queue, const struct lease
     return count;
 }
 
-static void note_clean(struct ready_queue *queue, int64_t at) {
+static void note_queue_was_empty(struct ready_queue *queue, int64_t at) {
     queue->clean_at = at > queue->clean_at ? at : queue->clean_at;
 }
 
-struct ready_queue *ready_queue_update(struct service *service, pid_t pid,
-                                       const struct lease_name *name, const struct lease *leases,
-                                       int64_t silent_ms) {
+struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t pid,
+                                                const struct lease_name *name,
+                                                const struct lease *leases, int64_t silent_ms) {
     const int64_t now = service_clock();
     slotshare *handle = service->segment.handle;
     struct limited *site = find_site(service, name->site);
@@ -371,7 +374,8 @@ struct ready_queue *ready_queue_update(struct service *service, pid_t pid,
     queue->state = queue->can_flush ? queue->state : FLOWING;
     queue->capacity = name->capacity;
     if (now > queue->active_until && count_connections(queue, leases, false) == 0) {
-        note_clean(queue, now - KEEP_MS); /* and not now: other limits of KumoMTA can stop it */
+        note_queue_was_empty(queue,
+                             now - KEEP_MS); /* and not now: other limits of KumoMTA can stop it */
         queue->domain[0] = '\0';
     }
     queue->active_until = now + silent_ms;
@@ -383,7 +387,7 @@ struct ready_queue *ready_queue_update(struct service *service, pid_t pid,
         }
     }
     if (queue->state == FLUSHED && count_connections(queue, leases, false) == 0) {
-        note_clean(queue, queue->flushed_at);
+        note_queue_was_empty(queue, queue->flushed_at);
         queue->state = FLOWING;
         queue->version = ++service->last_id;
         queue->checked_at = 0;
@@ -396,7 +400,7 @@ struct ready_queue *ready_queue_update(struct service *service, pid_t pid,
         prune_domains(handle, queue);
         flush_if_closed_domain_blocks(handle, queue);
         count_newly_limited_domains(service, queue, name);
-        warn_of_domains(site, queue);
+        warn_if_domain_blocks_others(site, queue);
     }
     return queue;
 }
@@ -418,12 +422,13 @@ int ready_queue_acquire(struct service *service, const struct ready_queue *queue
                         queue->state == FLOWING ? queue->counted : NULL, wanted, out);
 }
 
-bool ready_queue_is_covered(const struct ready_queue *queue, const struct site_slots *slots) {
+bool slots_cover_ready_queue_domains(const struct ready_queue *queue,
+                                     const struct site_slots *slots) {
     return queue == NULL || (queue->state != FLUSHED && slots->domains == queue->version);
 }
 
-bool ready_queue_flushes(struct service *service, struct ready_queue *queue,
-                         const struct lease *leases) {
+bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
+                            const struct lease *leases) {
     if (queue == NULL || !queue->can_flush) {
         return false;
     }
@@ -441,24 +446,24 @@ bool ready_queue_flushes(struct service *service, struct ready_queue *queue,
     return queue->state == FLUSHED;
 }
 
-bool ready_queue_flushes_after_refusal(struct service *service, struct ready_queue *queue,
-                                       const struct lease *leases) {
+bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_queue *queue,
+                                          const struct lease *leases) {
     if (queue != NULL && service->segment.handle != NULL) {
         flush_if_closed_domain_blocks(service->segment.handle, queue);
     }
-    return ready_queue_flushes(service, queue, leases);
+    return ready_queue_must_flush(service, queue, leases);
 }
 
 void ready_queue_note_sent(struct ready_queue *queue, const struct lease *leases) {
     if (queue != NULL && ++queue->sent > queue->capacity &&
         queue->sent > queue->capacity + count_connections(queue, leases, false)) {
-        note_clean(queue, queue->marked_at);
+        note_queue_was_empty(queue, queue->marked_at);
         queue->marked_at = service_clock();
         queue->sent = 0;
     }
 }
 
-void ready_sweep(struct service *service, struct limited *limited) {
+void ready_queue_expire_old_entries(struct service *service, struct limited *limited) {
     struct site *site = limited->site;
     int64_t horizon = service_clock() - KEEP_MS;
     if (site == NULL) {

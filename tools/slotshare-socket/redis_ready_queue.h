@@ -30,40 +30,41 @@ enum { SILENT_AFTER_ACQUIRE_MS = 70000, SILENT_MS = 10000 };
 struct ready_queue;
 
 /** Note that a kumod has just started, so that its queues are empty. */
-void ready_note_start(struct service *service, pid_t pid);
+void ready_queue_note_kumod_start(struct service *service, pid_t pid);
 
 /** Note that a domain gets mail now, and possibly in the next 10 s, as older Lua modules say. */
-void ready_note_domain(struct service *service, const char *site, const char *domain);
+void ready_queue_note_domain(struct service *service, const char *site, const char *domain);
 
 /** Can a message enter a ready queue of this site? If so, note its domain. */
-bool ready_admit(struct service *service, const char *site, const char *domain);
+bool ready_queue_admits_domain(struct service *service, const char *site, const char *domain);
 
 /**
  * Return the queue that a request is about, and bring it up to date. The functions below take NULL.
  * @param leases  all with this name
  * @return NULL: the name has no site, or the table of names is full
  */
-struct ready_queue *ready_queue_update(struct service *service, pid_t pid,
-                                       const struct lease_name *name, const struct lease *leases,
-                                       int64_t silent_ms);
+struct ready_queue *ready_queue_find_and_update(struct service *service, pid_t pid,
+                                                const struct lease_name *name,
+                                                const struct lease *leases, int64_t silent_ms);
 
 /** As site_acquire(), for the domains of a queue. */
 int ready_queue_acquire(struct service *service, const struct ready_queue *queue,
                         const struct lease_name *name, int wanted, struct site_slots *out);
 
 /** Do these slots still count for all domains of the queue? */
-bool ready_queue_is_covered(const struct ready_queue *queue, const struct site_slots *slots);
+bool slots_cover_ready_queue_domains(const struct ready_queue *queue,
+                                     const struct site_slots *slots);
 
 /** Decide before a message. @return true: flush the queue instead of sending it */
-bool ready_queue_flushes(struct service *service, struct ready_queue *queue,
-                         const struct lease *leases);
+bool ready_queue_must_flush(struct service *service, struct ready_queue *queue,
+                            const struct lease *leases);
 
 /** The same, after a rate limit has refused the message, and may have closed its domain. */
-bool ready_queue_flushes_after_refusal(struct service *service, struct ready_queue *queue,
-                                       const struct lease *leases);
+bool ready_queue_must_flush_after_refusal(struct service *service, struct ready_queue *queue,
+                                          const struct lease *leases);
 
 /** Note that a message leaves the queue. */
 void ready_queue_note_sent(struct ready_queue *queue, const struct lease *leases);
 
 /** Forget the old queues and domains of a site, and then the site. */
-void ready_sweep(struct service *service, struct limited *limited);
+void ready_queue_expire_old_entries(struct service *service, struct limited *limited);

@@ -21,7 +21,7 @@ static double allowed_queue_connections(const struct limited *queue) {
                        : INFINITY;
 }
 
-void limit_queue_leases(struct limited *queue) {
+void reduce_queue_connections(struct limited *queue) {
     if (queue != NULL) {
         queue->most = fmax(allowed_queue_connections(queue) - 1, 0);
         queue->slow_until = service_clock() + SLOW_MS;
@@ -29,7 +29,8 @@ void limit_queue_leases(struct limited *queue) {
     }
 }
 
-bool queue_is_limited(struct service *service, const char *text, const struct lease_name *name) {
+bool queue_is_in_slow_start(struct service *service, const char *text,
+                            const struct lease_name *name) {
     struct limited *queue = find_queue(service, name->to.binding, name->site, false);
     if (queue == NULL || queue->slow_until <= service_clock()) {
         return false;

@@ -10,7 +10,8 @@
 struct limited *find_queue(struct service *service, const char *binding, const char *site,
                            bool add);
 
-void limit_queue_leases(struct limited *queue);
+void reduce_queue_connections(struct limited *queue);
 
 /** Must a further lease of this name wait? */
-bool queue_is_limited(struct service *service, const char *text, const struct lease_name *name);
+bool queue_is_in_slow_start(struct service *service, const char *text,
+                            const struct lease_name *name);

@@ -66,7 +66,7 @@ static bool count_messages(struct service *service, struct client *client, const
         return false;
     }
     if (kind == NAME_MAIL) {
-        const bool waits = !ready_admit(service, parts.site, parts.to.domain);
+        const bool waits = !ready_queue_admits_domain(service, parts.site, parts.to.domain);
         if (waits) {
             log_reason(service, name,
                        "the domain is closed or has exhausted a rate limit, so its mail stays in "
@@ -90,9 +90,10 @@ static bool count_messages(struct service *service, struct client *client, const
         return true;
     }
     struct ready_queue *queue =
-        lease != NULL ? ready_queue_update(service, client->pid, &parts, limited->leases, SILENT_MS)
-                      : NULL;
-    if (queue != NULL && ready_queue_flushes(service, queue, limited->leases)) {
+        lease != NULL
+            ? ready_queue_find_and_update(service, client->pid, &parts, limited->leases, SILENT_MS)
+            : NULL;
+    if (queue != NULL && ready_queue_must_flush(service, queue, limited->leases)) {
         append_cl_throttle_reply(client, true, 1, 0, (double)parts.idle_s, (double)parts.idle_s);
         return true;
     }
@@ -117,7 +118,7 @@ static bool count_messages(struct service *service, struct client *client, const
     }
     limited->refused_at = limited->refused_at != 0 ? limited->refused_at : service_clock();
     const double wait_s =
-        ready_queue_flushes_after_refusal(service, queue, limited->leases)
+        ready_queue_must_flush_after_refusal(service, queue, limited->leases)
             ? (double)parts.idle_s
             : choose_retry_delay_s(limited, why.count > 0 ? why.counter : NULL, retry_ms);
     append_cl_throttle_reply(client, true, 1, 0, wait_s, wait_s);

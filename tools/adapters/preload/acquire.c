@@ -41,7 +41,7 @@ static void open_segment_early(void) {
     (void)call_outside_chroot(&call, call_explain);
 }
 
-void segment_prepare(void) {
+void segment_open_at_start(void) {
     const int fd = open("/", O_PATH | O_DIRECTORY | O_CLOEXEC);
     root = fcntl(fd, F_DUPFD_CLOEXEC, OUT_OF_THE_WAY);
     (void)close(fd);
@@ -109,7 +109,7 @@ static bool rate_limit_outlasts_timeout(struct call *call, int wait_ms) {
 
 /* The connections that have the slots may need this thread, or a lock that it holds. Then they
  * cannot end while the thread waits, so no slot becomes free. */
-static int acquire_unless_stalled(struct call *call, int wait_ms, bool *stalled) {
+static int acquire_unless_self_deadlocked(struct call *call, int wait_ms, bool *stalled) {
     int result = SLOTSHARE_FULL;
     while (result == SLOTSHARE_FULL && wait_ms > 0) {
         const bool alone = count_connections_with_slots(stalled) == 0;
@@ -127,7 +127,8 @@ static int acquire_before_deadline(struct call *call, struct connection *connect
     const int wait_ms = (int)settings.wait_ms;
     const bool in_vain =
         call->why.counter[0].limit == 0 || rate_limit_outlasts_timeout(call, wait_ms);
-    return in_vain ? SLOTSHARE_FULL : acquire_unless_stalled(call, wait_ms, &connection->stalls);
+    return in_vain ? SLOTSHARE_FULL
+                   : acquire_unless_self_deadlocked(call, wait_ms, &connection->stalls);
 }
 
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has

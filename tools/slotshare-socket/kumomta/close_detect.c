@@ -127,8 +127,8 @@ static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, 
             (row->idle_ms + SLACK_MS > used_ms && row->idle_ms < used_ms + SLACK_MS));
 }
 
-void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t now, uid_t user,
-                     int64_t since, int64_t used_ms) {
+void find_candidate_connections(struct candidates *out, struct outgoing_table *all, int64_t now,
+                                uid_t user, int64_t since, int64_t used_ms) {
     *out = (struct candidates){.at = now};
     /* Later is too late: without suspects, the slot is kept for the longest time. */
     if (!read_outgoing_connections(all, now, SLACK_MS)) {
@@ -147,7 +147,7 @@ void candidates_find(struct candidates *out, struct outgoing_table *all, int64_t
 }
 
 /* An extension that comes with the release may have begun before the queue was halted. */
-void candidates_note_extension(struct candidates *candidates, int64_t now) {
+void candidates_on_lease_extension(struct candidates *candidates, int64_t now) {
     candidates->goes_on = candidates->goes_on || now - candidates->at >= STEP_MS;
 }
 
@@ -162,7 +162,8 @@ static bool candidate_may_be_closing(const struct candidate *candidate, const st
     return row->closing != 0 || (quits && row->sent < candidate->sent + QUIT_BYTES);
 }
 
-bool candidates_remain(struct candidates *candidates, struct outgoing_table *all, int64_t now) {
+bool any_candidate_is_still_open(struct candidates *candidates, struct outgoing_table *all,
+                                 int64_t now) {
     size_t kept = 0;
     if (!candidates->known || !outgoing_table_read(all, now)) {
         return true;

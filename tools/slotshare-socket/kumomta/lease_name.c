@@ -53,7 +53,7 @@ static bool is_non_smtp_queue(const struct lease_name *name) {
     return false;
 }
 
-enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
+enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text) {
     enum { BINDING, DOMAIN, HOST, MX, IDLE, READY, SKIP, KEYS };
     enum { USUAL_CAPACITY = 1024 };
     static const char *const keys[KEYS] = {
@@ -107,7 +107,7 @@ enum name_kind kumomta_read_name(struct lease_name *out, char *text) {
 
 /* ---- log records ---- */
 
-bool kumomta_read_record(struct slotshare_connection *out, char *site, char *queue) {
+bool kumomta_parse_log_record(struct slotshare_connection *out, char *site, char *queue) {
     char *hosts = cut_at_separator(site, "->");
     const char *protocol = hosts != NULL ? cut_at_separator(hosts, "@") : NULL;
     char *routing = cut_at_separator(queue, "!");
@@ -133,7 +133,7 @@ static int count_digits(const char *text) {
     return (int)strspn(text, "0123456789");
 }
 
-bool kumomta_next_reply(const char **rest, char *out, size_t size) {
+bool kumomta_next_smtp_reply_in_log(const char **rest, char *out, size_t size) {
     const char *text = *rest;
     *rest = "";
     /* KumoMTA's own texts have codes, too. One of them speaks of too many connection failures. */

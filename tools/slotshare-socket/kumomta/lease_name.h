@@ -23,7 +23,7 @@ enum name_kind {
 
 /** Read "slotshare binding=B domain=D host=SITE mx=HOST,HOST idle=SECONDS ready=N skip=HOST,HOST".
  * Each part is optional. */
-enum name_kind kumomta_read_name(struct lease_name *out, char *text);
+enum name_kind kumomta_parse_lease_name(struct lease_name *out, char *text);
 
 /** Return the binding of a source. */
 const char *kumomta_read_source(char *text);
@@ -37,7 +37,7 @@ const char *kumomta_read_domain(char *text);
  * @param queue  "CAMPAIGN:TENANT@DOMAIN!ROUTING_DOMAIN", or a part of it with the domain
  * @return false: it is not about an SMTP connection
  */
-bool kumomta_read_record(struct slotshare_connection *out, char *site, char *queue);
+bool kumomta_parse_log_record(struct slotshare_connection *out, char *site, char *queue);
 
 /**
  * Get the next reply of a receiver from the response of a log record. That is either the reply, or
@@ -45,4 +45,4 @@ bool kumomta_read_record(struct slotshare_connection *out, char *site, char *que
  * @param rest  the response; advanced to what is left of it
  * @return false: there is no further one
  */
-bool kumomta_next_reply(const char **rest, char *out, size_t size);
+bool kumomta_next_smtp_reply_in_log(const char **rest, char *out, size_t size);

@@ -55,7 +55,8 @@ void site_choose_host(slotshare *handle, const struct slotshare_connection *to,
 
 /** Return the lowest limit that applies because of the domain, with any host of a site;
  * SLOTSHARE_UNLIMITED: none. @param has_rate  set if one of them is a rate limit */
-int site_domain_limit(slotshare *handle, const struct slotshare_connection *to, bool *has_rate);
+int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connection *to,
+                             bool *has_rate);
 
 /** Is each host of a site closed for this connection?
  * @param within_ms  a rate limit that stays exhausted for longer counts as closed; -1: none does */
@@ -63,11 +64,11 @@ bool site_is_closed(slotshare *handle, const struct slotshare_connection *to, in
 
 /** Write the closed hosts of a site that are not in `skip`, separated by commas, as far as they
  * fit. */
-void site_list_closed(slotshare *handle, const struct slotshare_connection *to, const char *skip,
-                      char *out, size_t size);
+void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection *to,
+                            const char *skip, char *out, size_t size);
 
 /** Return a number that changes when limits are loaded or overridden. */
-uint64_t site_rules(slotshare *handle, const struct slotshare_connection *to);
+uint64_t site_limits_generation(slotshare *handle, const struct slotshare_connection *to);
 
 /** Remove ":PORT" from "NAME:PORT", "[ADDRESS]:PORT" or "[IPV4:PORT]". */
 void site_drop_port(char *host);
