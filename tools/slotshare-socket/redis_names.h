@@ -38,5 +38,5 @@ void log_reason(struct service *service, const char *name, const char *reason);
 /** Read a name into `text`, which has NAME_LENGTH_MAX + 1 bytes. */
 enum name_kind read_name(struct lease_name *out, char *text, const char *name);
 
-/** Describe why there is no slot, or no room for a message. The text can be in *why. */
+/** Describe why there is no slot, or no capacity for a message. The text can be in *why. */
 const char *explain_refusal(struct service *service, int result, struct slotshare_explanation *why);

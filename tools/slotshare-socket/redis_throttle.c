@@ -22,8 +22,8 @@ static void append_cl_throttle_reply(struct client *client, bool throttled, doub
 
 /* Return the seconds after which KumoMTA should ask again for a message, at least 1, because it
  * takes 0 as permission. It puts off the whole queue for this time, unless that is less than its
- * idle_timeout. retry_ms is when this host's own messages make room. Other hosts can give room
- * earlier, and limits can change. */
+ * idle_timeout. retry_ms is when this host's own messages free capacity. Other hosts can give
+ * capacity earlier, and limits can change. */
 static double choose_retry_delay_s(const struct limited *limited,
                                    const struct slotshare_limit *limit, uint64_t retry_ms) {
     enum { SOON_S = 1, LATER_S = 5, LATEST_S = 60 };

@@ -95,7 +95,7 @@ static int acquire_with_timeout(struct call *call, int wait_ms) {
     return call_outside_chroot(call, call_acquire);
 }
 
-/* Has a rate limit no room within this time? Then it is the reason of the refusal. */
+/* Has a rate limit no capacity within this time? Then it is the reason of the refusal. */
 static bool rate_limit_outlasts_timeout(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
     const struct slotshare_limit *rate = call_outside_chroot(&look, call_explain) == SLOTSHARE_OK
