@@ -15,7 +15,7 @@
 #include "shm/util/sd_notify.h"
 
 enum {
-    SAMPLE_MS = 5000, /* between two looks at the connections, to know their age */
+    SAMPLE_MS = 5000, /* between two checks of the connections, to know their age */
     CONNECT_MS = 500, /* a client that has just got a slot connects within this time */
     POLL_MS = 50,
     FIRST_PASSED = 3 /* descriptor that systemd passes */

@@ -130,7 +130,7 @@ static bool may_be_connection_of_lease(const struct outgoing *row, int64_t now, 
 void find_candidate_connections(struct candidates *out, struct outgoing_table *all, int64_t now,
                                 uid_t user, int64_t since, int64_t used_ms) {
     *out = (struct candidates){.at = now};
-    /* Later is too late: without suspects, the slot is kept for the longest time. */
+    /* Later is too late: without candidates, the slot is kept for the longest time. */
     if (!read_outgoing_connections(all, now, SLACK_MS)) {
         return;
     }
@@ -151,7 +151,7 @@ void candidates_on_lease_extension(struct candidates *candidates, int64_t now) {
     candidates->goes_on = candidates->goes_on || now - candidates->at >= STEP_MS;
 }
 
-/* KumoMTA sends QUIT at once, and then closes the connection. An unlikely suspect still counts if
+/* KumoMTA sends QUIT at once, and then closes the connection. An unlikely candidate still counts if
  * it has sent QUIT, unless a reply shows that it was in the middle of a message. */
 static bool candidate_may_be_closing(const struct candidate *candidate, const struct outgoing *row,
                                      int64_t past, bool goes_on) {
