@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The hash table of the names that KumoMTA asks about, and the log of why their mail waits. */
+/**
+ * A hash table of the lease and throttle names that KumoMTA has asked about, with the state of
+ * each. It also logs, at a limited rate, why mail under a name has to wait.
+ */
 #include "tools/slotshare-socket/kumomta/lease_name.h"
 #include "tools/slotshare-socket/service.h"
 

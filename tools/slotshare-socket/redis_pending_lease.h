@@ -1,7 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** KumoMTA asks for one slot after another, and again 3 s after a refusal. The cluster gives slots
- * only to nodes that want them. So answer late, and go on trying after a refusal. */
+/**
+ * Lease requests of KumoMTA that wait for a slot. KumoMTA asks for one slot at a time, and after a
+ * refusal only asks again 3 s later, but the cluster moves slots only to nodes that keep wanting
+ * them. So the service delays its answer while it waits for the slot, and goes on trying even after
+ * it has refused the request.
+ */
 #include "tools/slotshare-socket/service.h"
 
 /** Give a lease with these slots; KumoMTA's own limits have none. */

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Answers in RESP, the protocol of Redis. */
+/**
+ * Format replies in RESP, the wire protocol of Redis.
+ */
 #include "tools/slotshare-socket/service.h"
 
 static inline void append_number(struct client *client, double value) {

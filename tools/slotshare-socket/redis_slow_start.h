@@ -1,9 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** KumoMTA puts off the message of a refused connection, by default for 20 minutes, and connects
- * again at once. A lowered limit can still be too high for minutes. Meanwhile, the slots that the
- * receiver does not accept would use up the whole queue within seconds. So after each refusal, a
- * queue gets one connection less. It gets one more after 1 s, three after 2 s, and so on. */
+/**
+ * Back off and restart slowly after a receiver has refused a connection of KumoMTA.
+ *
+ * KumoMTA defers the message of a refused connection, by default for 20 minutes, and connects again
+ * at once. While slotshare's limit is still higher than what the receiver accepts, that would defer
+ * the whole queue within seconds. So each refusal takes one connection from that queue. It gets one
+ * back after 1 s, three after 2 s, and so on.
+ */
 #include "tools/slotshare-socket/redis_names.h"
 
 /** @return NULL: it is not known, or cannot be added */

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Rate limits: those of slotshare for messages, and KumoMTA's own. */
+/**
+ * Answer the Redis command CL.THROTTLE, with which KumoMTA checks a rate limit before each message.
+ * It serves both slotshare's limits for messages and KumoMTA's own throttles.
+ */
 #include "tools/slotshare-socket/service.h"
 
 /** Answer CL.THROTTLE NAME BURST COUNT SECONDS QUANTITY: allow COUNT in SECONDS, and BURST + 1 at

@@ -1,5 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* Acquire and release slots, and wait for them. */
+/*
+ * The preloaded library's calls of libslotshare: open the segment before the program enters a
+ * chroot, acquire a slot for a connection, with a wait if the program can afford one, and release
+ * it.
+ */
 #include <arpa/inet.h>
 #include <errno.h>
 #include <fcntl.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Read the names and log records of KumoMTA. All functions change the text that they get. */
+/**
+ * Parse the binding, domain and site out of the name of a KumoMTA lease, and the SMTP replies out
+ * of its log records. All functions modify the text that they are given.
+ */
 #include <slotshare/slotshare.h>
 #include <stdbool.h>
 #include <stddef.h>
