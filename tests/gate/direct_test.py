@@ -186,7 +186,7 @@ class Path(Case):
             self.skipTest("needs user namespaces")
         environment = {**os.environ, "SLOTSHARE_NESTED": "1"}
         del environment["SLOTSHARE_OWN_NETWORK"]
-        for file, *tests in (("direct_test.py", "Path.test_a_held_syn_passes",
+        for file, *tests in (("direct_test.py", "Path.test_a_held_syn_passes", "Zones.test_of_a_container",
                               "Ending.test_a_late_reply_reaches_a_program_whose_connection_was_ended"),
                              ("gate_test.py", "Gate.test_commands_before_a_waiting_message_pass")):
             done = subprocess.run(["unshare", "--map-root-user", sys.executable, os.path.join(HERE, file), *tests], text=True,
@@ -375,8 +375,9 @@ class Zones(Case):
         self.host.shell(f"nft 'table inet raw {{ {rules} }}'")
         self.host.configure(limit(0) + limit(1, 'host "198.18.8.1"') + "cluster_outbound_throttle_recipients = 2/1\n")
         receiver = self.listen("198.18.8.1")
-        subprocess.run(["nft", "table ip strict { chain c { type filter hook input priority 0; tcp urgptr != 0 drop; }; }"],
-                       check=True)  # the gate's notes in that field must not leave the host
+        if "SLOTSHARE_NESTED" not in os.environ:  # the gate's notes in that field must not leave the host, if it can remove them
+            subprocess.run(["nft", "table ip strict { chain c { type filter hook input priority 0; tcp urgptr != 0 drop; }; }"],
+                           check=True)
         gate = self.host.gate("--idle", "0.1")
         self.assertIn(b"421 4.3.2", self.open(25, self.address, network).recv(100))
         idle = self.open(25, "198.18.8.1", network)

@@ -205,23 +205,28 @@ static void put_rule_setting_conntrack_zone(struct nlmsghdr *rule) {
     put_comparison(rule, NFT_CMP_EQ, &(uint8_t){FLAG_URG}, &(uint8_t){0}, 1);
     put_packet_note_match(rule);
     put_conntrack_expression(rule, NFT_CT_ZONE, NFTA_CT_SREG);
-    put_packet_note_removal(rule);
+    if (can_edit) { /* else the note stays, and TCP ignores it without FLAG_URG */
+        put_packet_note_removal(rule);
+    }
 }
 
 static const char table[] = "slotshare_queue";
 
-/* Rules of one base chain follow each other. The last two need notes, and the last one zones. */
+/* Rules of one base chain follow each other. */
 static const struct rule {
     const char *chain;
     uint32_t hook;
     int32_t priority;
     void (*put)(struct nlmsghdr *rule);
-} rules[] = {{"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_rule_queueing_inspected_packets},
-             {"inspect_out", NF_INET_POST_ROUTING, -400, put_rule_queueing_inspected_packets},
-             {"hold", NF_INET_POST_ROUTING, 2000000000, put_rule_queueing_syn},
-             {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_admitted},
-             {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_inspected},
-             {"forged", NF_INET_LOCAL_OUT, -401, put_rule_setting_conntrack_zone}};
+    bool (*is_possible)(void); /* NULL: always */
+} rules[] = {
+    {"inspect_in", NF_INET_LOCAL_IN, 2000000000, put_rule_queueing_inspected_packets, NULL},
+    {"inspect_out", NF_INET_POST_ROUTING, -400, put_rule_queueing_inspected_packets, NULL},
+    {"hold", NF_INET_POST_ROUTING, 2000000000, put_rule_queueing_syn, NULL},
+    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_admitted, NULL},
+    {"admit", NF_INET_POST_ROUTING, 2000000001, put_rule_labelling_inspected,
+     packet_queue_can_edit},
+    {"forged", NF_INET_LOCAL_OUT, -401, put_rule_setting_conntrack_zone, conntrack_has_zones}};
 
 static struct nlmsghdr *next_in_batch(const struct nlmsghdr *last, int type, int family) {
     return netlink_begin_request(mnl_nlmsg_get_payload_tail(last), NFNL_SUBSYS_NFTABLES, type,
@@ -248,7 +253,6 @@ static void put_rule(struct nlmsghdr *request, const struct rule *rule) {
 /* @return 0; an errno */
 static int load_table(int owner, int family) {
     enum { RULES = sizeof rules / sizeof *rules, OWNED = 2 /* NFT_TABLE_F_OWNER */ };
-    const size_t count = !can_edit ? RULES - 2 : conntrack_has_zones() ? RULES : RULES - 1;
     union netlink_request batch[2 * RULES];
     memset(batch, 0, sizeof batch);
     struct nlmsghdr *at =
@@ -256,7 +260,10 @@ static int load_table(int owner, int family) {
     at = next_in_batch(at, NFT_MSG_NEWTABLE, family);
     mnl_attr_put_strz(at, NFTA_TABLE_NAME, table);
     netlink_put32(at, NFTA_TABLE_FLAGS, OWNED);
-    for (size_t i = 0; i < count; i++) {
+    for (size_t i = 0; i < RULES; i++) {
+        if (rules[i].is_possible != NULL && !rules[i].is_possible()) {
+            continue;
+        }
         if (i == 0 || strcmp(rules[i].chain, rules[i - 1].chain) != 0) {
             at = next_in_batch(at, NFT_MSG_NEWCHAIN, family);
             put_chain(at, &rules[i]);
@@ -377,7 +384,7 @@ void packet_queue_read(void (*take)(struct queued *queued)) {
 bool packet_send(const struct tuple *tuple, uint16_t zone, struct route route,
                  const struct tcp_fields *fields) {
     uint8_t bytes[PACKET_BUILT_MAX];
-    const size_t size = packet_build(bytes, tuple, can_edit ? zone : 0, fields);
+    const size_t size = packet_build(bytes, tuple, zone, fields);
     union address to = tuple->to;
     to.v4.sin_port = 0;
     const int fd = socket(to.any.sa_family, SOCK_RAW | SOCK_CLOEXEC | SOCK_NONBLOCK, IPPROTO_RAW);
