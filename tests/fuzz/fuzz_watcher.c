@@ -68,6 +68,6 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
                   &(struct listing_handlers){check_message, check_deferral});
     as_dialogue((const char *)data, size);
     next_hop_reset();
-    (void)next_hop_learn_answer(data, (int)size, &turn);
+    (void)next_hop_learn_dns_answer(data, (int)size, &turn);
     return 0;
 }

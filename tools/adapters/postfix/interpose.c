@@ -34,7 +34,7 @@ __attribute__((constructor)) static void init_shim(int argc, char **argv) {
 
 static int after_open(int fd, const char *path) {
     if (fd >= 0 && shim_is_active()) {
-        delivery_opened(fd, path);
+        delivery_on_file_open(fd, path);
     }
     return fd;
 }
@@ -54,8 +54,8 @@ OPEN_CALL(open64) /* NOLINT(clang-analyzer-valist.Uninitialized) */
 EXPORT int close(int fd) {
     if (fd >= 0 && shim_is_active()) {
         const int error = errno;
-        session_closing(fd);
-        delivery_closing(fd);
+        session_before_close(fd);
+        delivery_on_file_close(fd);
         errno = error;
     }
     return NEXT(close)(fd);
@@ -67,7 +67,7 @@ static int learn_dns_answer(const unsigned char *answer, int size, int length) {
     if (shim_is_active() && length > 0 && length <= size) {
         const int error = errno;
         struct turn turn;
-        if (next_hop_learn_answer(answer, length, &turn)) {
+        if (next_hop_learn_dns_answer(answer, length, &turn)) {
             delivery_request_turn(turn.names.domain, turn.hosts);
         }
         errno = error;
@@ -147,14 +147,14 @@ EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
 
 /* A refusal is EUSERS, which no real connect() has. Postfix logs "connect to HOST: %m". */
 EXPORT char *strerror(int error) {
-    return error == EUSERS && shim_is_active() && delivery_reason()[0] != '\0'
-               ? delivery_reason()
+    return error == EUSERS && shim_is_active() && delivery_refusal_reason()[0] != '\0'
+               ? delivery_refusal_reason()
                : NEXT(strerror)(error);
 }
 
 /* ---- the dialogue ---- */
 
-static bool may_write(int fd, enum layer layer, const void *data, size_t size) {
+static bool write_is_allowed(int fd, enum layer layer, const void *data, size_t size) {
     const int error = errno;
     const bool may = fd < 0 || session_may_write(fd, layer, data, size);
     errno = may ? error : EPIPE;
@@ -164,7 +164,7 @@ static bool may_write(int fd, enum layer layer, const void *data, size_t size) {
 static void after_read(int fd, enum layer layer, const void *data, ssize_t size) {
     const int error = errno;
     if (fd >= 0) {
-        session_has_read(fd, layer, data, size);
+        session_after_read(fd, layer, data, size);
     }
     errno = error;
 }
@@ -174,8 +174,8 @@ EXPORT ssize_t write(int fd, const void *data, size_t size) {
         return NEXT(write)(fd, data, size);
     }
     const ssize_t result =
-        may_write(fd, LAYER_SOCKET, data, size) ? NEXT(write)(fd, data, size) : -1;
-    session_has_written(fd, LAYER_SOCKET, data, result);
+        write_is_allowed(fd, LAYER_SOCKET, data, size) ? NEXT(write)(fd, data, size) : -1;
+    session_after_write(fd, LAYER_SOCKET, data, result);
     return result;
 }
 
@@ -201,7 +201,7 @@ EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size);
 EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size);
 
 /* @return -1: it is not to be followed */
-static int socket_of(const struct ssl_st *ssl) {
+static int socket_of_tls_session(const struct ssl_st *ssl) {
     return shim_is_active() && SSL_get_fd != NULL ? SSL_get_fd(ssl) : -1;
 }
 
@@ -227,13 +227,13 @@ static any_function *find_in_openssl(any_function *_Atomic *cache, const char *n
 EXPORT int SSL_write(struct ssl_st *ssl, const void *data, int size) {
     static any_function *_Atomic cache;
     __typeof__(&SSL_write) next = (__typeof__(&SSL_write))find_in_openssl(&cache, "SSL_write");
-    const int fd = size > 0 ? socket_of(ssl) : -1;
-    if (next == NULL || !may_write(fd, LAYER_TLS, data, (size_t)size)) {
+    const int fd = size > 0 ? socket_of_tls_session(ssl) : -1;
+    if (next == NULL || !write_is_allowed(fd, LAYER_TLS, data, (size_t)size)) {
         return -1;
     }
     const int result = next(ssl, data, size);
     if (fd >= 0) {
-        session_has_written(fd, LAYER_TLS, data, result);
+        session_after_write(fd, LAYER_TLS, data, result);
     }
     return result;
 }
@@ -242,6 +242,6 @@ EXPORT int SSL_read(struct ssl_st *ssl, void *data, int size) {
     static any_function *_Atomic cache;
     __typeof__(&SSL_read) next = (__typeof__(&SSL_read))find_in_openssl(&cache, "SSL_read");
     const int result = next != NULL ? next(ssl, data, size) : -1;
-    after_read(socket_of(ssl), LAYER_TLS, data, result);
+    after_read(socket_of_tls_session(ssl), LAYER_TLS, data, result);
     return result;
 }

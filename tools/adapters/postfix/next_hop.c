@@ -55,7 +55,7 @@ static bool build_turn_request(const struct sockaddr *address, struct turn *turn
     return mx_count > 0 || !ip_is_loopback(address);
 }
 
-bool next_hop_learn_answer(const unsigned char *answer, int length, struct turn *turn) {
+bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct turn *turn) {
     ns_msg message;
     ns_rr record;
     dns_cache_learn(&facts, answer, length);

@@ -31,7 +31,7 @@ static bool session_is_limited(void) {
     return session.verdict == VERDICT_GO || session.verdict == VERDICT_GO_RATED;
 }
 
-static void report_socket_ends(int fd, const struct sockaddr *to) {
+static void report_socket_endpoints(int fd, const struct sockaddr *to) {
     struct sockaddr_storage storage = {0};
     struct sockaddr *from = (struct sockaddr *)&storage;
     char local[INET6_ADDRSTRLEN];
@@ -44,7 +44,7 @@ static void report_socket_ends(int fd, const struct sockaddr *to) {
 
 int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
     const __CONST_SOCKADDR_ARG address = {.__sockaddr__ = to};
-    const enum verdict verdict = delivery_connect(fd, to);
+    const enum verdict verdict = delivery_ask_to_connect(fd, to);
     if (verdict == VERDICT_DEFER) {
         errno = EUSERS;
         return -1;
@@ -53,7 +53,7 @@ int session_connect(int fd, const struct sockaddr *to, socklen_t length) {
     const int error = errno;
     if (verdict != VERDICT_UNCOUNTED) {
         session = (struct session){.fd = fd, .verdict = verdict, .may_continue = true};
-        report_socket_ends(fd, to);
+        report_socket_endpoints(fd, to);
     } else if (session.fd < 0) { /* otherwise, this is a table that the session looks up */
         session.may_continue = false;
     }
@@ -75,7 +75,7 @@ static void detect_session_on_new_fd(int fd, const char *data, size_t size) {
         }
     } else if (session.fd < 0 &&
                (starts_with(data, size, "RSET\r\n") || starts_with(data, size, "MAIL FROM:"))) {
-        session = (struct session){.fd = fd, .verdict = delivery_reuse(fd)};
+        session = (struct session){.fd = fd, .verdict = delivery_ask_to_reuse_connection(fd)};
     }
 }
 
@@ -104,7 +104,7 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
         const unsigned recipients = dialogue_recipients(&after);
         if (recipients > session.allowed) { /* a write can be repeated */
             session.allowed = recipients;
-            if (!delivery_send(recipients, session.verdict == VERDICT_GO_RATED)) {
+            if (!delivery_ask_to_send(recipients, session.verdict == VERDICT_GO_RATED)) {
                 session.verdict = VERDICT_DEFER;
             }
         }
@@ -112,17 +112,17 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
     return session.verdict != VERDICT_DEFER;
 }
 
-void session_has_written(int fd, enum layer layer, const char *data, ssize_t size) {
+void session_after_write(int fd, enum layer layer, const char *data, ssize_t size) {
     if (size > 0 && is_tracked_plaintext(fd, layer)) {
         dialogue_on_write(&session.dialogue, data, (size_t)size);
     }
 }
 
 static void report_reply(const char *reply) {
-    delivery_report(reply, session.dialogue.has_mail);
+    delivery_report_smtp_reply(reply, session.dialogue.has_mail);
 }
 
-void session_has_read(int fd, enum layer layer, const char *data, ssize_t size) {
+void session_after_read(int fd, enum layer layer, const char *data, ssize_t size) {
     session.is_used |= fd == session.fd;
     if (size > 0 && is_tracked_plaintext(fd, layer)) {
         dialogue_on_read(&session.dialogue, data, (size_t)size, report_reply);
@@ -148,7 +148,7 @@ static enum ending classify_session_end(bool is_connected) {
 /* Postfix closes without reading the reply to QUIT. The kernel would then reset the connection and
  * forget it, while the receiver still counts it. With a copy, the watcher sees the receiver's FIN.
  * It also needs the copy to end an idle connection. */
-void session_closing(int fd) {
+void session_before_close(int fd) {
     struct sockaddr_storage peer;
     if (fd != session.fd) {
         return;
