@@ -138,7 +138,7 @@ static struct delivery_key delivery_key(const char *queue_id, const char *domain
     return key;
 }
 
-static void put_in_lazy_map(json_t **map, const char *key, json_t *value) {
+static void map_put_creating_map(json_t **map, const char *key, json_t *value) {
     *map = *map != NULL ? *map : json_object();
     (void)json_object_set_new_nocheck(*map, key, value);
 }
@@ -159,16 +159,16 @@ static void forget_old_refusals(int64_t before) {
     }
 }
 
-void backlog_expect(void) {
+void backlog_expect_more_deferrals(void) {
     refused_at = now;
 }
 
-enum pressure backlog_pressure(void) {
+enum pressure active_queue_pressure(void) {
     waited_at = now;
     return pressure;
 }
 
-enum pressure backlog_ahead(const struct route *route) {
+enum pressure backlog_pressure_on_route(const struct route *route) {
     for (unsigned i = 0; pressure != PRESSURE_NONE && i < route->bounds; i++) {
         const size_t row = route->bound[i].line % (sizeof waited / sizeof *waited);
         if (waited[row].line == route->bound[i].line && now - waited[row].at < WAITED_MS) {
@@ -181,17 +181,17 @@ enum pressure backlog_ahead(const struct route *route) {
 void backlog_add(const char *queue_id, const struct route *route, unsigned recipients,
                  bool is_aborted) {
     struct destination *destination = find_destination(route->service, route->domain, route->host);
-    backlog_expect();
+    backlog_expect_more_deferrals();
     if (is_aborted && destination != NULL) {
         destination->aborted_at = now;
     }
     if (queue_id[0] == '\0') {
         return;
     }
-    put_in_lazy_map(&refused, queue_id,
-                    json_pack("{ss ss ss si sI}", "service", route->service, "domain",
-                              route->domain, "host", route->host, "recipients", (int)recipients,
-                              "at", (json_int_t)now));
+    map_put_creating_map(&refused, queue_id,
+                         json_pack("{ss ss ss si sI}", "service", route->service, "domain",
+                                   route->domain, "host", route->host, "recipients",
+                                   (int)recipients, "at", (json_int_t)now));
     add_deferred_message(queue_id, (struct parked){.destination = destination,
                                                    .arrival = time(NULL),
                                                    .noted_at = now,
@@ -202,7 +202,7 @@ void backlog_add(const char *queue_id, const struct route *route, unsigned recip
 /* ---- listing the queue ---- */
 
 /* Postfix calls a refusal within a session a lost connection, and copies that reason, too. */
-static struct destination *find_aborted_destination(const char *host) {
+static struct destination *find_destination_refused_in_session(const char *host) {
     struct destination *destination;
     LIST_FOREACH(destination, &destinations, link) {
         if (destination->aborted_at != 0 && strcmp(destination->route.host, host) == 0 &&
@@ -220,9 +220,9 @@ static void record_message_in_listing(const struct listed_message *message) {
     active += message->is_active;
     if (message->is_active && (refusal != NULL || message->has_route_tag)) {
         (void)json_integer_set(json_object_get(refusal, "at"), now);
-        backlog_expect();
+        backlog_expect_more_deferrals();
     }
-    expiry_note(message);
+    expiry_note_queued_message(message);
 }
 
 static void add_deferral_from_listing(const struct deferral *deferral) {
@@ -233,7 +233,7 @@ static void add_deferral_from_listing(const struct deferral *deferral) {
     if (deferral->service[0] != '\0') {
         entry.destination = find_destination(deferral->service, deferral->domain, deferral->host);
     } else if (deferral->host[0] != '\0') {
-        if ((entry.destination = find_aborted_destination(deferral->host)) == NULL) {
+        if ((entry.destination = find_destination_refused_in_session(deferral->host)) == NULL) {
             return;
         }
     } else if (refusal != NULL) {
@@ -301,7 +301,7 @@ static void apply_queue_listing(bool succeeded) {
     }
     free_unused_destinations();
     json_object_clear(tried);
-    expiry_end_listing();
+    expiry_on_queue_listing_end();
     if (succeeded) {
         forget_old_refusals(oldest - SCAN_IDLE_MS);
         problem_clear(PROBLEM_LISTING);
@@ -369,9 +369,9 @@ static struct retry *find_running_retry(const char *queue_id, const char *servic
     return NULL;
 }
 
-unsigned backlog_begin(const char *queue_id, const char *service, const char *domain) {
+unsigned backlog_on_delivery_begin(const char *queue_id, const char *service, const char *domain) {
     if (entry_count > 0 || is_scanning) {
-        put_in_lazy_map(&tried, delivery_key(queue_id, domain).text, json_integer(now));
+        map_put_creating_map(&tried, delivery_key(queue_id, domain).text, json_integer(now));
     }
     if (strcmp(refusal_field(json_object_get(refused, queue_id), "domain"), domain) == 0) {
         (void)json_object_del(refused, queue_id);
@@ -384,7 +384,7 @@ unsigned backlog_begin(const char *queue_id, const char *service, const char *do
     return retry->recipients;
 }
 
-void backlog_end(const char *queue_id, const char *service, const char *domain) {
+void backlog_on_retry_end(const char *queue_id, const char *service, const char *domain) {
     struct retry *retry = find_running_retry(queue_id, service, domain);
     if (retry != NULL && retry->expires_at == 0) {
         *retry = retries[--retry_count];
@@ -396,11 +396,11 @@ struct ahead {
     int weight, count, started_now;
 };
 
-static struct ahead count_retries_ahead(const struct bound *bound) {
+static struct ahead count_running_retries_under_limit(const struct bound *bound) {
     struct ahead ahead = {0};
     for (size_t i = 0; i < retry_count; i++) {
-        if (route_has_line(&retries[i].route, bound->line)) {
-            ahead.weight += bound_weight(bound, retries[i].recipients);
+        if (route_waits_in_line(&retries[i].route, bound->line)) {
+            ahead.weight += message_cost_under_limit(bound, retries[i].recipients);
             ahead.count++;
             ahead.started_now += retries[i].expires_at == now + ARRIVAL_MS;
         }
@@ -415,16 +415,17 @@ static bool route_admits_retry(const struct bound *bound, unsigned recipients, s
     enum { PER_SLOT = 3, PRESSED_MS = 500 };
     /* A waiting retry can keep a full active queue from moving. */
     const int64_t lead_ms = settings->wait_ms / 2;
-    if (bound_is_hopeless(bound, pressure != PRESSURE_NONE && lead_ms > PRESSED_MS ? PRESSED_MS
-                                                                                   : lead_ms) ||
+    if (limit_cannot_admit_within(
+            bound, pressure != PRESSURE_NONE && lead_ms > PRESSED_MS ? PRESSED_MS : lead_ms) ||
         (settings->wait_ms == 0 && !bound->admits && bound->share >= bound->limit)) {
         return false;
     }
     if (bound->window_ms == 0) {
         return ahead.count < PER_SLOT * (bound->share > 1 ? bound->share : 1);
     }
-    return ahead.count == 0 || (bound->admits && ahead.weight + bound_weight(bound, recipients) <=
-                                                     bound->share - bound->in_use);
+    return ahead.count == 0 ||
+           (bound->admits && ahead.weight + message_cost_under_limit(bound, recipients) <=
+                                 bound->share - bound->in_use);
 }
 
 /* Retries may wait even if their service is crowded, so they get at most half of its processes. The
@@ -443,7 +444,7 @@ static size_t full_count;
 
 static bool route_has_full_limit(const struct route *route) {
     for (size_t i = 0; i < full_count; i++) {
-        if (route_has_line(route, full[i])) {
+        if (route_waits_in_line(route, full[i])) {
             return true;
         }
     }
@@ -462,15 +463,15 @@ static bool may_retry(struct parked *entry) {
     struct destination *destination = entry->destination;
     struct route *route = &destination->route;
     const struct route names = *route;
-    const unsigned processes = settings_service(route->service)->processes;
+    const unsigned processes = settings_find_service(route->service)->processes;
     route_set(route, names.service, names.domain, names.host, entry->recipients);
-    if (route_fit(route, entry->recipients) < entry->recipients) {
-        entry->recipients = route_fit(route, entry->recipients);
-        route_read(route, entry->recipients, 0);
+    if (route_max_recipients(route, entry->recipients) < entry->recipients) {
+        entry->recipients = route_max_recipients(route, entry->recipients);
+        route_refresh_limits(route, entry->recipients, 0);
     }
     for (unsigned i = 0; i < route->bounds; i++) {
         const struct bound *bound = &route->bound[i];
-        const struct ahead ahead = count_retries_ahead(bound);
+        const struct ahead ahead = count_running_retries_under_limit(bound);
         if (!route_admits_retry(bound, entry->recipients, ahead) ||
             !retry_fits_process_budget(bound, ahead, processes)) {
             mark_limit_full(bound->line);
@@ -491,11 +492,11 @@ static bool may_retry(struct parked *entry) {
  * shows whether it has some on another transport. */
 static bool transport_is_deferred(const struct parked *entry) {
     return settings->paused[0] != '\0' &&
-           (!entry->is_listed || settings_pause(entry->destination->route.service));
+           (!entry->is_listed || service_is_in_defer_transports(entry->destination->route.service));
 }
 
 /* @return NULL: too many commands are running */
-static pid_t *find_free_postqueue_entry(void) {
+static pid_t *find_free_postqueue_process_entry(void) {
     pid_t *found = NULL;
     for (size_t i = 0; i < COMMANDS_MAX; i++) {
         bool succeeded = false;
@@ -523,12 +524,13 @@ static void start_retry(struct parked *entry, pid_t *command) {
     memcpy(retry->queue_id, entry->queue_id, sizeof retry->queue_id);
     *command = child_start((const char *const[]){"postqueue", "-i", entry->queue_id, NULL}, NULL);
     entry->destination = NULL;
-    backlog_expect(); /* if Postfix still had it in delivery, only a listing finds it again */
+    backlog_expect_more_deferrals(); /* if Postfix still had it in delivery, only a listing finds it
+                                        again */
 }
 
 static void retry_admitted_mail(void) {
     size_t snapshots = 0;
-    pid_t *command = find_free_postqueue_entry();
+    pid_t *command = find_free_postqueue_process_entry();
     full_count = 0;
     if (entry_count == 0 || settings_are_stale()) {
         return;
@@ -551,7 +553,7 @@ static void retry_admitted_mail(void) {
             entry->destination = NULL;
         } else if (snapshots++, may_retry(entry)) {
             start_retry(entry, command);
-            command = find_free_postqueue_entry();
+            command = find_free_postqueue_process_entry();
         }
     }
 }
@@ -559,7 +561,7 @@ static void retry_admitted_mail(void) {
 bool backlog_tick(void) {
     static int64_t next;
     if (refused_at == 0) {
-        backlog_expect();
+        backlog_expect_more_deferrals();
     }
     if (now >= next) {
         for (size_t i = retry_count; i-- > 0;) {

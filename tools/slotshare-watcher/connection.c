@@ -27,7 +27,7 @@ struct connections connections = TAILQ_HEAD_INITIALIZER(connections);
 
 void connection_forget(struct connection *connection) {
     events_close(&connection->copy);
-    keeper_forget(connection->kept);
+    keeper_remove_connection(connection->kept);
     TAILQ_REMOVE(&connections, connection, link);
     free(connection);
 }
@@ -70,7 +70,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
     memcpy(connection->host, connect->host[0].name, sizeof connection->host);
     memcpy(connection->last_domain, connect->domain, sizeof connection->last_domain);
     TAILQ_INSERT_TAIL(&connections, connection, link);
-    connection_take(connection, job);
+    connection_assign_to_job(connection, job);
     return connection;
 }
 
@@ -94,17 +94,17 @@ struct connection *connection_of_job(const struct job *job) {
     return connection;
 }
 
-void connection_tie(struct connection *connection, const struct connection_ends *ends) {
+void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends) {
     connection->ends = *ends;
     if (connection->kept < 0 && ends->family != AF_UNSPEC && connection->route.key != 0) {
-        connection->kept = keeper_note(ends);
+        connection->kept = keeper_add_connection(ends);
     }
 }
 
-void connection_take(struct connection *connection, struct job *job) {
+void connection_assign_to_job(struct connection *connection, struct job *job) {
     struct connection *earlier = connection_of_job(job);
     if (earlier != NULL && earlier != connection) {
-        connection_leave(earlier, ENDING_OTHER, -1);
+        connection_on_smtp_client_close(earlier, ENDING_OTHER, -1);
         earlier->job = NULL;
     }
     events_close(&connection->copy);
@@ -114,12 +114,12 @@ void connection_take(struct connection *connection, struct job *job) {
     connection->closed_at = 0;
 }
 
-void connection_leave(struct connection *connection, enum ending ending, int copy) {
+void connection_on_smtp_client_close(struct connection *connection, enum ending ending, int copy) {
     if (connection->use == USE_BUSY) {
         connection->use = ending == ENDING_QUIT ? USE_ENDING : USE_LOOSE;
         connection->left_at = connection->poll_at = now;
         connection->in_transaction &= ending == ENDING_OTHER;
-        route_read(&connection->route, 1, 0);
+        route_refresh_limits(&connection->route, 1, 0);
         /* Without an enforced limit, the connection ends exactly as Postfix ends it. */
         if (copy >= 0 && connection->route.bounds > 0 &&
             events_add(copy, EPOLLRDHUP, &connection->source)) {
@@ -138,7 +138,7 @@ void connection_leave(struct connection *connection, enum ending ending, int cop
 
 /* This is the only write of slotshare to a socket that Postfix has. It cannot meet one of smtp(8),
  * because each use of a cached connection begins with "reuse", which is refused from now on. */
-void connection_quit(struct connection *connection) {
+void connection_send_quit(struct connection *connection) {
     static const char quit[] = "QUIT\r\n";
     if (connection->use != USE_IDLE) {
         return;
@@ -227,7 +227,8 @@ static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
 static bool connection_has_ended(struct connection *connection) {
     const int64_t past = now - connection->left_at;
     if (connection->use == USE_IDLE && past >= settings->kept_ms) {
-        connection_quit(connection); /* Postfix drops it now, but the copy would keep it open */
+        connection_send_quit(
+            connection); /* Postfix drops it now, but the copy would keep it open */
         return false;
     }
     if (connection->copy >= 0) {

@@ -37,7 +37,7 @@ static int64_t shorter_lifetime_s(void) {
                                                               : settings->lifetime_s;
 }
 
-void expiry_note(const struct listed_message *message) {
+void expiry_note_queued_message(const struct listed_message *message) {
     enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
     const int64_t age = time(NULL) - message->arrival;
     const int64_t lifetime = message->is_notice ? shorter_lifetime_s() : settings->lifetime_s;
@@ -54,7 +54,7 @@ void expiry_note(const struct listed_message *message) {
     }
 }
 
-void expiry_end_listing(void) {
+void expiry_on_queue_listing_end(void) {
     if (endangered.count == 0) {
         problem_clear(PROBLEM_EXPIRY);
     } else {
@@ -72,7 +72,7 @@ void expiry_end_listing(void) {
     being_listed = NULL;
 }
 
-bool expiry_is_near(const char *queue_id, int64_t born_at) {
+bool message_is_about_to_expire(const char *queue_id, int64_t born_at) {
     const json_t *known = json_object_get(being_listed, queue_id);
     known = known != NULL ? known : json_object_get(listed, queue_id);
     return time(NULL) + MARGIN_S >=

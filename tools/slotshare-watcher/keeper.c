@@ -55,7 +55,7 @@ static void run_keeper(int slots, int line) {
     (void)poll(NULL, 0, RESET_MS);
 }
 
-void keeper_check(slotshare *handle) {
+void keeper_ensure_running(slotshare *handle) {
     int line[2] = {-1, -1};
     if (keeper > 0 && !child_has_ended(keeper, NULL)) {
         return;
@@ -91,7 +91,7 @@ void keeper_stop(void) {
     }
 }
 
-int keeper_note(const struct connection_ends *ends) {
+int keeper_add_connection(const struct connection_ends *ends) {
     int number = 0;
     if (table == NULL) {
         return -1;
@@ -111,7 +111,7 @@ int keeper_note(const struct connection_ends *ends) {
     return number;
 }
 
-void keeper_forget(int number) {
+void keeper_remove_connection(int number) {
     if (number >= 0) {
         table->row[number].family = AF_UNSPEC;
     }

@@ -17,7 +17,7 @@ static struct {
     int64_t until;
 } rows[ROWS];
 
-void recent_note(enum recent_fact fact, const char *name, bool is_true) {
+void recent_facts_set(enum recent_fact fact, const char *name, bool is_true) {
     const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
     if (is_true || rows[hash % ROWS].hash == hash) {
         rows[hash % ROWS].hash = hash;
@@ -25,7 +25,7 @@ void recent_note(enum recent_fact fact, const char *name, bool is_true) {
     }
 }
 
-bool recent_has(enum recent_fact fact, const char *name) {
+bool recent_facts_contain(enum recent_fact fact, const char *name) {
     const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
     return rows[hash % ROWS].hash == hash && now < rows[hash % ROWS].until;
 }

@@ -48,10 +48,10 @@ void segment_check(void) {
     }
     struct slotshare_step step[SLOTSHARE_STEPS];
     problem_clear(PROBLEM_SEGMENT);
-    (void)segment_note(
+    (void)segment_note_result(
         slotshare_explain_steps(segment.handle, &(struct slotshare_connection){0}, step));
     if (!supervisor_is_retiring(&segment)) {
-        keeper_check(segment.handle);
+        keeper_ensure_running(segment.handle);
     }
 }
 
@@ -59,7 +59,7 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
-int segment_note(int result) {
+int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {
         supervisor_retire_segment(&segment, result, now);

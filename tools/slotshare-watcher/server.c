@@ -80,7 +80,7 @@ static bool handle_request(struct client *client, const struct request *request)
     }
     end_job(client);
     if (request->was_refused) { /* also for deleted mail, which can suspend its destination */
-        backlog_expect();
+        backlog_expect_more_deferrals();
     }
     if (request->verb == VERB_JOB) {
         client->job = job_begin(client->fd, request);
@@ -104,7 +104,7 @@ static void read_request(struct event_source *source) {
     }
     if (is_valid && client->job != NULL && request.verb != VERB_JOB && request.verb != VERB_DONE &&
         request.verb != VERB_STATUS) {
-        job_handle(client->job, &request, copy);
+        job_handle_request(client->job, &request, copy);
         return;
     }
     if (size > 0 && !is_valid) {
@@ -147,7 +147,7 @@ static void on_stop_signal(int number) {
     was_signalled = 1;
 }
 
-static bool has_own_socket(void) {
+static bool listening_socket_is_still_ours(void) {
     struct stat named;
     return stat(WATCHER_SOCKET, &named) == 0 && named.st_ino == own_socket.st_ino &&
            named.st_ctim.tv_nsec == own_socket.st_ctim.tv_nsec;
@@ -164,12 +164,12 @@ static bool program_file_was_replaced(pid_t master) {
     const ssize_t length = readlink("/proc/self/exe", program, sizeof program);
     const bool is_upgraded = length >= (ssize_t)strlen(mark) &&
                              memcmp(program + length - strlen(mark), mark, strlen(mark)) == 0;
-    return is_upgraded || !has_own_socket() ||
+    return is_upgraded || !listening_socket_is_still_ours() ||
            (master > 1 && kill(-master, 0) != 0 && errno == ESRCH) || settings_update();
 }
 
 static void stop_listening(void) {
-    if (has_own_socket()) {
+    if (listening_socket_is_still_ours()) {
         (void)unlink(WATCHER_SOCKET);
     }
     events_close(&listener);
@@ -186,7 +186,7 @@ static void drop_clients_without_connection(void) {
         }
     }
     TAILQ_FOREACH(connection, &connections, link) {
-        connection_quit(connection);
+        connection_send_quit(connection);
     }
 }
 

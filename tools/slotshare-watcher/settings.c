@@ -257,7 +257,7 @@ bool settings_update(void) {
     return has_moved;
 }
 
-const struct service *settings_service(const char *name) {
+const struct service *settings_find_service(const char *name) {
     static struct service unknown;
     for (size_t i = 0; i < settings->services; i++) {
         if (strcmp(settings->service[i].name, name) == 0) {
@@ -268,7 +268,7 @@ const struct service *settings_service(const char *name) {
     return &unknown;
 }
 
-bool settings_pause(const char *service) {
+bool service_is_in_defer_transports(const char *service) {
     static const char separators[] = ", \t";
     for (const char *at = settings->paused; *at != '\0'; at += strspn(at, separators)) {
         const size_t length = strcspn(at, separators);
@@ -284,7 +284,7 @@ bool is_loopback(const char *address) {
     return strncmp(address, "127.", strlen("127.")) == 0 || strcmp(address, "::1") == 0;
 }
 
-bool settings_count(const char *address, uint16_t port) {
+bool address_needs_slot(const char *address, uint16_t port) {
     return !is_loopback(address) || (port_is_for_mail(port) && port != PORT_RELAY) ||
            port == settings->port || port == settings->smtp_port;
 }
