@@ -1,5 +1,8 @@
 /* SPDX-License-Identifier: MIT */
-/* Read the output of `postqueue -j` as it comes, because a large queue takes many seconds. */
+/*
+ * List Postfix's queue with `postqueue -j`, to find the mail that slotshare has deferred. A large
+ * queue takes many seconds, so the output is read piece by piece from the event loop.
+ */
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>

@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
-/* The settings of `slotshare postfix --set`, and those of Postfix that the watcher must know. They
- * come from postconf, not from smtp(8), so that Postfix's user cannot name the files to open. */
+/*
+ * Read the watcher's own settings (`slotshare postfix --set`), and the parameters of main.cf and
+ * master.cf that it must know. They come from postconf and not from smtp(8), so that Postfix's user
+ * cannot choose which files the watcher opens.
+ */
 #include <limits.h>
 #include <stddef.h>
 #include <stdio.h>

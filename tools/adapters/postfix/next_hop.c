@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
-/* Limits are for domains and MX hosts, but connect() gets only an address. So the shim reads the
- * answers to the lookups of a delivery.
+/*
+ * Find out for which domain and MX host smtp(8) is connecting. Limits are set by name, but
+ * connect() gets only an address, so the shim reads the answers to the delivery's DNS lookups.
  *
  * These also tell mail servers from lookup tables, on any port. Postfix resolves a next hop with
  * its own DNS client, or with getaddrinfo() and no service. The clients of tables pass their port
