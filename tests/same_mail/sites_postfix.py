@@ -359,6 +359,46 @@ def equal_mx_without_address(t):
     t.require(deferrals < len(sent) / 6, f"{len(sent)} messages were deferred {deferrals} times")
 
 
+def deferred_beside_closed_mx(t, **settings):
+    t.receiver("mx1.one.example", "one.example")
+    t.receiver("mx2.one.example", "one.example", message_s=0.3)
+    t.alike("host", "mx1.one.example", "mx2.one.example")
+    t.limit(host="mx1.one.example", closed=True)
+    t.limit(host="mx2.one.example", connections=1)
+    t.start(**settings)
+    t.send(to("one.example", 30))
+    t.finish()
+
+
+@site(*POSTFIX)
+def refused_at_closed_equal_mx(t):
+    """One of two equal MX hosts is closed, and the other one is busy. Mail that was deferred at the closed one is retried
+    when the other one has a free slot."""
+    deferred_beside_closed_mx(t, on=["--set", "wait=0"])
+
+
+@site(*POSTFIX)
+def one_address_per_delivery(t):
+    """As refused_at_closed_equal_mx, but Postfix tries only one address, so a delivery cannot be sent on to the other host."""
+    deferred_beside_closed_mx(t, smtp_mx_address_limit=1)
+
+
+@site(*POSTFIX)
+def closed_beside_unusable_mx(t):
+    """One equal MX host is closed, one has no address, and one lacks the TLS that is required. Mail is not retried for them."""
+    t.receiver("mx1.one.example", "one.example")
+    t.mx("mx2.one.example", ["one.example"])
+    t.receiver("mx3.one.example", "one.example", tls="none")
+    closed = t.limit(host="mx1.one.example", connections=2, closed=True)
+    t.start(smtp_tls_security_level="encrypt")
+    sent = t.send(to("one.example", 4))
+    time.sleep(10)
+    deferrals = sum(server.host.read(server.logs[0]).count("status=deferred") for server in t.servers)
+    t.require(deferrals <= 3 * len(sent), f"{len(sent)} messages were deferred {deferrals} times")
+    t.open(closed)
+    t.finish()
+
+
 @site(*POSTFIX)
 def status_filter(t):
     """One transport turns each deferral into a bounce. `check` names it, and not the filter of the other transports."""
@@ -541,7 +581,8 @@ def slow_lookups(t):
     t.limit(host="mx1.one.example", connections=1)
     t.start(inet_protocols="ipv4", initial_destination_concurrency=20)
     for server in t.servers:
-        server.host.write("/var/spool/postfix/etc/resolv.conf", f"options timeout:{lookups_s} attempts:1\n", "a")
+        for root in ("", "/var/spool/postfix"):  # later releases of Debian have no chroot
+            server.host.write(f"{root}/etc/resolv.conf", f"options timeout:{lookups_s} attempts:1\n", "a")
     t.send(to("one.example", count))
     t.finish()
     t.require(t.ledger.messages[-1].latest - t.began < count * lookups_s / 2, "the lookups took their turns in the slot")

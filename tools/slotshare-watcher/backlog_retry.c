@@ -37,8 +37,10 @@ enum {
 struct destination {
     struct route route; /* without a snapshot until it is needed */
     LIST_ENTRY(destination) link;
-    int64_t look_at;    /* no retry before */
-    int64_t aborted_at; /* of the last refusal within a session; 0: none */
+    int64_t look_at;          /* no retry before */
+    int64_t aborted_at;       /* of the last refusal within a session; 0: none */
+    int64_t refused_at;       /* of the last refusal of any kind; 0: none */
+    struct equal_hosts equal; /* as of that refusal */
     bool is_used;
 };
 
@@ -49,6 +51,7 @@ struct parked {
     int64_t noted_at, due_at;
     unsigned recipients;
     bool is_listed;
+    bool is_copy; /* for an equal host */
 };
 
 /* A message that was given back to Postfix, until it has used its limits. */
@@ -113,7 +116,7 @@ static struct destination *find_destination(const char *service, const char *dom
     return found != NULL ? *found : NULL;
 }
 
-static void add_deferred_message(const char *queue_id, struct parked entry) {
+static void append_entry(const char *queue_id, struct parked entry) {
     enum { ENTRIES_MAX = 1000000 };
     if (entry_count == entry_room && entry_room < ENTRIES_MAX) {
         struct parked *more = reallocarray(entries, 2 * entry_room + 64, sizeof *entries);
@@ -126,6 +129,18 @@ static void add_deferred_message(const char *queue_id, struct parked entry) {
     }
     (void)snprintf(entry.queue_id, sizeof entry.queue_id, "%s", queue_id);
     entries[entry_count++] = entry;
+}
+
+/* The message waits for each equal host, too. The first retry makes its other entries void. */
+static void add_deferred_message(const char *queue_id, struct parked entry) {
+    const struct destination *refusing = entry.destination;
+    append_entry(queue_id, entry);
+    entry.is_copy = true;
+    for (unsigned i = 0; refusing != NULL && i < refusing->equal.count; i++) {
+        entry.destination = find_destination(refusing->route.service, refusing->route.domain,
+                                             refusing->equal.name[i]);
+        append_entry(queue_id, entry);
+    }
 }
 
 struct delivery_key {
@@ -178,12 +193,14 @@ enum pressure backlog_pressure_on_route(const struct route *route) {
     return PRESSURE_NONE;
 }
 
-void backlog_add(const char *queue_id, const struct route *route, unsigned recipients,
-                 bool is_aborted) {
+void backlog_add(const char *queue_id, const struct route *route, const struct equal_hosts *equal,
+                 unsigned recipients, bool is_aborted) {
     struct destination *destination = find_destination(route->service, route->domain, route->host);
     backlog_expect_more_deferrals();
-    if (is_aborted && destination != NULL) {
-        destination->aborted_at = now;
+    if (destination != NULL) {
+        destination->refused_at = now;
+        destination->aborted_at = is_aborted ? now : destination->aborted_at;
+        destination->equal = *equal;
     }
     if (queue_id[0] == '\0') {
         return;
@@ -260,8 +277,10 @@ static void free_unused_destinations(void) {
     for (struct destination *destination = LIST_FIRST(&destinations), *next; destination != NULL;
          destination = next) {
         next = LIST_NEXT(destination, link);
-        if (!destination->is_used && (destination->aborted_at == 0 ||
-                                      now - destination->aborted_at > settings->backoff_ms)) {
+        /* Only a later listing may find the mail that Postfix has suspended after the refusal. */
+        const bool is_expected = (destination->aborted_at != 0 || destination->equal.count > 0) &&
+                                 now - destination->refused_at <= settings->backoff_ms;
+        if (!destination->is_used && !is_expected) {
             (void)tdelete(destination, &by_names, by_route);
             LIST_REMOVE(destination, link);
             destination_count--;
@@ -287,11 +306,13 @@ static int64_t nearly_full_active_queue(void) {
 static void apply_queue_listing(bool succeeded) {
     const int64_t oldest = scan_began_at - ARRIVAL_MS;
     size_t kept = 0;
+    int64_t deferred = 0;
     for (size_t i = 0; i < entry_count; i++) {
         const struct parked *entry = &entries[i];
         if (!deferral_is_stale(entry) &&
             (!succeeded || entry->noted_at >= (entry->is_listed ? scan_began_at : oldest))) {
             entry->destination->is_used = true;
+            deferred += !entry->is_copy;
             entries[kept++] = *entry;
         }
     }
@@ -317,9 +338,9 @@ static void apply_queue_listing(bool succeeded) {
                     "others wait until those have left",
                     entry_count);
     }
-    pressure = active >= nearly_full_active_queue()                          ? PRESSURE_ACUTE
-               : active + (int64_t)entry_count >= settings->active_limit / 2 ? PRESSURE_LATENT
-                                                                             : PRESSURE_NONE;
+    pressure = active >= nearly_full_active_queue()              ? PRESSURE_ACUTE
+               : active + deferred >= settings->active_limit / 2 ? PRESSURE_LATENT
+                                                                 : PRESSURE_NONE;
     is_scanning = is_overflowing = false;
     scan_ended_at = now;
 }

@@ -123,6 +123,8 @@ static void read_main_cf(const char *lines, struct settings *out) {
         parse_postfix_time_ms(find_postconf_value(lines, "minimal_backoff_time"), 300, 's');
     out->recipient_limit = parse_positive_number(
         find_postconf_value(lines, "smtp_destination_recipient_limit"), RECIPIENTS_MAX);
+    out->address_limit =
+        parse_positive_number(find_postconf_value(lines, "smtp_mx_address_limit"), INT_MAX);
     out->process_limit =
         parse_positive_number(find_postconf_value(lines, "default_process_limit"), INT_MAX);
     out->active_limit =
@@ -205,13 +207,26 @@ static bool load_settings(bool *has_moved) {
     enum { WAIT_MS = 20000 };
     const time_t began = time(NULL);
     struct settings *next = calloc(1, sizeof *next);
-    char *main_cf = child_read((const char *const[]){
-        "postconf", "-x", "slotshare_environment", "import_environment", "config_directory",
-        "daemon_timeout", "default_process_limit", "mail_owner", "maillog_file",
-        "minimal_backoff_time", "smtp_connection_cache_time_limit",
-        "smtp_destination_recipient_limit", "smtp_tcp_port", "qmgr_message_active_limit",
-        "maximal_queue_lifetime", "bounce_queue_lifetime", "defer_transports",
-        "connection_cache_ttl_limit", NULL});
+    char *main_cf = child_read((const char *const[]){"postconf",
+                                                     "-x",
+                                                     "slotshare_environment",
+                                                     "import_environment",
+                                                     "config_directory",
+                                                     "daemon_timeout",
+                                                     "default_process_limit",
+                                                     "mail_owner",
+                                                     "maillog_file",
+                                                     "minimal_backoff_time",
+                                                     "smtp_connection_cache_time_limit",
+                                                     "smtp_destination_recipient_limit",
+                                                     "smtp_tcp_port",
+                                                     "qmgr_message_active_limit",
+                                                     "maximal_queue_lifetime",
+                                                     "bounce_queue_lifetime",
+                                                     "defer_transports",
+                                                     "connection_cache_ttl_limit",
+                                                     "smtp_mx_address_limit",
+                                                     NULL});
     char *master_cf = child_read((const char *const[]){"postconf", "-Mx", NULL});
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {

@@ -11,6 +11,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <strings.h>
 
 #include "shm/system/ip.h"
 #include "shm/system/smtp_ports.h"
@@ -23,6 +24,7 @@ static struct ports table_ports;
 static struct exchanger {
     unsigned preference;
     char name[NAME_BYTES];
+    bool has_address;
 } mx_hosts[MX_HOSTS_MAX];
 static size_t mx_count;
 
@@ -50,6 +52,7 @@ static bool build_turn_request(const struct sockaddr *address, struct turn *turn
     (void)snprintf(turn->hosts, sizeof turn->hosts, " %u:%s", turn->names.preference,
                    turn->names.host);
     for (size_t i = 0; i < mx_count; i++) {
+        mx_hosts[i].has_address |= strcasecmp(mx_hosts[i].name, turn->names.host) == 0;
         length += (size_t)snprintf(turn->hosts + length, sizeof turn->hosts - length, " %u:%s",
                                    mx_hosts[i].preference, mx_hosts[i].name);
     }
@@ -68,7 +71,7 @@ bool next_hop_learn_dns_answer(const unsigned char *answer, int length, struct t
         const size_t size = ns_rr_rdlen(record);
         struct sockaddr_in v4 = {.sin_family = AF_INET};
         struct sockaddr_in6 v6 = {.sin6_family = AF_INET6};
-        struct exchanger host;
+        struct exchanger host = {.has_address = false};
         if (ns_rr_type(record) == ns_t_a && size == sizeof v4.sin_addr) {
             memcpy(&v4.sin_addr, data, size);
             return build_turn_request((struct sockaddr *)&v4, turn);
@@ -116,4 +119,16 @@ bool next_hop_learn_addresses(const char *node, const struct addrinfo *list, str
 bool next_hop_find(const struct sockaddr *to, struct names *names) {
     const bool is_known = dns_cache_find(&facts, to, names, 1) > 0;
     return port_is_for_mail(ip_port(to)) || (is_known && !is_lookup_table_port(ip_port(to)));
+}
+
+void next_hop_append_equal_hosts(const struct names *names, char request[PACKET_BYTES]) {
+    for (size_t i = 0; i < mx_count; i++) {
+        const struct exchanger *host = &mx_hosts[i];
+        const size_t length = strlen(request);
+        if (host->has_address && host->preference == names->preference &&
+            strcasecmp(host->name, names->host) != 0) {
+            (void)snprintf(request + length, PACKET_BYTES - length, " %u:%s", host->preference,
+                           host->name);
+        }
+    }
 }
