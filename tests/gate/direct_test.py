@@ -1,6 +1,7 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
 """The gate leaves a program's connection alone: its path, its timers, its end, and over restarts of the gate."""
+import array
 import contextlib
 import os
 import re
@@ -447,19 +448,27 @@ class Restart(Case):
         eventually("its slot is free", lambda: self.counter()["in_use"] == 0)
 
     def test_a_busy_connection_in_a_flowtable_does_not_count_as_silent(self) -> None:
-        """The clock of the second gate is 12 minutes ahead, and it has seen no packet in that time."""
+        """The second gate reads in the store that the last packet was seen 12 minutes ago."""
         self.host.configure(limit(1))
         container = self.offloaded_container()
         gate = self.host.gate()
+        began_ms = int(time.monotonic() * 1000)
         busy = self.greeted(25, MX, container)
         gate.kill()
         gate.wait()
-        self.host.gate("--idle", "1", before=("unshare", "--time", "--fork", "--monotonic", "720"))
+        with open(os.path.join(self.host.folder, "slotshare.flows"), "r+b") as store:
+            words = array.array("q", store.read())
+            (active_at,) = (at for at, word in enumerate(words) if began_ms <= word <= time.monotonic() * 1000)
+            words[active_at] -= 12 * 60000
+            store.seek(0)
+            store.write(words)
+        self.host.gate("--idle", "1")
         waiter = self.begin()
-        def has_waited() -> bool:
+        eventually("it waits", lambda: self.counter()["waiting"] or len(self.receiver.peers) > 1)
+        for _ in range(20):  # a gate spares a connection that it has known for less than 5 s
             busy.sendall(b"more")
-            return bool(self.counter().get("longest_wait_ms", 0) > 8000)
-        eventually("the waiter has waited", has_waited)
+            time.sleep(0.5)
+        self.assertEqual(len(self.receiver.peers), 1, self.host.log())
         self.assertEqual((finish(busy), waiter.recv(100)), (b"250", GREETING))
 
     def test_a_late_reply_survives_a_kill(self) -> None:
