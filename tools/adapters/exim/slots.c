@@ -521,7 +521,8 @@ void slot_report_smtp_reply(const struct settings *settings,
 /* The receiver counts a connection until it has closed it, too. Most do so at once. closed: its
  * ends, but Exim may no longer know the remote one */
 static void wait_for_receiver_to_close(const struct slot *slot, const char *closed) {
-    const struct timespec pause = {.tv_nsec = 2000000};
+    enum { FIRST_PAUSE_NS = 125000, LONGEST_PAUSE_NS = 1000000 };
+    struct timespec pause = {.tv_nsec = FIRST_PAUSE_NS};
     const int64_t end = clock_ms() + CLOSE_MS;
     char text[TEXT_BYTES];
     struct connection_ends ends;
@@ -530,6 +531,7 @@ static void wait_for_receiver_to_close(const struct slot *slot, const char *clos
     while (connection_parse_endpoints(&ends, text) &&
            connection_state(&ends) == CONNECTION_CLOSING && clock_ms() < end) {
         (void)nanosleep(&pause, NULL);
+        pause.tv_nsec *= pause.tv_nsec < LONGEST_PAUSE_NS ? 2 : 1;
     }
 }
 
