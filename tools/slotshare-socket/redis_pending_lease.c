@@ -50,7 +50,8 @@ enum {
 
 /* A request for a slot. */
 struct pending_lease {
-    struct pending_lease *next;
+    struct pending_lease *newer, *older;
+    struct pending_lease *next_with_hash;
     struct client *client; /* gets the answer; NULL: it was refused, and will ask again */
     pid_t pid;
     int64_t since; /* when the client has asked */
@@ -74,20 +75,37 @@ static bool another_client_may_wait(const struct service *service, pid_t pid) {
     return waiting == 0 || 2 * (waiting + 1) <= open;
 }
 
-/* Return the link to the pending lease of a client that was refused, or to NULL at the end. */
-static struct pending_lease **find_pending_lease(struct service *service, const char *name,
-                                                 pid_t pid) {
-    struct pending_lease **link = &service->pending_leases;
-    while (*link != NULL &&
-           ((*link)->client != NULL || (*link)->pid != pid || strcmp((*link)->name, name) != 0)) {
-        link = &(*link)->next;
-    }
-    return link;
+static struct pending_lease **find_hash_chain(struct service *service, const char *name) {
+    return &service->pending_by_name[XXH3_64bits(name, strlen(name)) % NAME_HASHES];
 }
 
-static void forget_pending_lease(struct service *service, struct pending_lease **link) {
-    struct pending_lease *pending_lease = *link;
-    *link = pending_lease->next;
+/* Return the pending lease of a client that was refused, or a new one. NULL: out of memory. */
+static struct pending_lease *find_or_add_pending_lease(struct service *service, const char *name,
+                                                       pid_t pid) {
+    struct pending_lease **link = find_hash_chain(service, name);
+    while (*link != NULL &&
+           ((*link)->client != NULL || (*link)->pid != pid || strcmp((*link)->name, name) != 0)) {
+        link = &(*link)->next_with_hash;
+    }
+    if (*link == NULL && (*link = calloc(1, sizeof **link + strlen(name) + 1)) != NULL) {
+        struct pending_lease *added = *link;
+        memcpy(added->name, name, strlen(name));
+        added->older = service->newest_pending_lease;
+        *(added->older != NULL ? &added->older->newer : &service->pending_leases) = added;
+        service->newest_pending_lease = added;
+    }
+    return *link;
+}
+
+static void forget_pending_lease(struct service *service, struct pending_lease *pending_lease) {
+    struct pending_lease *newer = pending_lease->newer, *older = pending_lease->older;
+    struct pending_lease **link = find_hash_chain(service, pending_lease->name);
+    while (*link != pending_lease) {
+        link = &(*link)->next_with_hash;
+    }
+    *link = pending_lease->next_with_hash;
+    *(newer != NULL ? &newer->older : &service->newest_pending_lease) = older;
+    *(older != NULL ? &older->newer : &service->pending_leases) = newer;
     if (pending_lease->segment == service->segment.generation && service->segment.handle != NULL) {
         site_release(service->segment.handle, &pending_lease->slots);
     }
@@ -120,7 +138,7 @@ uint32_t hash_requests_blocked_by_closed_host(struct service *service, pid_t pid
     slotshare *handle = service->segment.handle;
     uint32_t hash = 0;
     for (const struct pending_lease *at = service->pending_leases; at != NULL && handle != NULL;
-         at = at->next) {
+         at = at->newer) {
         char line[NAME_LENGTH_MAX + 1], closed[HOST_BYTES];
         struct lease_name name;
         (void)read_name(&name, line, at->name);
@@ -256,12 +274,12 @@ int redis_retry_pending_leases(struct service *service) {
     }
     if (now >= service->try_at) {
         unsigned refused = 0;
-        for (struct pending_lease **link = &service->pending_leases; *link != NULL;) {
-            const bool is_tried = (*link)->client != NULL || refused++ < REFUSED_MAX;
-            if (is_tried ? try_pending_lease(service, *link) : now < (*link)->until) {
-                link = &(*link)->next;
-            } else {
-                forget_pending_lease(service, link);
+        for (struct pending_lease *at = service->pending_leases, *newer; at != NULL; at = newer) {
+            const bool is_tried = at->client != NULL || refused++ < REFUSED_MAX;
+            const bool stays = is_tried ? try_pending_lease(service, at) : now < at->until;
+            newer = at->newer;
+            if (!stays) {
+                forget_pending_lease(service, at);
             }
         }
         service->try_at = now + TRY_MS;
@@ -271,17 +289,17 @@ int redis_retry_pending_leases(struct service *service) {
 
 void redis_cancel_pending_lease(struct service *service, struct client *client, bool impatient) {
     const int64_t now = service_clock();
-    struct pending_lease **link = &service->pending_leases;
-    while ((*link)->client != client) {
-        link = &(*link)->next;
+    struct pending_lease *pending_lease = service->pending_leases;
+    while (pending_lease->client != client) {
+        pending_lease = pending_lease->newer;
     }
     if (impatient) { /* response_timeout, which is an error for KumoMTA, so answer earlier */
-        const int64_t half = (now - (*link)->since) / 2;
+        const int64_t half = (now - pending_lease->since) / 2;
         service->wait_ms = half > IMPATIENT_MS ? half : IMPATIENT_MS;
         service->patient_at = now + HOUR_MS;
     }
-    answer_pending_lease(service, *link, SLOTSHARE_FULL);
-    forget_pending_lease(service, link);
+    answer_pending_lease(service, pending_lease, SLOTSHARE_FULL);
+    forget_pending_lease(service, pending_lease);
 }
 
 bool redis_drain_before_exit(struct service *service) {
@@ -292,7 +310,7 @@ bool redis_drain_before_exit(struct service *service) {
         service->end_at = now + END_MS;
         service->try_at = 0;
         for (struct pending_lease *pending_lease = service->pending_leases; pending_lease != NULL;
-             pending_lease = pending_lease->next) {
+             pending_lease = pending_lease->newer) {
             pending_lease->until = now;
         }
     }
@@ -306,11 +324,7 @@ bool redis_drain_before_exit(struct service *service) {
 
 void acquire_slots(struct service *service, struct client *client, const char *name, const char *id,
                    int64_t lasts) {
-    struct pending_lease **link = find_pending_lease(service, name, client->pid);
-    if (*link == NULL && (*link = calloc(1, sizeof **link + strlen(name) + 1)) != NULL) {
-        memcpy((*link)->name, name, strlen(name));
-    }
-    struct pending_lease *pending_lease = *link;
+    struct pending_lease *pending_lease = find_or_add_pending_lease(service, name, client->pid);
     if (pending_lease == NULL) {
         append_error(client, "out of memory");
         return;
@@ -324,7 +338,7 @@ void acquire_slots(struct service *service, struct client *client, const char *n
     pending_lease->lasts = lasts;
     memcpy(pending_lease->id, id, sizeof pending_lease->id);
     if (!try_pending_lease(service, pending_lease)) {
-        forget_pending_lease(service, link);
+        forget_pending_lease(service, pending_lease);
     } else {
         client->waits = pending_lease->client != NULL;
     }
