@@ -401,3 +401,21 @@ def service_stalls(t, **settings):
     with t.service_stopped():
         time.sleep(20)
     t.finish()
+
+
+@site("exim-light", *HARAKA)
+def counted_during_stall(t):
+    """slotshare-socket stands still when a message is to be counted, and the mail server gives up the request. That uses up
+    none of a quota that just fits the mail."""
+    count, window = 3, 40
+    t.receiver("mx.one.example", "one.example", greeting_s=2)
+    t.limit(host="mx.one.example", messages=(count, window))
+    t.start(connect_timeout=12)
+    time.sleep(window + 1 if t.with_slotshare else 0)  # a new rate limit allows nothing for one window
+    t.send(to("one.example", count))
+    t.until("the mail server has connected", lambda: t.ledger.sessions)
+    with t.service_stopped():
+        time.sleep(11)
+    stall_ended = time.monotonic()
+    t.finish()
+    t.require(t.ledger.messages[-1].latest - stall_ended < 0.8 * window, "the mail needed more than one quota")
