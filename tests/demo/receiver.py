@@ -104,6 +104,10 @@ class Connection(SMTP):
             handler.note(self, "open")
             super().connection_made(transport)
 
+    async def smtp_STARTTLS(self, arg: str | None) -> None:
+        self.event_handler.note(self, "handshake")
+        await super().smtp_STARTTLS(arg)
+
     async def smtp_MAIL(self, arg: str | None) -> None:
         self.event_handler.note(self, "commands")
         await super().smtp_MAIL(arg)

@@ -2,6 +2,7 @@
 """Where the time of the slots goes: by the receiver's record of its connections, and by samples of the segments."""
 
 import collections
+import statistics
 import threading
 import time
 from collections.abc import Sequence
@@ -18,6 +19,7 @@ PARTS = {
     "ehlo": "receiver: EHLO",
     "closing": "receiver: closes",
     "open": "open, until EHLO",
+    "handshake": "STARTTLS, until the next EHLO",
     "commands": "commands and data of a message",
     "idle": "open, after a message",
     "held": "slot held, no connection",
@@ -57,6 +59,7 @@ class Use:
 
     seconds: float
     connections: int
+    handshakes: float  # the seconds of all TLS handshakes, if each took the median time
     most: int  # open at once, by the receiver's own count
     percent: dict[str, float]  # of the time of all slots, for each of PARTS; empty without samples
 
@@ -68,10 +71,12 @@ def analyse(record: str, samples: Sequence[tuple[float, int, bool]], limit: int)
     begin, end = events[0][0], max(at for at, _, phase in events if phase == "idle")
     spent: dict[str, float] = collections.defaultdict(float)
     present: dict[str, tuple[str, float]] = {}
-    most = 0
+    most, handshakes = 0, []
     for at, connection, phase in events:
         before, since = present.pop(connection, (phase, at))
         spent[before] += min(at, end) - min(since, end)
+        if before == "handshake":
+            handshakes.append(at - since)
         if phase != "closed":
             present[connection] = phase, at
         most = max(most, len(present))
@@ -83,5 +88,6 @@ def analyse(record: str, samples: Sequence[tuple[float, int, bool]], limit: int)
         spent["held"] += in_use * (end - begin) / len(samples)
         spent["wanted" if waits else "free"] += (limit - in_use) * (end - begin) / len(samples)
     spent["held"] -= connected
-    return Use(end - begin, sum(phase == "open" for _, _, phase in events), most,
+    return Use(end - begin, sum(phase == "open" for _, _, phase in events),
+               len(handshakes) * statistics.median(handshakes or [0]), most,
                {part: 100 * spent[part] / (limit * (end - begin)) for part in PARTS if samples})
