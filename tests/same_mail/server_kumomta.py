@@ -68,13 +68,14 @@ class KumoMTA(MailServer):
         os.makedirs(f"{cache}/nothing", exist_ok=True)
         return f"{cache}/nothing"
 
-    def configure(self, relay="", quick_retries=False, connect_timeout=0, before="", after="", path=None, **site):
+    def configure(self, relay="", quick_retries=False, connect_timeout=0, max_age="7d", before="", after="", path=None, **site):
         """before, after: Lua around the lines of slotshare; path: more for make_egress_path. site: `campaigns` gives each
         message a queue of its own, which queue commands need; `webhook` adds a log hook whose queue calls records();
         `bridge` starts one on a single host."""
         self.before, self.after, self.bridge = before, after, site.get("bridge")
         queue = {"retry_interval": "3s" if quick_retries else "10m", "max_retry_interval": "3s" if quick_retries else "1h",
-                 "timerwheel_tick_interval": "1s", **({"protocol": {"smtp": {"mx_list": [relay]}}} if relay else {})}
+                 "max_age": max_age, "timerwheel_tick_interval": "1s",
+                 **({"protocol": {"smtp": {"mx_list": [relay]}}} if relay else {})}
         path = {"enable_tls": "OpportunisticInsecure", "ehlo_domain": "mta.sender.example", "connection_limit": 20,
                 "refresh_strategy": "Epoch",  # as the shaping helper sets it
                 "connect_timeout": f"{connect_timeout or 60}s", **(path or {})}

@@ -2,15 +2,17 @@
 """The common sites that apply to KumoMTA, and sites with settings that only it has."""
 
 import functools
+import signal
 import time
 
 import sites
+from mail_server import OUTPUT
 from trial import SENDER, site, to
 
 for common in (sites.backup_mx, sites.shared_mx, sites.closed_on_shared_mx, sites.closed_limits, sites.many_tenants,
                sites.greylisting, sites.deferred_elsewhere, sites.closed_equal_mx, sites.equal_mx_down, sites.dead_primary,
                sites.no_ipv6_route, sites.dual_stack, sites.relay_alias, sites.unusual_port, sites.closing_receivers,
-               sites.slotshare_killed, sites.many_domains):
+               sites.slotshare_killed, sites.service_stalls, sites.many_domains, sites.equal_mx_busy):
     site("kumomta")(common)
 
 # As the example in KumoMTA's reference, this ignores the name of the hook.
@@ -101,6 +103,46 @@ def killed_before_greeting(t):
     t.send(to("one.example", 1))
     t.until("kumod has connected", lambda: t.ledger.sessions)
     t.each("kill_slotshare")
+    t.finish()
+
+
+@site("kumomta")
+def broken_starttls(t):
+    """STARTTLS fails, so each message needs a second connection in plain text. A rate of one message must allow that."""
+    t.start = functools.partial(t.start, path={"opportunistic_tls_reconnect_on_failed_handshake": True})
+    sites.broken_starttls(t)
+
+
+@site("kumomta")
+def long_outage(t):
+    """slotshare-socket ends while a connection awaits its greeting, and returns later than anything stands in for it."""
+    t.receiver("mx.one.example", "one.example", greeting_s=5)
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    t.send(to("one.example", 4))
+    t.until("kumod has connected", lambda: t.ledger.sessions)
+    if t.with_slotshare:
+        t.each("signal_service", signal.SIGKILL)
+        time.sleep(80)
+        t.send(to("one.example", 4))
+        t.each("kill_slotshare")
+    else:
+        t.send(to("one.example", 4))
+    t.finish()
+
+
+@site("kumomta")
+def near_expiry(t):
+    """Mail for a closed domain nears its max_age. kumod warns of that early enough for the operator to open the limit."""
+    t.receiver("mx.shared.example", "open.example", "closed.example")
+    closed = t.limit(domain="closed.example", connections=2, closed=True)
+    t.start(max_age="6m")
+    t.until_arrived(t.send(to("open.example", 1)), "mail without a limit has arrived")
+    t.send(to("closed.example", 6))
+    if t.with_slotshare:
+        time.sleep(170)
+        t.until("kumod warns", lambda: any("Raise max_age" in server.host.read(OUTPUT) for server in t.servers))
+    t.open(closed)
     t.finish()
 
 

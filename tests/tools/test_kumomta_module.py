@@ -22,16 +22,19 @@ print(next(path.additional_connection_limits), path.refresh_strategy)
 EVENT = """
 local handlers = {}
 local function same(value) return value end
-local function make_throttle(name)
-  return { throttle = function() return name:find 'slotshare%%-mail' and %(throttle)s end,
-           delay_message_if_throttled = function() print 'held' end }
+local function make_throttle()
+  return { throttle = same, delay_message_if_throttled = function() print 'held' end }
 end
 package.loaded.kumo = {
   memoize = same, make_throttle = make_throttle, log_error = print, on = function(event, handler) handlers[event] = handler end,
   dns = { lookup_mx = function() return { site_name = 'mx.example' } end },
   time = { parse_duration = function(text) return { seconds = tonumber(text:match '%%d+') } end },
   invoke_get_queue_config = function() return { protocol = { %(protocol)s = { mx_list = {} } }, max_age = '100000s' } end }
-package.loaded.redis = { open = function() return { query = function(_, verb) %(service)s end } end }
+local function query(_, verb)
+  if verb == 'CL.THROTTLE' then return %(throttle)s end
+  %(service)s
+end
+package.loaded.redis = { open = function() return { query = query } end }
 dofile(arg[1]).setup()
 handlers.%(event)s({ queue_name = function() return 'd.example' end, id = function() return '%(id)s' end }, '', {}, %(is_attempt)s)
 """
@@ -39,7 +42,7 @@ handlers.%(event)s({ queue_name = function() return 'd.example' end, id = functi
 
 def fire(event, **changes):
     """Return what the handler of an event does with a message. changes: other Lua for the fields of EVENT."""
-    fields = {"event": event, "service": "return { { 'closed' } }", "throttle": "{ throttled = false }", "protocol": "smtp",
+    fields = {"event": event, "service": "return { { 'closed' } }", "throttle": "{ 0 }", "protocol": "smtp",
               "id": "", "is_attempt": "false", **changes}
     return subprocess.run(["lua5.4", "-", MODULE], input=EVENT % fields, stdout=subprocess.PIPE, text=True, check=True).stdout
 
@@ -70,6 +73,7 @@ class Module(unittest.TestCase):
         self.assertEqual(fire(event), "")
         self.assertEqual(fire(event, service="return {}"), "")
         self.assertEqual(fire(event, service="error 'timeout'"), "held\n")
+        self.assertEqual(fire(event, throttle="{ 1 }"), "held\n")
         self.assertEqual(fire(event, throttle="error 'timeout'"), "held\n")
         self.assertNotIn("held", fire(event, service="return verb == 'COMMAND' and {} or error 'unknown command'"))
 

@@ -448,6 +448,29 @@ class ReadyQueueTest(KumoCase):
         eventually("a request waits", lambda: refusals(100))
         self.assertTrue(any(newest_is_left_out() for _ in range(10)))
 
+    def test_a_request_does_not_search_all_refused_sites(self) -> None:
+        """Long names that begin alike make such a search costly. Compare processor time, which a busy machine hardly changes."""
+        service = self.serve("[global]\ncluster_max_outbound_connections = 0\n")
+        waiting = self.pool.connect()  # while it waits, the other requests are refused at once
+        self.addCleanup(waiting.close)
+        numbers = itertools.count()
+
+        def used_ns() -> int:
+            with open(f"/proc/{service.pid}/schedstat", encoding="ascii") as stat:
+                return int(stat.read().split()[0])
+
+        def cost(requests: int) -> int:
+            before = used_ns()
+            for number in itertools.islice(numbers, requests):
+                self.pool.ask("EVALSHA", "0", 1, f"slotshare binding={'b' * 1000}{number:05}", 0, 9, 9, "0" * 36)
+            return used_ns() - before
+
+        sender.send_request(waiting, "EVALSHA", "0", 1, f"slotshare host={HOST}", 0, 9, 9, "0" * 36)
+        eventually("a request waits", lambda: any(counter["refusals"] for counter in self.json("--idle")["counters"]))
+        first = max(cost(100) for _ in range(3))
+        cost(5000)
+        self.assertLess(min(cost(100) for _ in range(10)), 2.5 * first)
+
     def test_a_closed_host_is_skipped(self) -> None:
         site, hosts = "(mx|other).one.example", f"{HOST}.,other.one.example."
         self.serve(limit(0))
@@ -626,18 +649,22 @@ function kumo.on(event, handler)
   table.insert(handlers[event], handler)
 end
 function kumo.configure_redis_throttles(server)
-  attempts = attempts + 1
-  assert(attempts > 1 and server.connect_timeout and server.recycle_timeout, 'no service')
+  assert(attempts > 1, 'kumod would wait in silence')
+  assert(server.connect_timeout == '1h' and server.recycle_timeout, 'a stall of the service would count as an attempt')
 end
 kumo.dns = { lookup_mx = function() return { site_name = '(a|b).(c|d)', hosts = { 'b.d.', 'a.c.' } } end }
 package.loaded.kumo = kumo
 local function query(_, verb, ...)
+  if verb == 'PING' then
+    attempts = attempts + 1
+    return assert(attempts > 1, 'no service')
+  end
   if verb == 'COMMAND' then return { RECENT and { 'closed' } or nil } end -- the service is as old as KumoMTA
   print(verb, ...)
+  return { 0 }
 end
 package.loaded.redis = { open = function() return { query = query } end }
 function kumo.invoke_get_queue_config() return { protocol = { smtp = { mx_list = {} } } } end
-function kumo.make_throttle(name) return { throttle = function() print(name) return { throttled = false } end } end
 kumo.configure_log_disposition_hook = RECENT and same or nil
 kumo.on('init', same)
 local function shape(_, _, _, as_table) return as_table and { connection_limit = 7 } end
@@ -680,7 +707,8 @@ class StartTest(Case):
             self.assertEqual((status, errors), (0, ""))
             self.assertRegex(out, r"\Awaiting for slotshare-socket at unix:///run/slotshare/redis.*group slotshare")
             path = f"{own}\t2s\tslotshare binding=s domain=d.example host=(a|b).(c|d) mx=a.c.,b.d."
-            first = (["START", f"{path} idle=2 ready=1024", "slotshare-mail domain=e.example host=(a|b).(c|d)"]
+            mail = "CL.THROTTLE\tslotshare-mail domain=e.example host=(a|b).(c|d):100000:100000:1\t100000\t100000\t1\t1"
+            first = (["START", f"{path} idle=2 ready=1024", mail]
                      if recent == "true" else [path, "DOMAIN\t(a|b).(c|d)\te.example"])
             self.assertEqual(out.splitlines()[1:], [
                 *first, "REPORT\tS\tQ\tP\t421 4.7.0 later",
