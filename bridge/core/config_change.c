@@ -305,9 +305,28 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
 
 /* ---- promises ---- */
 
+/* A member that leaves while its part of the rate limits is quarantined changes no base share, so
+ * its proposal lowers no cap. But it must send nothing after the commit, of which it may learn
+ * late.
+ * @return true: it has no share left. Rule 44. */
+static bool give_up_rate_shares(struct core *core) {
+    bool done = true;
+
+    for (uint32_t i = 0; i < core->watched_count; i++) {
+        struct counter *counter = &core->counter[core->watched[i]];
+        if (local_leaves_unchanged_rate(core, counter) &&
+            (counter->share > 0 || counter->applying)) {
+            local_set_share(core, counter, 0, local_last_grant(core, counter), 0);
+            done = false;
+        }
+    }
+    return done;
+}
+
 void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
     if (core->promised || core->promising || core->pending.members == 0 ||
-        core->pending.digest != digest || epoch <= core->committed.epoch) {
+        core->pending.digest != digest || epoch <= core->committed.epoch ||
+        !give_up_rate_shares(core)) {
         return;
     }
     if (core_push_action(

@@ -217,13 +217,15 @@ bool account_may_miss_usage(const struct core *core, uint64_t now, const struct 
 }
 
 /* Return true if events of this rate limit can count that no member has reported in this
- * leadership. They are part of `unaccounted`. Rules 42, 44. */
+ * leadership. They are part of `unaccounted`. Rules 42, 44, 60. */
 static bool usage_may_be_unreported(const struct core *core, uint64_t now,
-                                    const struct counter *counter) {
+                                    const struct account *account) {
+    const struct counter *counter = account->counter;
+
     if (local_window_ms(counter) == 0) {
         return false;
     }
-    if (quarantine_affects_counter(core, now, counter)) {
+    if (quarantine_affects_counter(core, now, account)) {
         return true;
     }
     const bool raises = limit_rises_before_commit(core, counter);
@@ -239,6 +241,10 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
         bool noted = trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);
         if (peer->lead.state != PEER_NONE && !noted &&
             (peer->lead.joined == CORE_JOIN_NO || usage_may_predate_segment(now, counter, peer))) {
+            return true;
+        }
+        if (peer->holds && member_has_unlisted_quotas(core, peer) &&
+            join_may_omit_counter(peer, counter) && account_lacks_record_of(core, account, peer)) {
             return true;
         }
     }
@@ -261,7 +267,7 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
                                     struct account *account) {
     bool known = coordinator_knows_all_members(core) || all_unknown_members_are_gone(core, account);
 
-    if (known && !usage_may_be_unreported(core, now, account->counter)) {
+    if (known && !usage_may_be_unreported(core, now, account)) {
         int64_t most = sum_reserves_of_unknown(core, account->counter, false);
         int32_t noted = offline_usage_bound(core, now, account);
         const struct counter *counter = account->counter;
@@ -315,6 +321,42 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
     core->raised_at = account->grant_limit > limit ? now : core->raised_at;
 }
 
+/* Return what members without a session are known to have sent of a quota. Of those that have not
+ * joined, `unaccounted` shows that if it is more than they would hold without having used any. */
+static int64_t usage_of_missing_members(const struct core *core, const struct account *account) {
+    int64_t sent = 0, if_idle = 0;
+    bool unknown = false;
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct account_entry *entry = &account->entry[i];
+        const struct peer *peer = &core->peer[i];
+        if (coordinator_is_unknown(peer)) {
+            const bool left = offline_note_covers_member(core, peer) &&
+                              (core->inherited.at_base_share & peer->bit) == 0;
+            if_idle += left ? entry->reserve : entry->base_share;
+            unknown = true;
+        } else if (peer->lead.state == PEER_LOST ||
+                   (peer->lead.state == PEER_GONE && entry->lingers)) {
+            sent += entry->in_use;
+        }
+    }
+    return sent + (unknown && account->unaccounted > if_idle ? account->unaccounted : 0);
+}
+
+/* Rules 20, 61. */
+int32_t account_ceiling(const struct core *core, const struct account *account) {
+    const struct counter *counter = account->counter;
+    const int32_t throttle = counter->lowered != 0 ? counter->lowered - 1 : INT32_MAX;
+
+    if (!counter->usage_stored || counter->pending.observed ||
+        counter->pending.slots >= counter->limit.slots) {
+        return throttle;
+    }
+    const int64_t sent = usage_of_missing_members(core, account);
+    const int64_t left = sent < counter->pending.slots ? counter->pending.slots - sent : 0;
+    return sent > 0 ? core_min(throttle, (int32_t)left) : throttle;
+}
+
 /* Rule 41. */
 void account_reduce_to_reserve(const struct core *core, uint64_t now, const struct account *account,
                                const struct peer *peer) {
@@ -348,14 +390,16 @@ void account_mark_dirty(struct core *core, struct account *account) {
 }
 
 /* The member has reported nothing about this counter. Can it have its base share in use? Otherwise
- * it has at most its reserve. Rule 41. */
+ * it has at most its reserve. Rules 41, 60. */
 static bool was_at_base_share(const struct core *core, uint64_t now, const struct counter *counter,
                               const struct peer *peer) {
+    const bool left = peer->lead.left && !join_may_omit_counter(peer, counter);
+
     if (peer->lead.state == PEER_GONE) { /* its events may still count */
-        return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !peer->lead.left &&
+        return local_window_ms(counter) != 0 && peer->lead.ended != 0 && !left &&
                now <= peer->lead.ended + local_drain_timeout_ms(core, counter);
     }
-    return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !peer->lead.left);
+    return peer->lead.state == PEER_LIVE || (peer->lead.state == PEER_LOST && !left);
 }
 
 /* Return the part of a rate limit that nobody else has used lately, because the member knows what

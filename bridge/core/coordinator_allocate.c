@@ -377,15 +377,16 @@ static void gather_member_demands(const struct core *core, const struct account 
     table->cap = lowered < table->cap ? lowered : table->cap;
 }
 
-/* Divide only what a reply has left of the limit. No share grows into what a member holds that
- * has just lost its session, as at a restart. Once it is gone, it counts only against the whole
- * limit, because otherwise the reserve of a dead host could stop all mail. Rule 20. */
-static void apply_throttle_to_limit(const struct core *core, const struct account *account,
-                                    struct table *table) {
-    int64_t most = account->counter->lowered != 0 ? account->counter->lowered - 1 : INT32_MAX;
+/* Divide only what account_ceiling() leaves of the limit. No share grows into what a member holds
+ * that has just lost its session, as at a restart. Once it is gone, it counts only against the
+ * whole limit, because otherwise the reserve of a dead host could stop all mail. Rule 20. */
+static void apply_ceiling_to_limit(const struct core *core, const struct account *account,
+                                   struct table *table) {
+    const int32_t ceiling = account_ceiling(core, account);
+    int64_t most = ceiling;
 
     table->cap = most < table->cap ? most : table->cap;
-    for (int i = 0; account->counter->lowered != 0 && i < core->peers; i++) {
+    for (int i = 0; ceiling != INT32_MAX && i < core->peers; i++) {
         const enum peer_state state = core->peer[i].lead.state;
         most -= state == PEER_LIVE || state == PEER_LOST ? account->entry[i].held : 0;
     }
@@ -403,7 +404,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
                                   struct table *table) {
     int64_t left = table->cap;
     bool hungry = limit_to_allocate(core, account) < account->counter->limit.slots ||
-                  account->counter->lowered != 0;
+                  account_ceiling(core, account) != INT32_MAX;
     bool base_share = true, all = true;
 
     for (int i = 0; i < table->count; i++) {
@@ -596,7 +597,7 @@ void divide_slots_among_members(struct core *core, uint64_t now, struct account 
     count_over_allocated(core, account, left);
     gather_member_demands(core, account, left, &table);
     account->recall = room < 0 || table.lowered < 0 ? account->recall : CORE_NEVER;
-    apply_throttle_to_limit(core, account, &table);
+    apply_ceiling_to_limit(core, account, &table);
     compute_target_shares(core, now, account, &table);
     if (return_to_base_shares(core, now, account, &table)) {
         return;

@@ -9,10 +9,15 @@
 /* @return false: the message is full. */
 static bool add_grant_to_message(struct core *core, struct core_part *part, uint32_t *used,
                                  const struct account *account, const struct account_entry *entry) {
+    /* Such an admission names usage, and the share follows in a grant. Rule 57. */
+    const bool assumes =
+        part->admission && entry->peer->lead.lost_state && account->counter->usage_stored;
+
     if (*used == 2 * core->keys) {
         return false;
     }
-    core->grant[*used] = (struct core_grant){account->counter->key, entry->share, entry->grant};
+    core->grant[*used] = (struct core_grant){
+        account->counter->key, assumes ? entry->outstanding : entry->share, entry->grant};
     part->grants++;
     (*used)++;
     return true;
@@ -181,7 +186,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
         if (offline_note_covers_member(core, peer) && coordinator_knows_all_members(core)) {
             continue; /* `unaccounted` has its events */
         }
-        if (peer->lead.lost_state) {
+        if (peer->lead.lost_state || member_has_unlisted_quotas(core, peer)) {
             return false;
         }
         if (peer->lead.state != PEER_NONE && peer->lead.joined == CORE_JOIN_NO) {
@@ -231,6 +236,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
                                                 .gone = gone_members_mask(core, now),
                                                 .served = members_that_held_shares(core),
                                                 .minority = core->minority,
+                                                .partial_lists = true,
                                                 .starts_known = !core->minority &&
                                                                 knows_all_quota_usage(core, now),
                                                 .part = core->part};

@@ -81,6 +81,7 @@ static bool process_member_report(struct core *core, uint64_t now,
         }
         struct account *account = account_find_or_create(core, now, record->key);
         struct account_entry *entry = account_entry(core, account, peer);
+        entry->listed_in = peer->lead.rates_epoch;
         store_reported_demand(core, entry, peer, record);
         if (record->grant >= entry->grant) {
             entry->recorded = entry->grant > peer->lead.grant_proposed;
@@ -168,7 +169,7 @@ static void subtract_from_unaccounted(struct core *core, const struct core_heart
     }
 }
 
-/* Rules 23, 29, 39. */
+/* Rules 23, 29, 39, 60. */
 static void account_for_joining_member(struct core *core, uint64_t now,
                                        const struct core_heartbeat *heartbeat,
                                        const struct peer *peer, bool new_boot,
@@ -188,6 +189,11 @@ static void account_for_joining_member(struct core *core, uint64_t now,
                                 when it learns of the commit */
     }
     held = core_max(held, floor); /* it may be about to learn of a commit */
+    if (!valid && join_may_omit_counter(peer, account->counter)) {
+        held = core_max(held, peer->lead.omits >= CORE_OMITS_ANY
+                                  ? core_max(entry->outstanding, entry->base_share)
+                                  : entry->base_share);
+    }
     entry->recorded = false;
     if (entry->peer == NULL) {
         entry->peer = peer;
@@ -256,13 +262,12 @@ static int32_t admission_share_under_lower_limit(const struct core *core,
     return core_max(own, core_min((int32_t)most, core_max(held, base_share)));
 }
 
-/* A member that has lost its state takes all that it may have used as its share, and counts that as
- * used. If it was unknown, that is all of `unaccounted`. Rule 57. */
+/* A member that has lost its state counts all that it may have used as sent, which its admission
+ * names. If it was unknown, that is all of `unaccounted`. Rule 57. */
 static void assume_usage_of_lost_state(const struct account *account, struct account_entry *entry) {
     if (entry->peer->lead.joined == CORE_JOIN_FRESH) {
         entry->outstanding = core_max(entry->outstanding, account->unaccounted);
     }
-    entry->share = entry->outstanding;
 }
 
 /* Rules 17, 39. */
@@ -298,7 +303,7 @@ static void start_member_session(struct core *core, uint64_t now,
             entry->share = core_min(
                 entry->share, admission_share_under_lower_limit(core, &core->account[i], peer));
         }
-        if (core->account[i].counter->lowered != 0) {
+        if (account_ceiling(core, &core->account[i]) != INT32_MAX) {
             /* Its base share is a part of the whole limit, and others may have all that is left.
              * Rule 20.
              */
@@ -368,6 +373,10 @@ static void process_join_request(struct core *core, uint64_t now,
     enum peer_state was = peer->lead.state;
 
     learn_gone_members(core, heartbeat);
+    peer->lead.omits = heartbeat->omits;
+    if (heartbeat->omits != CORE_OMITS_NOTHING && peer->lead.ended == 0) {
+        peer->lead.ended = now; /* what it omits can count for a window from now */
+    }
     count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
     offline_on_join(core, now, heartbeat);
     if (peer->lead.joined == CORE_JOIN_NO) {
@@ -541,11 +550,10 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         core_same_session(&session, &heartbeat->session)) {
         peer->lead.contact = heartbeat->echo_time;
         peer->lead.reported = true;
-        peer->lead.processed |= process_member_report(core, now, heartbeat, peer) ? 1 : 0;
-        if (heartbeat->all_rates && !heartbeat->incomplete) {
-            peer->lead.rates_epoch = heartbeat->epoch;
-            peer->lead.rates_excess = (uint32_t)core_earlier(heartbeat->rates_excess, CORE_WHOLE);
+        if (heartbeat->all_rates && heartbeat->epoch == core->committed.epoch) {
+            note_quota_report(heartbeat, peer);
         }
+        peer->lead.processed |= process_member_report(core, now, heartbeat, peer) ? 1 : 0;
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;
         schedule_broadcast_at(core, now + ACK_MS);

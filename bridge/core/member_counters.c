@@ -82,6 +82,11 @@ bool local_rate_keeps_shares(const struct core *core, const struct counter *coun
            local_limit_changes(core, counter);
 }
 
+bool local_leaves_unchanged_rate(const struct core *core, const struct counter *counter) {
+    return core->pending.members != 0 && !core->pending_holds && local_window_ms(counter) != 0 &&
+           !local_limit_changes(core, counter);
+}
+
 static bool has_absent_members(const struct core *core) {
     return core->slots.present.count < core->slots.pending.count;
 }

@@ -256,6 +256,7 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
            (coordinator_is_unknown(peer) && waited && unknown_are_at_base_share(core, now)) ||
            ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
             lead->joined != CORE_JOIN_NO && !lead->lost_state &&
+            !member_has_unlisted_quotas(core, peer) &&
             (peer->last.leaving || !core_in_contact(core, now, peer)));
 }
 
@@ -300,9 +301,10 @@ void offline_publish(struct core *core, uint64_t now) {
         const struct coordinator_view *lead = &peer->lead;
         if (peer->holds && is_in_member_set(note.members, peer)) {
             const bool covered = offline_note_covers_member(core, peer);
+            const bool at_reserve = lead->left && lead->omits == CORE_OMITS_NOTHING;
             const bool base_share =
                 covered ? is_in_member_set(core->inherited.at_base_share, peer)
-                        : coordinator_is_unknown(peer) || (!lead->left && lead->ended != 0);
+                        : coordinator_is_unknown(peer) || (!at_reserve && lead->ended != 0);
             const int64_t since =
                 covered ? core->inherited.since : (int64_t)core_later(lead->ended, core->since);
             note.at_base_share |= base_share ? peer->bit : 0;

@@ -91,13 +91,20 @@ static bool any_unlisted_excess(const struct core *core) {
     return any;
 }
 
+/* Return true if a holder has reported its quotas under this epoch, and has omitted at most this.
+ */
+static bool has_reported(const struct core *core, const struct peer *peer, enum core_omits most) {
+    return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= most;
+}
+
 /* Return true if the member holds more than its base share only of counters with an account. While
  * parts are quarantined, it can have inherited more, or have had a larger base share. */
 static bool accounts_have_its_excess(const struct core *core, const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
 
     return (lead->joined != CORE_JOIN_NO || lead->at_base_share) && !lead->lost_state &&
-           (core->committed.quarantined == 0 || lead->rates_epoch == core->committed.epoch);
+           !member_has_unlisted_quotas(core, peer) &&
+           (core->committed.quarantined == 0 || has_reported(core, peer, CORE_OMITS_NOTHING));
 }
 
 /* Rule 59. */
@@ -153,11 +160,22 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
     }
 }
 
-/* Return true if the accounts contain all that the holders count. Rule 55. */
-static bool all_holders_have_reported(const struct core *core) {
+/* Rule 55. */
+static bool all_holders_have_reported(const struct core *core, enum core_omits most) {
+    for (int i = 0; i < core->peers; i++) {
+        if (core->peer[i].holds && !has_reported(core, &core->peer[i], most)) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Return true if the account contains all that the holders count of its quota. Rules 55, 60. */
+static bool account_has_all_usage(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && peer->lead.rates_epoch != core->committed.epoch) {
+        if (peer->holds && !has_reported(core, peer, CORE_OMITS_NOTHING) &&
+            account_lacks_record_of(core, account, peer)) {
             return false;
         }
     }
@@ -166,7 +184,8 @@ static bool all_holders_have_reported(const struct core *core) {
 
 /* Rules 53, 55, 59. */
 bool quarantine_affects_counter(const struct core *core, uint64_t now,
-                                const struct counter *counter) {
+                                const struct account *account) {
+    const struct counter *counter = account->counter;
     const uint64_t counts = core_add_clock_drift(local_window_ms(counter));
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
@@ -174,7 +193,7 @@ bool quarantine_affects_counter(const struct core *core, uint64_t now,
         const bool known = counter->usage_stored &&
                            (part->bound != 0 || clamped_age_ms(now, part->uncounted) > counts);
         if (clamped_age_ms(now, part->changed) <= counts &&
-            !(known && all_holders_have_reported(core))) {
+            !(known && account_has_all_usage(core, account))) {
             return true;
         }
     }
@@ -208,7 +227,7 @@ bool quarantine_all_counted(const struct core *core, uint64_t now) {
         }
     }
     return core->committed.quarantined == 0 ||
-           (all_holders_have_reported(core) && !any_unlisted_excess(core));
+           (all_holders_have_reported(core, CORE_OMITS_NOTHING) && !any_unlisted_excess(core));
 }
 
 /* ---- the hand-over ---- */
@@ -234,7 +253,8 @@ void core_inherited(struct core *core, uint64_t member) {
 /* ---- the end of a quarantine ---- */
 
 /* Rule 57. */
-void core_rates_read(struct core *core, const struct share_holders *lost_among) {
+void core_rates_read(struct core *core, const struct share_holders *lost_among,
+                     enum core_omits omits) {
     const struct share_holders *now = &core->rates.committed;
 
     core->rates_excess = 0;
@@ -246,6 +266,7 @@ void core_rates_read(struct core *core, const struct share_holders *lost_among) 
         }
     }
     core->rates_read = true;
+    core->rates_omits = omits;
     local_resend_records(core);
 }
 
@@ -274,13 +295,13 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
     return uncounted;
 }
 
-/* Rules 44, 55. */
+/* Rules 44, 55, 60. */
 uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t longest,
                                 uint64_t unstored) {
     const bool decides =
         core_leading(core, now) && !core->minority && all_support_quarantine_ages(core);
-    const bool counted =
-        decides && all_holders_have_reported(core) && !any_usage_is_uncounted(core, now, longest);
+    const bool counted = decides && all_holders_have_reported(core, CORE_OMITS_WITHIN_BASE_SHARE) &&
+                         !any_usage_is_uncounted(core, now, longest);
     uint64_t parts = 0;
     bool all = true;
 

@@ -28,6 +28,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
     rate.base_share = setup.now.base_share;
     rate.unraised = setup.unraised;
     rate.local = setup.node;
+    rate.observed = setup.now.observed;
     control->sample[index].visited = (uint64_t)rate.stored.generation << 32 | rate.stored.next;
     return visit(&rate, arg);
 }

@@ -287,6 +287,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .share = cap_decode_limit(cap_share(cap)),
         .record = record,
         .grant = record ? atomic_load_explicit(&counter->grant, memory_order_relaxed) : 0,
+        .quota = setup.now.seconds > CONF_SECONDS_STORED,
         .in_use = in_use,
         .oldest_ms = control->sample[index].oldest,
         .first = priority_demand_of(control, index, in_use),

@@ -75,7 +75,8 @@ static void drain(struct fuzz *fuzz) {
             break;
         case CORE_SCAN:
             core_scan_begin(fuzz->core, fuzz->now);
-            core_scan_done(fuzz->core, fuzz->now, chance(fuzz, 2) == 0);
+            core_scan_done(fuzz->core, fuzz->now, chance(fuzz, 2) == 0,
+                           (enum core_omits)chance(fuzz, 3));
             break;
         case CORE_SEND_ALLOCATION:
             fuzz->term = action->allocation->term;
@@ -130,6 +131,8 @@ static void send_heartbeat(struct fuzz *fuzz) {
                                        .join = (enum core_join)chance(fuzz, 6),
                                        .leaving = chance(fuzz, 10) == 0,
                                        .incomplete = chance(fuzz, 10) == 0,
+                                       .all_rates = chance(fuzz, 4) == 0,
+                                       .omits = (enum core_omits)chance(fuzz, 5),
                                        .records = records,
                                        .record = record};
     core_on_heartbeat(fuzz->core, fuzz->now, &heartbeat);

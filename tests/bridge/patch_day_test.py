@@ -26,6 +26,10 @@ def breakdown(node):
     return quota and (quota["sent"], quota["assumed"], quota["set_aside"], [(r["node"], r["cause"]) for r in quota["reasons"]])
 
 
+def share(node):
+    return json.loads(node.ask("explain", "--host", HOST, "--json")[1])["counters"][-1]["share"]
+
+
 def notes(node):
     return "".join(path.read_text(encoding="ascii") for path in pathlib.Path(node.state).glob("*.notes"))
 
@@ -36,7 +40,7 @@ def reinstall(node):
     node.start(found=False)
 
 
-class PatchDay(unittest.TestCase):
+class Steps(unittest.TestCase):
     def sends(self, node, count):
         self.assertEqual(finish(send(node, count)), (0, ""))
 
@@ -60,12 +64,17 @@ class PatchDay(unittest.TestCase):
         for command in ("explain", "--host", HOST), ("status",):
             wait_for(pattern, lambda command=command: re.search(pattern, " ".join(node.ask(*command)[1].split())))
 
+    def remove_dead(self, node, dead):
+        wait_for("its removal", lambda: node.ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
+                 or node.status()["epoch"] > 1)
+
     def started(self, cluster):
         """Wait until each member knows that the others have a state, and of which version they are."""
-        wait_for("notes", lambda: all("served 7" in "".join(
-            path.read_text(encoding="ascii") for path in pathlib.Path(node.state).glob("*.notes")) for node in cluster.nodes))
+        wait_for("notes", lambda: all("served 7" in notes(node) for node in cluster.nodes))
         return cluster.nodes
 
+
+class PatchDay(Steps):
     def test_draining_each_node_costs_nothing(self):
         with Cluster(QUOTA) as cluster:
             nodes = self.started(cluster)
@@ -175,8 +184,7 @@ class PatchDay(unittest.TestCase):
             first, _, dead = self.started(cluster)
             self.sends(first, 10)
             dead.kill()
-            wait_for("its removal", lambda: first.ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
-                     or first.status()["epoch"] > 1)
+            self.remove_dead(first, dead)
             wait_for("the warning", lambda: "quota-set-aside" in problems(first))
             self.assertEqual(finish(send(first, 590, 0.5))[0], FULL)
             self.shows(first, r"known to be sent: 10;? set aside: up to \d+, because mta3 has left without handing over .* \(until ")
@@ -187,8 +195,7 @@ class PatchDay(unittest.TestCase):
             first, second, dead = self.started(cluster)
             self.sends(dead, 10)
             dead.kill()
-            wait_for("its removal", lambda: first.ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
-                     or first.status()["epoch"] > 1)
+            self.remove_dead(first, dead)
             for node in first, second:
                 wait_for("the bound", lambda node=node: re.search(r"vacant \d+ \d+ [1-9]", notes(node)))
             for node in first, second:
@@ -197,6 +204,49 @@ class PatchDay(unittest.TestCase):
             for node in first, second:
                 node.start()
             self.sends_the_rest(second, 400)
+
+    def test_a_member_is_lost_in_a_power_failure(self):
+        """Nobody knows what it had borrowed, so only the operator can let mail go on."""
+        with Cluster(QUOTA) as cluster:
+            first, second, dead = self.started(cluster)
+            self.sends(dead, 400)
+            for node in cluster.nodes:
+                node.process.send_signal(signal.SIGSTOP)
+            for node in cluster.nodes:
+                node.kill()
+            for node in first, second:
+                node.reboot()
+                node.start()
+            self.remove_dead(first, dead)
+            self.assertEqual(finish(send(first, 201, 0.5))[0], FULL)
+            self.shows(first, "set enforce = no|which can be all of it .* why: slotshare status")
+            for node in first, second:
+                node.write_config(pathlib.Path(node.config).read_text(encoding="ascii") + "enforce = no\n")
+            second.ask("reload", "--wait", "0")
+            self.operate(first, "reload")
+            self.sends(first, 201)
+
+    def test_a_lower_quota_counts_what_an_idle_member_has_sent(self):
+        """That was within its base share, so the coordinator had no need to know it."""
+        with Cluster(QUOTA) as cluster:
+            first, idle, last = self.started(cluster)
+            self.sends(idle, 190)
+            wait_for("base shares", lambda: all(share(node) == 200 for node in cluster.nodes))
+            self.override(first, 300)
+            wait_for("its report", lambda: share(first) + share(last) <= 110)
+            self.sends_the_rest(last, 110)
+
+    def test_an_override_ends_while_the_busy_member_is_off(self):
+        with Cluster(QUOTA, session="6") as cluster:
+            first, busy, last = self.started(cluster)
+            self.override(first, 1200)
+            self.sends(busy, 550)
+            busy.kill(signal.SIGTERM)
+            wait_for("a coordinator", lambda: first.ask("override", "clear", "--host", HOST, "--rate", "recipients", "--wait", "0")[0] == 0
+                     or first.status()["pending"])
+            wait_for("the lower shares", lambda: share(first) + share(last) <= 50)
+            self.assertEqual(finish(send(last, 51, 2))[0], FULL)
+            self.sends(last, 25)
 
     def test_what_a_crash_costs_is_shown_as_assumed(self):
         """All members show it, also after a restart of the bridge. A drain moves it, and does not count it twice."""

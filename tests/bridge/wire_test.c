@@ -132,6 +132,7 @@ static void quota_fields(void **state) {
     message.heartbeat.served = 3;
     message.heartbeat.rates_excess = 5;
     message.heartbeat.grants_only = true;
+    message.heartbeat.omits = CORE_OMITS_ANY;
     message.heartbeat.lost_state = message.heartbeat.all_rates = true;
     encode(f, &message);
     assert_int_equal(
@@ -140,6 +141,7 @@ static void quota_fields(void **state) {
     assert_int_equal(back.heartbeat.quarantined, 2);
     assert_int_equal(back.heartbeat.rates_excess, 5);
     assert_true(back.heartbeat.grants_only);
+    assert_int_equal(back.heartbeat.omits, CORE_OMITS_ANY);
     assert_memory_equal(back.heartbeat.quarantine_age, ages, sizeof ages);
     assert_memory_equal(&back.heartbeat.offline, &note, sizeof note);
     assert_true(back.heartbeat.served == 3 && back.heartbeat.lost_state &&

@@ -180,7 +180,7 @@ static void scan(const struct cluster *cluster, const struct host *host) {
                                 host->demand[key]);
         }
     }
-    core_scan_done(host->core, cluster->now, true);
+    core_scan_done(host->core, cluster->now, true, CORE_OMITS_NOTHING);
 }
 
 static void set_share(struct cluster *cluster, int at, const struct core_action *action) {

@@ -69,7 +69,7 @@ static void drain(struct lonely *lonely) {
                                 anything(&lonely->input));
         } else if (action->type == CORE_SCAN) {
             core_scan_begin(core, now);
-            core_scan_done(core, now, input_below(&lonely->input, 4) != 1);
+            core_scan_done(core, now, input_below(&lonely->input, 4) != 1, CORE_OMITS_NOTHING);
         } else if (action->type == CORE_PROMISE) {
             promise(lonely);
         }

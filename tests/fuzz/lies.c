@@ -66,6 +66,8 @@ static void heartbeat(const struct cluster *cluster, struct input *input, int fr
         .join = (enum core_join)(flags & 3),
         .leaving = (flags & 12) == 12,
         .incomplete = (flags & 48) == 48,
+        .all_rates = (flags & 12) == 4,
+        .omits = (enum core_omits)((flags >> 4) % 3),
         .records = (flags >> 6) % 4,
         .record = out->record,
     };

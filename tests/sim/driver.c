@@ -274,14 +274,16 @@ void driver_on_scan(struct sim *sim, const struct sim_event *event) {
         return;
     }
     uint64_t now = sim_local(sim, event->node);
+    enum core_omits omits = CORE_OMITS_NOTHING;
     core_scan_begin(n->core, now);
     for (int key = 0; key < sim->keys; key++) {
-        if (n->in_use[key] > n->reserve[n->config + 1][key]) {
+        if (n->in_use[key] > n->reserve[n->config + 1][key] &&
+            !quotas_omit(sim, event->node, key, n->base_share[n->config + 1][key], &omits)) {
             int32_t wants = node_wants(sim, event->node, key);
             core_counter_update(n->core, now, (uint32_t)key, n->in_use[key], wants);
         }
     }
-    core_scan_done(n->core, now, true);
+    core_scan_done(n->core, now, true, omits);
     driver_perform_all(sim, event->node);
 }
 

@@ -100,6 +100,22 @@ void quotas_options(struct sim *sim, int node, struct core_options *options) {
     options->lost_state = n->disk.lost_state;
 }
 
+bool quotas_omit(const struct sim *sim, int node, int key, int32_t base_share,
+                 enum core_omits *omits) {
+    const struct sim_node *n = &sim->node[node];
+    const uint32_t *watched;
+    bool omitted = (sim->crowded >> key & 1) != 0 && is_quota(sim, key) && !n->earlier &&
+                   core_may_omit_quotas(n->core);
+
+    for (uint32_t i = core_watched(n->core, &watched); i-- > 0;) {
+        omitted = omitted && watched[i] != (uint32_t)key;
+    }
+    if (omitted && *omits != CORE_OMITS_ANY) {
+        *omits = n->in_use[key] > base_share ? CORE_OMITS_ANY : CORE_OMITS_WITHIN_BASE_SHARE;
+    }
+    return omitted;
+}
+
 /* Pass all quotas to the core, once under each epoch. */
 static void read_rates(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
@@ -107,8 +123,16 @@ static void read_rates(struct sim *sim, int node) {
     if (!sim->hands_over || n->earlier || n->config < 0 || n->rates_read == n->epoch) {
         return;
     }
+    const struct sim_config *config = &sim->config[n->config];
+    enum core_omits omits = CORE_OMITS_NOTHING;
     n->rates_read = n->epoch;
     for (int key = 0; key < sim->keys; key++) {
+        const int32_t after_quarantines =
+            base_share_of(&config->allocation, n->hash, sim->key_hash[key], config->limit[key]);
+        if (n->in_use[key] > n->base_share[n->config + 1][key] &&
+            quotas_omit(sim, node, key, after_quarantines, &omits)) {
+            continue;
+        }
         /* A bridge has no counter for usage that it only assumes. */
         if (!assumes(sim, n) || n->in_use[key] > assumed_base_share(sim, n, key)) {
             core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key],
@@ -116,7 +140,7 @@ static void read_rates(struct sim *sim, int node) {
         }
     }
     const bool lost = assumes(sim, n) && !sim->always_reports;
-    core_rates_read(n->core, lost ? &sim->config[n->disk.lost_under].rates : NULL);
+    core_rates_read(n->core, lost ? &sim->config[n->disk.lost_under].rates : NULL, omits);
 }
 
 static void restore_offline_note(struct sim *sim, int node) {
@@ -180,8 +204,10 @@ void quotas_strip(const struct sim *sim, int from, int to, struct sim_message *m
         message->heartbeat.served = message->heartbeat.quarantined = 0;
         message->heartbeat.offline = (struct core_offline){.id = 0};
         message->heartbeat.all_rates = message->heartbeat.grants_only = false;
+        message->heartbeat.omits = CORE_OMITS_NOTHING;
     } else if (message->type == CORE_SEND_ALLOCATION) {
         message->allocation.served = 0;
+        message->allocation.partial_lists = !sim->node[from].earlier;
         message->allocation.offline = (struct core_offline){.id = 0};
     }
 }
@@ -191,8 +217,7 @@ void quotas_strip(const struct sim *sim, int from, int to, struct sim_message *m
 bool quotas_frozen(const struct sim *sim, int node) {
     const struct sim_node *n = &sim->node[node];
 
-    return sim->hands_over && !sim->sends_on && !n->earlier && n->promise >= 0 &&
-           !holds(sim, n, n->promise);
+    return sim->hands_over && !n->earlier && n->promise >= 0 && !holds(sim, n, n->promise);
 }
 
 static int find_heir(const struct sim *sim, int node) {

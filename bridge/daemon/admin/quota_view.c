@@ -91,6 +91,8 @@ static void add_members(struct breakdown *to, const struct share_holders *holder
 static void add_quarantined(struct breakdown *to) {
     enum { ENDED_MS = 120000 };
     static const struct cause left = {"left", "has left without handing over what it had sent"};
+    static const struct cause unbounded = {
+        "left-unbounded", "has left without handing over what it had sent, which can be all of it"};
     static const struct cause moved = {"moved", "has come or gone within the window"};
     const struct daemon *daemon = to->daemon;
     const struct conf *committed = daemon->configs.committed.conf;
@@ -104,7 +106,8 @@ static void add_quarantined(struct breakdown *to) {
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         if (ages->uncounted < window) {
-            add_reason(to, committed->quarantined[i], left, 0, window - ages->uncounted);
+            add_reason(to, committed->quarantined[i], ages->bound != 0 ? left : unbounded, 0,
+                       window - ages->uncounted);
         } else if (ages->changed < window && (to->match.seconds <= CONF_SECONDS_STORED ||
                                               (ages->changed > ENDED_MS && !uncounted))) {
             add_reason(to, committed->quarantined[i], moved, 0, window - ages->changed);

@@ -25,7 +25,7 @@ struct key {
 struct counter_ids {
     struct control *control;
     struct core *core;
-    uint32_t max;
+    uint32_t max, count;
     uint32_t fresh;     /* keys from here on have never been used */
     uint32_t free;      /* list of keys that were used before and are free */
     uint32_t hand;      /* where the next sweep starts */
@@ -125,6 +125,7 @@ static struct key *assign_counter_key(struct counter_ids *keys, const char *name
     } else {
         keys->fresh++;
     }
+    keys->count++;
     return entry;
 }
 
@@ -140,6 +141,15 @@ bool counter_ids_find(struct counter_ids *keys, uint64_t now, const char *name, 
     entry->asked = now;
     /* The core cannot distinguish two names with the same hash, so the second gets no key. */
     return strcmp(entry->name, name) == 0;
+}
+
+bool counter_ids_has(const struct counter_ids *keys, const char *name) {
+    const struct key like = {.hash = name_hash_text(name)};
+    return tfind(&like, &keys->tree, compare_by_hash) != NULL;
+}
+
+uint32_t counter_ids_count(const struct counter_ids *keys) {
+    return keys->count;
 }
 
 const char *counter_ids_name(const struct counter_ids *keys, uint32_t key) {
@@ -183,6 +193,7 @@ static void free_counter_key(struct counter_ids *keys, uint32_t key) {
     free(entry->name);
     *entry = (struct key){.next = keys->free};
     keys->free = key + 1;
+    keys->count--;
 }
 
 static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now, uint32_t key) {

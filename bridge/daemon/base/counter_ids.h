@@ -29,6 +29,12 @@ void counter_ids_destroy(struct counter_ids *keys);
 bool counter_ids_find(struct counter_ids *keys, uint64_t now, const char *name, int32_t limit,
                       uint32_t *key);
 
+/** Return whether a counter has a key. */
+bool counter_ids_has(const struct counter_ids *keys, const char *name);
+
+/** Return the number of keys in use. */
+uint32_t counter_ids_count(const struct counter_ids *keys);
+
 /** @return the name, valid until counter_ids_sweep(); NULL: no such key. */
 const char *counter_ids_name(const struct counter_ids *keys, uint32_t key);
 

@@ -198,17 +198,30 @@ static void log_counter_table_full(struct daemon *daemon, const char *name) {
     }
 }
 
-int daemon_update_counter(const struct control_counter *counter, void *arg) {
-    struct daemon *daemon = arg;
+bool daemon_pass_counter(struct daemon *daemon, const struct control_counter *counter) {
     uint32_t key;
     if (counter->limit < 0 && counter->lowered < 0 && !counter->record) { /* it has no shares */
-        return 0;
+        return true;
     }
     log_refused_slot(daemon, counter);
-    if (counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
-        pass_counter_usage_to_core(daemon, key, counter);
-    } else {
+    if (quota_finds_no_key(daemon, counter) ||
+        !counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
         log_counter_table_full(daemon, counter->name);
+        return false;
+    }
+    pass_counter_usage_to_core(daemon, key, counter);
+    return true;
+}
+
+int daemon_update_counter(const struct control_counter *counter, void *arg) {
+    (void)daemon_pass_counter(arg, counter);
+    return 0;
+}
+
+static int pass_scanned_counter(const struct control_counter *counter, void *arg) {
+    struct daemon *daemon = arg;
+    if (quota_list_takes(&daemon->scan_list, daemon, counter) &&
+        !daemon_pass_counter(daemon, counter)) {
         daemon->scanned = false;
     }
     return 0;
@@ -217,11 +230,12 @@ int daemon_update_counter(const struct control_counter *counter, void *arg) {
 void daemon_continue_scan(struct daemon *daemon) {
     daemon->scan_next = daemon->serving
                             ? control_rates_over_reserve(daemon->control, daemon->scan_next,
-                                                         daemon_update_counter, daemon)
+                                                         pass_scanned_counter, daemon)
                             : UINT32_MAX;
     daemon->due.scanning = daemon->scan_next != UINT32_MAX;
     if (!daemon->due.scanning) {
-        core_scan_done(daemon->core, daemon->now, daemon->scanned);
+        core_scan_done(daemon->core, daemon->now, daemon->scanned,
+                       quota_list_join_omits(&daemon->scan_list));
     }
     perform_core_actions(daemon);
 }
@@ -235,8 +249,9 @@ static void scan_counters_above_reserve(struct daemon *daemon) {
     perform_core_actions(daemon);
     daemon->scanned = true;
     daemon->scan_next = 0;
+    daemon->scan_list = (struct quota_list){.omits = CORE_OMITS_NOTHING};
     if (daemon->serving) {
-        control_each_over_reserve(daemon->control, daemon_update_counter, daemon);
+        control_each_over_reserve(daemon->control, pass_scanned_counter, daemon);
     }
     daemon_continue_scan(daemon);
 }

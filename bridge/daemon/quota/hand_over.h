@@ -32,10 +32,8 @@ struct hand_over {
         struct control_assumed crashes; /**< that it assumes for counters without a line */
         uint32_t raised;                /**< next counter of this node that gets them */
     } in[CONF_MEMBERS_MAX];             /**< by member.place */
-    uint64_t read_in;                   /**< the epoch under which the quotas are reported */
-    bool incomplete;                    /**< that was not possible */
-    bool reads, forgets; /**< counters are left to report, or to forget: call hand_over_tick() */
-    uint32_t read, forgotten; /**< the next ones */
+    bool forgets;                       /**< counters are left to forget: call hand_over_tick() */
+    uint32_t forgotten;                 /**< the next one */
     uint64_t notes_next;
 };
 
@@ -43,9 +41,9 @@ struct daemon;
 struct member;
 struct wire_hand_over;
 
-/** Tell a new core what was inherited, and which quotas are above their base shares. */
+/** Tell a new core what was inherited. */
 void hand_over_start(struct daemon *daemon);
-/** Do the periodic work of a hand-over: send, forget or report usage. Call it before checking
+/** Do the periodic work of a hand-over: send or forget usage. Call it before checking
  * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
 /** The bridge ends: forget the rest of what was handed over, and store the notes. */

@@ -27,22 +27,29 @@ static void add_quarantined(const struct daemon *daemon, struct problem_list *ou
     core_notes(daemon->core, daemon->now, &notes);
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
-        const struct problem_facts facts = {.kind = "quota-set-aside",
-                                            .level = PROBLEM_WARNING,
-                                            .node = "",
-                                            .about = committed->quarantined[i],
-                                            .cost = cost};
+        const bool unbounded = ages->uncounted < window && ages->bound == 0;
+        const struct problem_facts facts = {
+            .kind = "quota-set-aside",
+            .advice = unbounded ? "if mail cannot wait so long, set enforce = no for its quota "
+                                  "until then, which lets that be exceeded"
+                                : NULL,
+            .level = PROBLEM_WARNING,
+            .node = "",
+            .about = committed->quarantined[i],
+            .cost = cost};
         if (ages->changed < 2 * (uint64_t)daemon->timers.session ||
             ages->changed + SETTLE_MS >= window) {
             continue;
         }
         if (ages->uncounted < window) {
-            (void)snprintf(cost, sizeof cost,
-                           "it has not handed over what it had sent, so that is unknown until %s; "
-                           "a limit with a shorter window is free earlier",
-                           time_in(window - ages->uncounted).text);
+            (void)snprintf(
+                cost, sizeof cost,
+                "it has not handed over what it had sent, so that is unknown until %s%s; "
+                "a limit with a shorter window is free earlier",
+                time_in(window - ages->uncounted).text,
+                unbounded ? ", and can be all of each quota" : "");
         } else if (ages->changed > SETTLE_MS + conf_padded_window_ms(CONF_SECONDS_STORED) &&
-                   daemon->hand_over.incomplete) {
+                   daemon->quota_report.omits == CORE_OMITS_ANY) {
             (void)snprintf(cost, sizeof cost,
                            "%s cannot report all that it has sent, so that lasts until %s at most",
                            daemon->conf->node, time_in(window - ages->changed).text);

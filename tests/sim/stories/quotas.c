@@ -19,6 +19,7 @@ enum {
     LOAD,
     FILL,
     COMMITTED,
+    AT_MOST,
     SENT
 };
 
@@ -78,6 +79,10 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
         break;
     case COMMITTED:
         expect_that(sim, sim->committed == number, "configuration %d is not committed", number);
+        break;
+    case AT_MOST:
+        expect_that(sim, sim->total[0] <= number, "%lld sent, but only %d are allowed",
+                    (long long)sim->total[0], number);
         break;
     default:
         expect_that(sim, sim->total[0] >= number, "only %lld of %d sent", (long long)sim->total[0],
@@ -520,4 +525,144 @@ void lost_at_once_begin(struct sim *sim, uint64_t seed) {
     step(sim, 13, SENT, A, 30);
     step(sim, 14, REINSTALL, A, 2);
     step(sim, 15, SEND, A, 30);
+}
+
+static void start_crowded(struct sim *sim, uint64_t seed) {
+    sim->hands_over = true;
+    sim->crowded = 1;
+    start_quota(sim, seed, 100);
+}
+
+/* C sends more than its reserve, and leaves without listing that. Its base share stays its own,
+ * also under the next coordinator. */
+void crowded_leave_begin(struct sim *sim, uint64_t seed) {
+    start_crowded(sim, seed);
+    step(sim, 6, SEND, C, 9);
+    step(sim, 8, SEND, C, 0);
+    step(sim, 20, STOP, C, 0);
+    if (seed % 2 == 0) {
+        step(sim, 34, RESTART, A, 0);
+    }
+    step(sim, 50, SEND, A, 60);
+    step(sim, 54, SENT, A, 29);
+}
+
+/* The coordinator is of an earlier version, so C must list all. */
+void crowded_earlier_begin(struct sim *sim, uint64_t seed) {
+    start_crowded(sim, seed);
+    sim->mixed = sim->node[A].earlier = sim->node[B].earlier = true;
+    step(sim, 6, SEND, C, 9);
+    step(sim, 8, SEND, C, 0);
+    step(sim, 20, STOP, C, 0);
+    step(sim, 34, SEND, A, 60);
+    step(sim, 38, SENT, A, 29);
+}
+
+/* C has borrowed, and all lose power. C does not list that, so no base share is free. The others
+ * get the rest when they ask for it. */
+void crowded_loan_begin(struct sim *sim, uint64_t seed) {
+    start_crowded(sim, seed);
+    step(sim, 6, SEND, C, 22);
+    step(sim, 9, SEND, C, 0);
+    for (int node = A; node <= C; node++) {
+        step(sim, 10, REBOOT, node, 0);
+    }
+    step(sim, 30, SEND, A, 10);
+    step(sim, 34, SENT, A, 30);
+}
+
+/* A and B send `each`, and B is drained. A does not list what it has inherited. */
+static void drain_crowded(struct sim *sim, uint64_t seed, int each) {
+    const int32_t limit = 30;
+
+    sim->no_vacancy = true;
+    start_crowded(sim, seed);
+    sim->witnesses = 1 << B;
+    sim_add_config(sim, 7, &limit);
+    sim_fill_quarantined(sim);
+    step(sim, 6, SEND, A, each);
+    step(sim, 6, SEND, B, each);
+    step(sim, 8, SEND, A, 0);
+    step(sim, 8, SEND, B, 0);
+    step(sim, 20, LOAD, A, 1);
+    step(sim, 26, FILL, A, 2);
+    step(sim, 32, SEND, C, 15);
+}
+
+/* That fits its base share after the quarantine, which therefore ends. */
+void crowded_fits_begin(struct sim *sim, uint64_t seed) {
+    drain_crowded(sim, seed, 7);
+    step(sim, 36, COMMITTED, A, 2);
+    step(sim, 36, SENT, A, 29);
+}
+
+/* It does not fit, so the quarantine lasts, but C gets the rest when it asks for it. */
+void crowded_heir_begin(struct sim *sim, uint64_t seed) {
+    drain_crowded(sim, seed, 9);
+    step(sim, 36, SENT, A, 30);
+}
+
+/* C has sent 18, and is off when the quota falls to 20. The others may send only the rest. */
+void lowered_off_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 20;
+
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 7, &limit);
+    sim_add_absent(sim, 1 << C);
+    step(sim, 6, SEND, C, 18);
+    step(sim, 12, OFF, C, 0);
+    step(sim, 26, LOAD, A, 1);
+    if (seed % 2 == 0) {
+        step(sim, 28, RESTART, A, 0);
+    }
+    step(sim, 46, SEND, A, 60);
+    step(sim, 46, SEND, B, 60);
+    step(sim, 50, AT_MOST, A, 20);
+    step(sim, 50, SENT, A, seed % 2 == 0 ? 18 : 20);
+}
+
+/* C does not learn of the second commit. */
+static double unaware_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)from, (void)message;
+    return to == C && sim->committed == 2 ? -1 : 0;
+}
+
+/* C is resumed, and uses the whole rate by grants. It is drained while its part is still
+ * quarantined, and must not use these any more. */
+void leaves_again_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 3);
+    sim->intercept = unaware_intercept;
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    sim->witnesses = 1 << C;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 6, LOAD, A, 1);
+    step(sim, 8, SEND, C, 60);
+    step(sim, 16 + (double)(seed % 3), LOAD, A, 2);
+    step(sim, 20, SEND, A, 60);
+    step(sim, 24, COMMITTED, A, 2);
+}
+
+/* The coordinator refuses the first joins of C. */
+static double late_join_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)to;
+    if (from == C && message->type == CORE_SEND_HEARTBEAT && seconds(sim) > 30 &&
+        seconds(sim) < 35) {
+        message->heartbeat.incomplete = true;
+    }
+    return 0;
+}
+
+/* A uses C's part while that is off. C returns without its state, and what it assumes expires
+ * before the mail of A does. */
+void lost_late_begin(struct sim *sim, uint64_t seed) {
+    start_quota(sim, seed, 5);
+    sim->intercept = late_join_intercept;
+    step(sim, 6, OFF, C, 0);
+    step(sim, 7, SEND, A, 60);
+    step(sim, 30, REINSTALL, C, 0);
+    step(sim, 31, SEND, C, 60);
 }

@@ -1,0 +1,53 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Let a member omit quotas from its lists of counters. A join lists every counter above the
+ * reserve, and the report after a commit every quota above the base share. A daily quota for each
+ * domain can have more of those than any table or message holds, and a member that could not join
+ * would hold up all of its mail for a day.
+ *
+ * So the member lists what fits, and says how much it can have used of the rest (enum core_omits).
+ * If that is at most its base share, the coordinator counts the base share, as for any member in a
+ * session. If it can be more, the coordinator knows a quota's usage only when the member has sent
+ * its record, which each member does as soon as the quota is contended.
+ */
+#include "bridge/core/internal.h"
+
+bool core_may_omit_quotas(const struct core *core) {
+    return !core->needs_whole_lists;
+}
+
+/* A join in a session needs no scan, and relies on the last report. That measures by the base
+ * shares after all quarantines, which can be higher than the present ones. Rule 60. */
+enum core_omits omissions_in_join(const struct core *core, enum core_join join) {
+    if (join == CORE_JOIN_VALID) {
+        return core->rates_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
+    }
+    return core->scan_omits;
+}
+
+bool join_may_omit_counter(const struct peer *peer, const struct counter *counter) {
+    return peer->lead.omits != CORE_OMITS_NOTHING &&
+           (counter->limit.stored || counter->pending.stored);
+}
+
+bool member_has_unlisted_quotas(const struct core *core, const struct peer *peer) {
+    return peer->lead.omits >= CORE_OMITS_ANY && !core->starts_known;
+}
+
+/* Rule 60. */
+bool account_lacks_record_of(const struct core *core, const struct account *account,
+                             const struct peer *peer) {
+    return account_entry(core, account, peer)->listed_in != core->committed.epoch;
+}
+
+/* Rules 55, 60. */
+void note_quota_report(const struct core_heartbeat *heartbeat, struct peer *peer) {
+    struct coordinator_view *lead = &peer->lead;
+
+    lead->rates_epoch = heartbeat->epoch;
+    lead->rates_excess = (uint32_t)core_earlier(heartbeat->rates_excess, CORE_WHOLE);
+    lead->rates_omits = heartbeat->incomplete ? CORE_OMITS_ANY : heartbeat->omits;
+    if (lead->rates_omits == CORE_OMITS_NOTHING && lead->omits >= CORE_OMITS_ANY) {
+        lead->omits = CORE_OMITS_WITHIN_BASE_SHARE;
+    }
+}

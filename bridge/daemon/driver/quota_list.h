@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Choose the quotas that a join or a report lists, if there are more than the core's table holds
+ * (rule 60). The coordinator's table has the same size, and must take the lists of all members. So
+ * each member lists only its part of it, and a part always stays free for the other limits.
+ */
+#include "bridge/core/core.h"
+#include "shm/control/control.h"
+
+struct quota_list {
+    uint32_t within, above;      /**< quotas so far, by their base shares after all quarantines */
+    enum core_omits omits;       /**< for a report */
+    bool omits_above_base_share; /**< by the present base share, which a join refers to */
+};
+
+struct daemon;
+
+/** Return whether to pass this counter to the core. Otherwise the list notes what it omits. */
+bool quota_list_takes(struct quota_list *list, struct daemon *daemon,
+                      const struct control_counter *counter);
+
+/** Return what a join omits that has this list. */
+static inline enum core_omits quota_list_join_omits(const struct quota_list *list) {
+    return list->omits_above_base_share ? CORE_OMITS_ANY : list->omits;
+}
+
+/** Return whether this is a quota that has no key yet, and may get none, because only the part for
+ * the other limits is left. */
+bool quota_finds_no_key(const struct daemon *daemon, const struct control_counter *counter);

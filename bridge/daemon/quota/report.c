@@ -1,0 +1,69 @@
+/* SPDX-License-Identifier: MIT */
+#include <string.h>
+
+#include "bridge/daemon/internal.h"
+
+enum { AGAIN_MS = 600000 /* usage expires, so a list that was too long may fit later */ };
+
+static int pass_above_base_share(const struct control_rate *rate, void *arg) {
+    struct daemon *daemon = arg;
+    struct quota_list *list = &daemon->quota_report.list;
+    struct control_counter counter;
+    if (!rate->local && !rate->observed && rate->base_share >= 0 &&
+        rate->stored.in_use > (uint32_t)rate->base_share &&
+        control_counter_read(daemon->control, rate->index, &counter) == SLOTSHARE_OK &&
+        quota_list_takes(list, daemon, &counter) && !daemon_pass_counter(daemon, &counter)) {
+        list->omits = CORE_OMITS_ANY;
+    }
+    return 0;
+}
+
+static void end_pass(struct daemon *daemon) {
+    struct quota_report *report = &daemon->quota_report;
+    const uint32_t *keys;
+    const uint32_t count = core_watched(daemon->core, &keys);
+    memcpy(daemon->watched, keys, count * sizeof *keys);
+    for (uint32_t i = 0; i < count; i++) {
+        (void)daemon_read_counter(daemon, daemon->watched[i]);
+        daemon_perform_actions(daemon);
+    }
+    report->omits = report->list.omits;
+    report->again = report->omits != CORE_OMITS_NOTHING ? daemon->now + AGAIN_MS : 0;
+    if (report->epoch == daemon->configs.epoch) {
+        const bool lost = checkpoint_assumes_base_shares(daemon);
+        core_rates_read(daemon->core, lost ? &daemon->checkpoint.assumed.holders : NULL,
+                        report->omits);
+    }
+}
+
+/* A counter that was read can rise above its base share only by a grant, so reading `most` of them
+ * at a time is enough. */
+static void continue_pass(struct daemon *daemon, uint32_t most) {
+    struct quota_report *report = &daemon->quota_report;
+    if (report->epoch != daemon->configs.epoch ||
+        (report->again != 0 && daemon->now >= report->again)) {
+        *report = (struct quota_report){
+            .epoch = daemon->configs.epoch, .reads = true, .omits = report->omits};
+    }
+    if (!report->reads) {
+        return;
+    }
+    report->next = control_some_stored(daemon->control, report->next, most, false,
+                                       pass_above_base_share, daemon);
+    report->reads = report->next != UINT32_MAX;
+    daemon_perform_actions(daemon);
+    if (!report->reads) {
+        end_pass(daemon);
+    }
+}
+
+void quota_report_start(struct daemon *daemon) {
+    daemon->quota_report.epoch = 0;
+    continue_pass(daemon, UINT32_MAX);
+}
+
+void quota_report_tick(struct daemon *daemon) {
+    if (daemon->serving) {
+        continue_pass(daemon, CONTROL_SLICE);
+    }
+}
