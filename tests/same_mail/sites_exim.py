@@ -159,17 +159,19 @@ def stall_before_fallback(t):
 
 @site("exim-light")
 def restart_before_fallback(t):
-    """slotshare-socket refuses one recipient, and restarts while another one is delivered. Exim then turns to the fallback host."""
+    """slotshare-socket refuses one recipient, and restarts in the same second, while another one is delivered. Exim then turns to
+    the fallback host."""
     t.receiver("mx1.one.example", "one.example")
     t.receiver("mx2.one.example")
     slow = t.receiver("mx.slow.example", "slow.example")
     closed = t.limit(host="mx1.one.example", connections=2, closed=True)
     t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n")  # so the transport refuses
     slow.flowing.clear()
+    time.sleep(3 - time.time() % 1)
     t.send([(SENDER, ["u@one.example", "u@slow.example"])])
     t.until("the slow host has the message", lambda: any(m.session.host == slow.name for m in t.ledger.messages))
-    time.sleep(4)
     t.each("kill_slotshare")
+    time.sleep(3)
     slow.flowing.set()
     time.sleep(4)
     t.open(closed)
