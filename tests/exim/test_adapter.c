@@ -240,11 +240,13 @@ static void be_refused(void) {
 static void refusal(void) {
     (void)CALL(begin, "");
     MUST(strcmp(CALL(refused, ""), "^(?!)") == 0);
+    MUST(strcmp(CALL(refused, "domains"), "^(?!)") == 0);
     MUST(strcmp(connect_event("one.example", " 0 192.0.2.1 25"), "") == 0);
     MUST(in_child(be_refused)); /* the parent learns of it */
     MUST(strcmp(CALL(retry_ip, "one.example"), "no") == 0);
     MUST(strcmp(CALL(retry_ip, "two.example"), "yes") == 0);
     MUST(strcmp(CALL(refused, ""), "^\\*@(?:one\\.example)(?![^/])") == 0);
+    MUST(strcmp(CALL(refused, "domains"), "^.*@(?:example\\.org)(?!.)") == 0);
 }
 
 static void test_refusal(void **state) {

@@ -151,6 +151,33 @@ def fallback_after_expiry(t):
     beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
 
 
+def beside_deferring_host(t, preference):
+    """mx1.one.example defers each recipient, and mx2.one.example would accept it. The only host of later.example defers, too."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=preference)
+    t.receiver("mx.later.example", "later.example", refuse=lambda _: "451 4.7.1 come back later")
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start()
+    t.send([(SENDER, [f"u{n}@one.example", f"u{n}@later.example"]) for n in range(4)])
+    time.sleep(5)
+    t.open(closed)
+    t.until("the other host has the mail", lambda: len(t.ledger.messages) == 4)
+    time.sleep(4)  # for another queue run
+    t.facts["attempts at the receiver that said later"] = sum("@later" in recipient for recipient, _ in t.ledger.refusals)
+
+
+@site(*EXIM)
+def primary_defers(t):
+    """The primary MX host defers a recipient, and the backup has no slot. The mail waits for the slot, not for Exim's next retry."""
+    beside_deferring_host(t, preference=20)
+
+
+@site(*EXIM)
+def equal_mx_defers(t):
+    """The same with MX hosts of equal priority."""
+    beside_deferring_host(t, preference=10)
+
+
 @site("exim-light")
 def stall_before_fallback(t):
     """slotshare-socket stands still during a delivery. That is no reason to use a fallback host."""

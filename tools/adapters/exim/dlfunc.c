@@ -207,9 +207,9 @@ int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, first_refused_host());
 }
 
-/* Return the pattern of the retry rule for such records. */
+/* Return the pattern of the retry rule for such records. {domains}: for the recipients instead. */
 int slotshare_retry_pattern(unsigned char **yield, int argc, unsigned char *argv[]) {
-    (void)argc;
-    (void)argv;
-    return set_expansion_result(yield, refused_hosts_retry_regex());
+    const bool of_domains = strcmp(argument_or_empty(argc, argv, 0), "domains") == 0;
+    return set_expansion_result(yield, of_domains ? refused_domains_retry_regex()
+                                                  : refused_hosts_retry_regex());
 }

@@ -33,7 +33,8 @@
 static struct refusals own; /* used if there is no memory to share */
 static struct refusals *shared = &own;
 static pid_t parent;
-static char message[64];         /* that the parent delivers */
+static char message[64];    /* that the parent delivers */
+static char of_domains[64]; /* a second key for it, whose rows have domains in place of hosts */
 static char skipped[HOST_BYTES]; /* mail of this process waits for this host; empty: none */
 
 static char first_refusal[HOST_BYTES]; /* of this process, if it is a child; empty: none */
@@ -49,6 +50,7 @@ void refused_hosts_init(void) {
     }
     parent = getpid();
     (void)snprintf(message, sizeof message, "%d %" PRId64, parent, clock_ms());
+    (void)snprintf(of_domains, sizeof of_domains, "@%.62s", message);
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -57,10 +59,10 @@ void refused_hosts_init(void) {
 }
 
 /* Return the first refusal of this host; NULL: none. */
-static const struct refusal *find_refused_host(const char *host) {
-    const struct refusal *refusal = refused_hosts_next(shared, message, NULL);
+static const struct refusal *find_refusal(const char *key, const char *host) {
+    const struct refusal *refusal = refused_hosts_next(shared, key, NULL);
     while (refusal != NULL && strcasecmp(refusal->host, host) != 0) {
-        refusal = refused_hosts_next(shared, message, refusal);
+        refusal = refused_hosts_next(shared, key, refusal);
     }
     return refusal;
 }
@@ -72,6 +74,10 @@ void refused_hosts_add(const char *host, const char *recipient) {
     }
     /* Call-outs run in the parent, and may ask the backup. */
     refused_hosts_record(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
+    const char *at = recipient != NULL ? strrchr(recipient, '@') : NULL;
+    if (is_transport_process() && at != NULL && find_refusal(of_domains, at + 1) == NULL) {
+        refused_hosts_record(shared, of_domains, NULL, at + 1, DAY_S);
+    }
     if (is_transport_process() && first_refusal[0] == '\0') {
         (void)snprintf(first_refusal, sizeof first_refusal, "%s", host);
     }
@@ -82,7 +88,7 @@ const char *first_refused_host(void) {
 }
 
 bool host_was_refused(const char *host) {
-    const bool refused = find_refused_host(host) != NULL;
+    const bool refused = find_refusal(message, host) != NULL;
     if (refused && skipped[0] == '\0') {
         (void)snprintf(skipped, sizeof skipped, "%s", host);
     }
@@ -103,17 +109,18 @@ void refused_hosts_clear_awaited(const char *recipient) {
     skipped[0] = first_refusal[0] = '\0';
 }
 
-const char *refused_hosts_retry_regex(void) {
+/* Return a regular expression that has the names of all rows with this key between two texts. */
+static const char *regex_of_refusals(const char *key, const char *before, const char *after) {
     enum { HOSTS = 64 /* at least so many fit */, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
     static char text[HOSTS * HOST_MAX + END];
     size_t length = 0;
-    for (const struct refusal *refusal = refused_hosts_next(shared, message, NULL);
+    for (const struct refusal *refusal = refused_hosts_next(shared, key, NULL);
          refusal != NULL && length + HOST_MAX + END < sizeof text;
-         refusal = refused_hosts_next(shared, message, refusal)) {
-        if (find_refused_host(refusal->host) != refusal) {
+         refusal = refused_hosts_next(shared, key, refusal)) {
+        if (find_refusal(key, refusal->host) != refusal) {
             continue; /* refused before */
         }
-        length += (size_t)snprintf(text + length, END, "%s", length == 0 ? "^\\*@(?:" : "|");
+        length += (size_t)snprintf(text + length, END, "%s", length == 0 ? before : "|");
         for (const char *host = refusal->host; *host != '\0'; host++) {
             /* A backslash before a character other than a letter or digit makes it literal. */
             if (!isalnum((unsigned char)*host)) {
@@ -122,9 +129,18 @@ const char *refused_hosts_retry_regex(void) {
             text[length++] = (char)tolower((unsigned char)*host);
         }
     }
-    /* Exim adds "/" and the interface, if one is configured. Without a host, match nothing. */
-    (void)snprintf(text + length, END, "%s", length != 0 ? ")(?![^/])" : "^(?!)");
+    /* Without a name, match nothing. */
+    (void)snprintf(text + length, END, "%s", length != 0 ? after : "^(?!)");
     return text;
+}
+
+const char *refused_hosts_retry_regex(void) {
+    /* Exim adds "/" and the interface, if one is configured. */
+    return regex_of_refusals(message, "^\\*@(?:", ")(?![^/])");
+}
+
+const char *refused_domains_retry_regex(void) {
+    return regex_of_refusals(of_domains, "^.*@(?:", ")(?!.)");
 }
 
 /* ---- held slots ----
