@@ -100,7 +100,8 @@ class KumoMTA(MailServer):
         return ["setpriv", "--groups=slotshare", os.environ["KUMOD"], "--policy", f"{HOME}/init.lua", "--user", "nobody"]
 
     def start(self):
-        self.daemon = self.host.start(*self.command(), log=OUTPUT)
+        # With the default of 2 MB, a debug build can overflow its stack when any throttle delays a message.
+        self.daemon = self.host.start("env", f"RUST_MIN_STACK={16 << 20}", *self.command(), log=OUTPUT)
 
     def ask(self, path, body=None):
         request = urllib.request.Request(f"http://127.0.0.1:8000/api/{path}/v1", body and json.dumps(body).encode(),

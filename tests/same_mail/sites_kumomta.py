@@ -162,8 +162,7 @@ def behind_closed_domain(t, meanwhile):
 
 @site("kumomta")
 def many_held(t):
-    """Many messages for a closed domain come while another one has mail. KumoMTA offers one in 60 of them again at once, and a
-    debug build then has little stack left."""
+    """Many messages for a closed domain come while another one has mail. KumoMTA offers one in 60 of them again at once, by recursion."""
     t.receiver("mx.shared.example", "open.example", "closed.example", tls="none", message_s=0)
     closed = t.limit(domain="closed.example", connections=2, closed=True)
     t.start()
