@@ -122,3 +122,17 @@ def equal_mx_recovers(t):
     time.sleep(3)
     t.receiver("mx2.one.example", address=address)
     t.finish()
+
+
+@site(*HARAKA, *EXIM)
+def mx_moves(t):
+    """A domain gets another MX host while its mail waits for the old one, which stays closed."""
+    t.receiver("old.one.example", "one.example", refuse=lambda _: "451 4.3.2 moving")
+    t.receiver("new.one.example")
+    t.limit(host="old.one.example", closed=True)
+    t.start(quick_retries=True)
+    t.send(to("one.example", 4))
+    time.sleep(4)
+    t.dns.mx["one.example"] = [(10, "new.one.example")]
+    t.options.patience = max(t.options.patience, 150)  # the old record can be cached for a minute, and routing repeats after two
+    t.finish()
