@@ -136,3 +136,15 @@ def mx_moves(t):
     t.dns.mx["one.example"] = [(10, "new.one.example")]
     t.options.patience = max(t.options.patience, 150)  # the old record can be cached for a minute, and routing repeats after two
     t.finish()
+
+
+@site(*HARAKA)
+def quota_opens(t):
+    """A quota that just fits the mail opens for all of it at once, when its routes are old. Routing it again uses up nothing."""
+    count, window = 16, 12
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", messages=(count, window))  # a new rate limit allows nothing for one window
+    t.start()
+    t.send(to("one.example", count))
+    t.finish()
+    t.require(t.ledger.messages[-1].latest - t.ledger.messages[0].latest < 0.8 * window, "the mail needed more than one quota")
