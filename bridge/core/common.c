@@ -10,7 +10,7 @@ uint64_t core_add_clock_drift(uint64_t ms) {
     return ms + ms / 50 + 2;
 }
 
-uint64_t core_regain_ms(const struct core_timers *timers) {
+uint64_t core_reserve_recovery_ms(const struct core_timers *timers) {
     uint64_t expiry =
         core_add_clock_drift((uint64_t)timers->session + timers->drain + timers->grace);
     return core_add_clock_drift(expiry + (uint64_t)LENT_SESSIONS * timers->session);
@@ -75,7 +75,7 @@ bool core_in_session(const struct core *core, uint64_t now) {
     return now < core->persistent.session_end;
 }
 
-bool core_leading(const struct core *core, uint64_t now) {
+bool core_is_coordinator(const struct core *core, uint64_t now) {
     return core->leading && now < core->lease_end;
 }
 
@@ -126,7 +126,7 @@ bool core_push_action(struct core *core, struct core_action action) {
     return true;
 }
 
-struct core_refusal core_next_refusal(struct core *core) {
+struct core_refusal core_take_refusal_for_log(struct core *core) {
     struct core_refusal refusal = core->refusal;
 
     core->refusal.what = NULL;

@@ -203,7 +203,7 @@ static void invalidate_usage_readings(struct core *core, uint64_t now) {
     for (uint32_t key = 0; key < core->keys; key++) {
         struct counter *counter = &core->counter[key];
         if (counter->defined) {
-            counter->in_use = core_max(counter->in_use, local_cap(core, now, counter));
+            counter->in_use = core_max(counter->in_use, local_slot_cap(core, now, counter));
         }
     }
 }
@@ -246,7 +246,7 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
                  core->applying == 0 && core_in_session(core, now);
     for (uint32_t i = 0; core->held && i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
-        int32_t cap = local_cap(core, now, counter);
+        int32_t cap = local_slot_cap(core, now, counter);
         if (cap < counter->share) {
             /* Workers can use all of a stored share, also of a rate limit with unknown events
              * (42). */
@@ -314,7 +314,7 @@ static bool give_up_rate_shares(struct core *core) {
 
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
-        if (local_leaves_unchanged_rate(core, counter) &&
+        if (local_departure_keeps_rate_limit(core, counter) &&
             (counter->share > 0 || counter->applying)) {
             local_set_share(core, counter, 0, local_last_grant(core, counter), 0);
             done = false;
@@ -370,7 +370,7 @@ static void drop_changed_records(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         bool absent = counter->record != RECORD_STORED;
-        if (local_rate_keeps_shares(core, counter)) {
+        if (local_rate_change_keeps_shares(core, counter)) {
             counter->share = absent ? counter->pending_base_share
                                     : core_min(counter->share, counter->pending_base_share);
         } else if (local_limit_changes(core, counter)) {
@@ -396,9 +396,9 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
         return false;
     }
     drop_changed_records(core);
-    quarantine_commit(core, now, epoch);
-    notes_commit(core);
-    notes_new_epoch(core);
+    quarantine_carry_over_ages(core, now, epoch);
+    notes_before_commit(core);
+    notes_reset_for_new_epoch(core);
     core->committed = core->pending;
     core->committed.epoch = epoch;
     memset(&core->pending, 0, sizeof core->pending);
@@ -436,7 +436,7 @@ static void adopt_later_epoch(struct core *core, uint64_t now, uint64_t epoch) {
         core->committed.epoch = epoch;
         core->pending.epoch = core->pending.members != 0 ? epoch + 1 : 0;
         quarantine_start(core, now);
-        notes_new_epoch(core);
+        notes_reset_for_new_epoch(core);
         local_resend_records(core);
     }
 }

@@ -123,9 +123,9 @@ static bool is_other_member(const struct core *core, const struct peer *peer) {
 }
 
 /* Return true if this is so for all other members that are not declared dead. */
-static bool holds_for_all_others(const struct core *core, uint64_t now,
-                                 bool (*is_so)(const struct core *, uint64_t,
-                                               const struct peer *)) {
+static bool is_true_for_all_other_members(const struct core *core, uint64_t now,
+                                          bool (*is_so)(const struct core *, uint64_t,
+                                                        const struct peer *)) {
     bool all = true;
 
     for (int i = 0; all && i < core->peers; i++) {
@@ -142,7 +142,7 @@ static bool peer_is_ready_to_bootstrap(const struct core *core, uint64_t now,
 
 bool peers_are_ready_to_bootstrap(const struct core *core, uint64_t now) {
     return core->pending.members != 0 &&
-           holds_for_all_others(core, now, peer_is_ready_to_bootstrap);
+           is_true_for_all_other_members(core, now, peer_is_ready_to_bootstrap);
 }
 
 /* Return true if this member has the same proposal, and was in contact lately. This is also enough
@@ -155,7 +155,7 @@ static bool peer_has_same_proposal(const struct core *core, uint64_t now, const 
 /* Rule 46. */
 bool peers_agree(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->partial &&
-           holds_for_all_others(core, now, peer_has_same_proposal);
+           is_true_for_all_other_members(core, now, peer_has_same_proposal);
 }
 
 /* Return true if a member cannot propose what this node does, because its own file differs from
@@ -196,7 +196,8 @@ bool peers_outvote_own_proposal(const struct core *core, uint64_t now) {
 
 /* Return true if a raise can begin, because all members that lack it are not expected to propose it
  * soon (`gone`). Rule 45. */
-static bool raise_can_begin(const struct core *core, int have, int gone, int members) {
+static bool may_raise_limits_before_commit(const struct core *core, int have, int gone,
+                                           int members) {
     return coordinator_knows_all_members(core) && have + gone >= members && have < members;
 }
 
@@ -224,7 +225,7 @@ bool peers_allow_raise(const struct core *core, uint64_t now) {
     }
     bool most = 2 * have > members;
     return most && (core->persistent.raised == core->pending.digest ||
-                    raise_can_begin(core, have, gone, members));
+                    may_raise_limits_before_commit(core, have, gone, members));
 }
 
 /* ---- members that an operator has declared dead ---- */
@@ -314,6 +315,6 @@ static bool peer_proposes_pending(const struct core *core, uint64_t now, const s
 bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
     return core->pending.members != 0 && !core->promised && !core->overtaken &&
            digest_promised_by_peer(core, now) == 0 &&
-           holds_for_all_others(core, now, peer_has_not_committed) &&
-           !holds_for_all_others(core, now, peer_proposes_pending);
+           is_true_for_all_other_members(core, now, peer_has_not_committed) &&
+           !is_true_for_all_other_members(core, now, peer_proposes_pending);
 }

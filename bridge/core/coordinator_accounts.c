@@ -23,7 +23,7 @@ bool limit_rises_before_commit(const struct core *core, const struct counter *co
            local_limit_rises(core, counter) && !local_limit_changes(core, counter);
 }
 
-bool core_raises(const struct core *core) {
+bool core_uses_pending_higher_limit(const struct core *core) {
     bool raises = false;
 
     for (uint32_t key = 0; !raises && key < core->keys; key++) {
@@ -36,7 +36,7 @@ bool core_raises(const struct core *core) {
 
 /* Rules 47, 50. */
 int32_t account_next_grant_limit(const struct core *core, const struct counter *counter) {
-    bool lowers = local_lowers_without_absent(core, counter);
+    bool lowers = local_limit_drops_while_members_absent(core, counter);
 
     for (int i = 0; lowers && i < core->peers; i++) {
         const struct coordinator_view *lead = &core->peer[i].lead;
@@ -50,7 +50,7 @@ int32_t account_base_share(const struct core *core, const struct account *accoun
     const struct counter *counter = account->counter;
     int32_t base_share = account_entry(core, account, peer)->base_share;
 
-    if (!local_lowers_without_absent(core, counter)) {
+    if (!local_limit_drops_while_members_absent(core, counter)) {
         return base_share;
     }
     return core_min(base_share, base_share_of(&core->slots.present, peer->hash, counter->hash,
@@ -204,7 +204,8 @@ bool usage_may_predate_segment(uint64_t now, const struct counter *counter,
 /* Return true if events from before this leadership can still count. */
 static bool window_precedes_election(const struct core *core, uint64_t now,
                                      const struct counter *counter) {
-    uint64_t silent = core->minority ? core_regain_ms(&core->timers) : core_drain_timeout_ms(core);
+    uint64_t silent =
+        core->minority ? core_reserve_recovery_ms(&core->timers) : core_drain_timeout_ms(core);
     return now <= core->since + silent + core_add_clock_drift(local_window_ms(counter));
 }
 
@@ -288,8 +289,9 @@ void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
 /* Return true if a member can have more than its base share of the lower grant limit, as a loan.
  * Rule
  * 50. */
-static bool members_may_have_loans(const struct core *core, const struct account *account) {
-    bool lowered = local_lowers_without_absent(core, account->counter) &&
+static bool members_may_have_borrowed_slots(const struct core *core,
+                                            const struct account *account) {
+    bool lowered = local_limit_drops_while_members_absent(core, account->counter) &&
                    account->grant_limit == account->counter->pending.slots;
 
     for (int i = 0; lowered && i < core->peers; i++) {
@@ -305,7 +307,7 @@ static bool members_may_have_loans(const struct core *core, const struct account
 /* Rules 47, 50. */
 void account_set_grant_limit(struct core *core, uint64_t now, struct account *account, bool fits) {
     int32_t limit = account->counter->limit.slots;
-    int32_t next = members_may_have_loans(core, account)
+    int32_t next = members_may_have_borrowed_slots(core, account)
                        ? account->grant_limit
                        : account_next_grant_limit(core, account->counter);
 
@@ -404,8 +406,8 @@ static bool was_at_base_share(const struct core *core, uint64_t now, const struc
 
 /* Return the part of a rate limit that nobody else has used lately, because the member knows what
  * it had lent. A host that has restarted does not know that. Rule 42. */
-static int32_t own_unlent_rate_share(const struct counter *counter,
-                                     const struct account_entry *entry) {
+static int32_t rate_share_not_lent_out(const struct counter *counter,
+                                       const struct account_entry *entry) {
     const bool forgot = counter->usage_stored && entry->peer->lead.grants_only;
     enum core_join joined = forgot ? CORE_JOIN_FRESH : entry->peer->lead.joined;
 
@@ -427,7 +429,7 @@ static int32_t account_for_unreported(const struct core *core, uint64_t now,
     /* Unknown members may have what a proposal has lowered, and a reserve without a session. */
     int32_t known = base_share && entry->peer->lead.proposed == 0 ? entry->outstanding : 0;
     bool new = local_window_ms(counter) != 0 && account_may_miss_usage(core, now, counter);
-    return new ? core_min(own_unlent_rate_share(counter, entry), known) : known;
+    return new ? core_min(rate_share_not_lent_out(counter, entry), known) : known;
 }
 
 struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t key) {

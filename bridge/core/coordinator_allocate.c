@@ -54,7 +54,7 @@ typedef int32_t (*level)(const struct demand *demand);
 
 /* Divide what the levels before have left, by integer max-min fairness. No member could get more
  * unless another one with no more got less. @return the most that one member got. Rule 18. */
-static int32_t fill_level_max_min(struct table *table, level asks) {
+static int32_t allocate_max_min_fair(struct table *table, level asks) {
     struct demand *sorted[CORE_MEMBERS_MAX];
     int32_t each = 0;
     int64_t all = 0;
@@ -106,8 +106,8 @@ static void begin_rotation_turn(const struct core *core, uint64_t now, struct ac
 }
 
 /* Note when a member uses an odd slot, which is one above `even`. Rule 36. */
-static void record_use_of_odd_slot(const struct core *core, uint64_t now,
-                                   struct account_entry *entry, int32_t even) {
+static void record_use_of_remainder_slot(const struct core *core, uint64_t now,
+                                         struct account_entry *entry, int32_t even) {
     uint64_t drain = (uint64_t)core->timers.drain + core->timers.grace;
 
     if (entry->outstanding <= even) {
@@ -122,8 +122,9 @@ static bool is_earlier_in_rotation(const struct demand *a, const struct demand *
 }
 
 /* Give the odd slots of a level to the members that used one the longest ago. Rule 36.
- * @param each  from fill_level_max_min() */
-static void distribute_odd_slots(const struct account *account, struct table *table, int32_t each) {
+ * @param each  from allocate_max_min_fair() */
+static void distribute_remainder_slots(const struct account *account, struct table *table,
+                                       int32_t each) {
     struct demand *sorted[CORE_MEMBERS_MAX];
 
     /* Of equal ranks, another one is first each time, but the same for all counters. All that use
@@ -200,8 +201,8 @@ static struct demand *find_large_message(const struct account *account, struct t
 
 /* Divide the level of priority callers. If the others want slots, leave them a quarter. Of a
  * small limit, that is one slot after three turns without any. Rule 52. */
-static void fill_priority_level(const struct core *core, uint64_t now, struct account *account,
-                                struct table *table) {
+static void allocate_to_priority_demand(const struct core *core, uint64_t now,
+                                        struct account *account, struct table *table) {
     int64_t first = 0, others = 0, kept = table->cap / FIRST_PARTS;
 
     for (int i = 0; i < table->count; i++) {
@@ -220,7 +221,7 @@ static void fill_priority_level(const struct core *core, uint64_t now, struct ac
         large->target = large->entry->first;
         table->left = table->left > large->target ? table->left - large->target : 0;
     }
-    distribute_odd_slots(account, table, fill_level_max_min(table, priority_demand_of));
+    distribute_remainder_slots(account, table, allocate_max_min_fair(table, priority_demand_of));
     for (int i = 0; i < table->count; i++) {
         table->demand[i].first = table->demand[i].target;
     }
@@ -228,8 +229,8 @@ static void fill_priority_level(const struct core *core, uint64_t now, struct ac
 
 /* Divide the level of all wants. Slots for priority callers are a part of a member's equal
  * share, and no addition. So divide again without each member that has more of these than such a
- * share. @return as fill_level_max_min(). Rules 18, 52. */
-static int32_t fill_demand_level(struct table *table) {
+ * share. @return as allocate_max_min_fair(). Rules 18, 52. */
+static int32_t allocate_to_all_demand(struct table *table) {
     int32_t each = 0;
 
     for (bool again = true; again;) {
@@ -239,7 +240,7 @@ static int32_t fill_demand_level(struct table *table) {
             demand->target = demand->ends ? demand->first : 0;
             table->left -= demand->target;
         }
-        each = fill_level_max_min(table, total_demand_of);
+        each = allocate_max_min_fair(table, total_demand_of);
         again = false;
         for (int i = 0; i < table->count; i++) {
             struct demand *demand = &table->demand[i];
@@ -258,13 +259,14 @@ static void compute_target_shares(const struct core *core, uint64_t now, struct 
     bool reported = true;
 
     begin_rotation_turn(core, now, account);
-    fill_priority_level(core, now, account, table);
-    int32_t each = fill_demand_level(table);
-    distribute_odd_slots(account, table, each);
+    allocate_to_priority_demand(core, now, account, table);
+    int32_t each = allocate_to_all_demand(table);
+    distribute_remainder_slots(account, table, each);
     for (int i = 0; i < table->count; i++) {
         struct demand *demand = &table->demand[i];
         int32_t unwanted = demand->ends ? 0 : core_max(each - demand->asks, 0);
-        record_use_of_odd_slot(core, now, demand->entry, demand->target - demand->odd + unwanted);
+        record_use_of_remainder_slot(core, now, demand->entry,
+                                     demand->target - demand->odd + unwanted);
         track_demand_burst(now, demand);
         if (demand->target > demand->first && demand->entry->in_use >= demand->target) {
             account->all_first = now;
@@ -275,10 +277,10 @@ static void compute_target_shares(const struct core *core, uint64_t now, struct 
     /* Near the limit, slots would only move to and fro. Before all have reported, the first idle
      * member would give them all. */
     if (table->left >= HEADROOM_MIN * users && reported) {
-        fill_level_max_min(table, burst_headroom_of);
+        allocate_max_min_fair(table, burst_headroom_of);
     }
-    fill_level_max_min(table, share_to_keep_of);
-    fill_level_max_min(table, reserve_of_member);
+    allocate_max_min_fair(table, share_to_keep_of);
+    allocate_max_min_fair(table, reserve_of_member);
 }
 
 /* ---- what is free ---- */

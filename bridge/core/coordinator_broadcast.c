@@ -162,7 +162,7 @@ static void prepare_counter_lists(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->accounts; i++) {
         if (ask_for_records(core, now, &core->account[i]) || core->allocation.whole) {
             core->offline_held[core->allocation.contended] =
-                notes ? offline_held(core, now, &core->account[i]) : 0;
+                notes ? offline_published_usage_bound(core, now, &core->account[i]) : 0;
             core->contended_key[core->allocation.contended++] = core->account[i].counter->key;
         }
         check_unconfirmed_grants(core, now, &core->account[i]);
@@ -178,7 +178,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     if (core->committed.epoch == 0) {
         return false; /* others can have founded the cluster already */
     }
-    if (!core->starts_known && !quarantine_all_counted(core, now)) {
+    if (!core->starts_known && !quarantined_usage_is_accounted(core, now)) {
         return false; /* former members report nothing */
     }
     for (int i = 0; i < core->peers; i++) {
@@ -222,7 +222,7 @@ static uint64_t gone_members_mask(struct core *core, uint64_t now) {
 }
 
 bool broadcast_if_due(struct core *core, uint64_t now) {
-    if (!core_leading(core, now) || core->queued[CORE_SEND_ALLOCATION] ||
+    if (!core_is_coordinator(core, now) || core->queued[CORE_SEND_ALLOCATION] ||
         now < core->publish_next || (now < core->publish_due && now < core->whole_due)) {
         return false;
     }
@@ -245,7 +245,7 @@ bool broadcast_if_due(struct core *core, uint64_t now) {
         core->allocation.agreed = core->pending.epoch;
         core->allocation.agreed_digest = core->pending.digest;
     }
-    offline_publish(core, now);
+    offline_publish_note(core, now);
     prepare_counter_lists(core, now);
     fill_replies_to_members(core, now);
     core->publish_next = next_send_time(core, core->publish_next, now);

@@ -10,8 +10,8 @@
 
 /* Return true if the sender has received a recent message of this leadership. Older heartbeats may
  * report slots that others have by now. Rule 14. */
-static bool echo_is_fresh(const struct core *core, uint64_t now,
-                          const struct core_heartbeat *heartbeat) {
+static bool heartbeat_echoes_recent_message(const struct core *core, uint64_t now,
+                                            const struct core_heartbeat *heartbeat) {
     return core_compare_terms(&heartbeat->echo_term, &core->term) == 0 &&
            heartbeat->echo_time <= now && now - heartbeat->echo_time <= core->timers.fresh;
 }
@@ -118,8 +118,8 @@ static int32_t slots_reported_by_member(const struct account *account) {
 
 /* Return true if a join omits a quota although the member may have lent its base share, before it
  * was restarted. Its session says nothing about that. Rule 42. */
-static bool may_have_lent_unlisted(const struct core_heartbeat *heartbeat,
-                                   const struct account *account) {
+static bool may_have_lent_unlisted_quota(const struct core_heartbeat *heartbeat,
+                                         const struct account *account) {
     return heartbeat->grants_only && account->counter->usage_stored && account->joins == NULL;
 }
 
@@ -132,7 +132,7 @@ static int32_t slots_now_accounted(const struct core_heartbeat *heartbeat,
     int32_t reported = account->joins != NULL ? slots_reported_by_member(account) : 0;
     bool rate = local_window_ms(account->counter) != 0;
 
-    if (may_have_lent_unlisted(heartbeat, account)) {
+    if (may_have_lent_unlisted_quota(heartbeat, account)) {
         return 0;
     }
     /* Earlier, it may have reported less than its base share or reserve. Then unknown members may
@@ -239,14 +239,15 @@ static void count_held_in_all_accounts(struct core *core, uint64_t now,
 
 /* Return the part of its reserve that the member has in its session. Others may have the rest.
  * Rule 39. */
-static int32_t unlent_reserve(const struct core_heartbeat *heartbeat, const struct account *account,
-                              const struct account_entry *entry) {
+static int32_t reserve_not_lent_out(const struct core_heartbeat *heartbeat,
+                                    const struct account *account,
+                                    const struct account_entry *entry) {
     int32_t held = account->joins != NULL ? slots_reported_by_member(account) : entry->base_share;
 
     if (heartbeat->join != CORE_JOIN_VALID) {
         return 0; /* what it reports may have drained since */
     }
-    return may_have_lent_unlisted(heartbeat, account) ? 0 : core_min(held, entry->reserve);
+    return may_have_lent_unlisted_quota(heartbeat, account) ? 0 : core_min(held, entry->reserve);
 }
 
 /* Return the most that an admission gives of a lower grant limit: the new base share, if that is
@@ -295,7 +296,7 @@ static void start_member_session(struct core *core, uint64_t now,
              * drained and was granted again. So count it, but do not grant it. In a session, the
              * member keeps what it has of its reserve. */
             int64_t less = entry->outstanding + left;
-            int32_t own = unlent_reserve(heartbeat, &core->account[i], entry);
+            int32_t own = reserve_not_lent_out(heartbeat, &core->account[i], entry);
             less = less > own ? less : own;
             entry->share = less < entry->outstanding ? (int32_t)less : entry->outstanding;
         }
@@ -492,7 +493,7 @@ static void note_config_mismatch(struct core *core, uint64_t now,
 /* Rule 39. */
 void coordinator_on_heartbeat(struct core *core, uint64_t now,
                               const struct core_heartbeat *heartbeat) {
-    if (!core_leading(core, now) || core_compare_terms(&heartbeat->term, &core->term) != 0) {
+    if (!core_is_coordinator(core, now) || core_compare_terms(&heartbeat->term, &core->term) != 0) {
         return;
     }
     int at = core_find_peer(core, heartbeat->from);
@@ -503,7 +504,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
     struct peer *peer = &core->peer[at];
     bool known = peer->lead.boot != 0, same_boot = peer->lead.boot == heartbeat->boot;
     if ((known && same_boot && heartbeat->sequence <= peer->lead.sequence) ||
-        !echo_is_fresh(core, now, heartbeat)) {
+        !heartbeat_echoes_recent_message(core, now, heartbeat)) {
         refuse_join(core, heartbeat, 14,
                     "its heartbeat is old, or it does not receive the coordinator's messages");
         return;

@@ -49,7 +49,7 @@ int32_t local_in_use(const struct core *core, uint64_t now, const struct counter
     if (!counter_is_only_observed(core, counter)) {
         return counter->in_use;
     }
-    return core_min(counter->in_use, local_cap(core, now, counter));
+    return core_min(counter->in_use, local_slot_cap(core, now, counter));
 }
 
 /* Rule 35. */
@@ -77,12 +77,12 @@ bool core_pending_lowers_limit(const struct core *core) {
     return lowers;
 }
 
-bool local_rate_keeps_shares(const struct core *core, const struct counter *counter) {
+bool local_rate_change_keeps_shares(const struct core *core, const struct counter *counter) {
     return local_window_ms(counter) != 0 && counter->pending.slots != CONF_LIMIT_MAX &&
            local_limit_changes(core, counter);
 }
 
-bool local_leaves_unchanged_rate(const struct core *core, const struct counter *counter) {
+bool local_departure_keeps_rate_limit(const struct core *core, const struct counter *counter) {
     return core->pending.members != 0 && !core->pending_holds && local_window_ms(counter) != 0 &&
            !local_limit_changes(core, counter);
 }
@@ -91,7 +91,8 @@ static bool has_absent_members(const struct core *core) {
     return core->slots.present.count < core->slots.pending.count;
 }
 
-bool local_lowers_without_absent(const struct core *core, const struct counter *counter) {
+bool local_limit_drops_while_members_absent(const struct core *core,
+                                            const struct counter *counter) {
     return has_absent_members(core) && !core->slots.change &&
            counter->pending.slots < counter->limit.slots && local_window_ms(counter) == 0 &&
            !counter->limit.observed && !counter->pending.observed;
@@ -127,7 +128,7 @@ static int32_t share_without_session(const struct core *core, uint64_t now,
                                      const struct counter *counter, int32_t share) {
     uint64_t end = core->persistent.session_end;
     bool fresh = end == 0;
-    uint64_t regain = core_regain_ms(&core->timers) + local_window_ms(counter);
+    uint64_t regain = core_reserve_recovery_ms(&core->timers) + local_window_ms(counter);
 
     if (now >= (fresh ? core->created : end) + regain) {
         return counter->reserve;
@@ -152,12 +153,12 @@ static int32_t cap_for_share(const struct core *core, uint64_t now, const struct
     return cap;
 }
 
-int32_t local_cap(const struct core *core, uint64_t now, const struct counter *counter) {
+int32_t local_slot_cap(const struct core *core, uint64_t now, const struct counter *counter) {
     return cap_for_share(core, now, counter, counter->share, local_last_grant(core, counter));
 }
 
 int32_t local_usable_slots(const struct core *core, uint64_t now, const struct counter *counter) {
-    int32_t cap = local_cap(core, now, counter);
+    int32_t cap = local_slot_cap(core, now, counter);
     uint32_t lingers = local_window_ms(counter);
     bool granted = counter->record == RECORD_STORED;
     bool known = counter->usage_stored && core->persistent.starts_known != 0;
@@ -165,7 +166,7 @@ int32_t local_usable_slots(const struct core *core, uint64_t now, const struct c
     if (lingers == 0 || granted || known) {
         return cap;
     }
-    if (now < core->created + core_regain_ms(&core->timers) + lingers) {
+    if (now < core->created + core_reserve_recovery_ms(&core->timers) + lingers) {
         return 0; /* this host has forgotten what it had lent */
     }
     bool sure = now >= core->persistent.sure_since + lingers || !core_in_session(core, now);
@@ -174,7 +175,7 @@ int32_t local_usable_slots(const struct core *core, uint64_t now, const struct c
 
 /* Rule 4. */
 int32_t local_held_slots(const struct core *core, uint64_t now, const struct counter *counter) {
-    int32_t held = local_cap(core, now, counter);
+    int32_t held = local_slot_cap(core, now, counter);
 
     if (counter->applying) {
         held = core_max(
@@ -210,7 +211,7 @@ void local_update_watched(struct core *core, uint64_t now, struct counter *count
 bool local_demand_has_fallen(const struct core *core, uint64_t now, const struct counter *counter) {
     int32_t wants = core_max(counter->wants, counter->in_use);
     return counter->sent_in != 0 && counter->contended && counter->last.wants > 0 &&
-           wants < local_cap(core, now, counter) && 4 * wants <= 3 * counter->last.wants;
+           wants < local_slot_cap(core, now, counter) && 4 * wants <= 3 * counter->last.wants;
 }
 
 void local_resend_records(struct core *core) {
@@ -273,7 +274,7 @@ void local_time_out_share_changes(struct core *core, uint64_t now) {
 static void schedule_drain_reading(struct core *core, uint64_t now, const struct counter *counter) {
     uint64_t pause = DRAIN_READ_MS + local_window_ms(counter) / DRAIN_READS;
 
-    if (local_in_use(core, now, counter) > local_cap(core, now, counter) &&
+    if (local_in_use(core, now, counter) > local_slot_cap(core, now, counter) &&
         now + pause < core->drain_due) {
         core->drain_due = now + pause;
     }
@@ -286,7 +287,7 @@ void local_poll_draining_counters(struct core *core, uint64_t now) {
     core->drain_due = CORE_NEVER; /* until a reading is above the share again */
     for (uint32_t i = 0; i < core->watched_count; i++) {
         const struct counter *counter = &core->counter[core->watched[i]];
-        if (local_in_use(core, now, counter) > local_cap(core, now, counter) &&
+        if (local_in_use(core, now, counter) > local_slot_cap(core, now, counter) &&
             !counter->applying) {
             local_request_reading(core, counter);
         }
@@ -366,7 +367,7 @@ bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
     counter->wants = core_clamp(wants);
     counter->scanned = core->scan == SCAN_RUNS;
     local_update_watched(core, now, counter);
-    int32_t cap = local_cap(core, now, counter);
+    int32_t cap = local_slot_cap(core, now, counter);
     bool hungry = counter->wants > local_usable_slots(core, now, counter) && !counter->sent_hungry;
     bool drained =
         counter->last.in_use > cap && counter->in_use < counter->last.in_use && counter->watch != 0;
@@ -399,7 +400,7 @@ bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
     return true;
 }
 
-uint32_t core_watched(const struct core *core, const uint32_t **keys) {
+uint32_t core_watched_counters(const struct core *core, const uint32_t **keys) {
     *keys = core->watched;
     return core->watched_count;
 }
@@ -422,10 +423,11 @@ void local_scan_done(struct core *core, uint64_t now, bool complete) {
         struct counter *counter = &core->counter[core->watched[i]];
         if (!counter->scanned && counter->in_use > counter->reserve) {
             set_in_use(counter, counter->reserve);
-        } else if (!counter->scanned && local_lowers_without_absent(core, counter)) {
+        } else if (!counter->scanned && local_limit_drops_while_members_absent(core, counter)) {
             /* Of a lower limit, others can get what is below the reserve, too. So until the next
              * reading, all of the last cap counts as in use (50). */
-            int32_t cap = local_cap(core, core_later(core->persistent.session_end, 1) - 1, counter);
+            int32_t cap =
+                local_slot_cap(core, core_later(core->persistent.session_end, 1) - 1, counter);
             counter->in_use = core_max(counter->in_use, core_min(cap, counter->reserve));
         }
     }
@@ -436,7 +438,7 @@ void local_scan_done(struct core *core, uint64_t now, bool complete) {
 
 /* ---- status ---- */
 
-bool core_contended(const struct core *core, uint32_t key) {
+bool core_counter_is_contended(const struct core *core, uint32_t key) {
     const struct counter *counter = local_counter_find(core, key);
     return counter != NULL && counter->contended;
 }

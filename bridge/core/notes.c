@@ -45,15 +45,15 @@ void notes_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     peer->inherited = peer->inherited && heartbeat->epoch != 0;
 }
 
-void notes_commit(struct core *core) {
+void notes_before_commit(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].served = core->peer[i].served && core->peer[i].pending_holds;
     }
     core->lost_state = core->lost_state && core->pending_holds;
 }
 
-void notes_new_epoch(struct core *core) {
-    offline_forget(core);
+void notes_reset_for_new_epoch(struct core *core) {
+    offline_withdraw_confirmation(core);
     core->unheard = 0;
     core->inherited = (struct offline){.id = 0};
     core->published = (struct core_offline){.id = 0};
@@ -69,7 +69,7 @@ void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
                                .offline_at_base_share = core->offline.at_base_share,
                                .offline_age = offline_note_for_heartbeat(core, now).age,
                                .quarantined = core->committed.quarantined};
-    quarantine_ages(core, now, out->quarantine_age);
+    quarantine_get_ages(core, now, out->quarantine_age);
 }
 
 void notes_restore(struct core *core, uint64_t now, const struct core_notes *notes) {
@@ -85,8 +85,8 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
 }
 
 /* Rule 56. */
-void core_offline_restore(struct core *core, uint64_t now, const struct core_notes *notes,
-                          uint32_t count, const uint32_t *key, const uint32_t *bound) {
+void core_restore_offline_bounds(struct core *core, uint64_t now, const struct core_notes *notes,
+                                 uint32_t count, const uint32_t *key, const uint32_t *bound) {
     const struct core_offline note = {.at_base_share = notes->offline_at_base_share,
                                       .age = notes->offline_age};
     bool good = notes->offline_complete && notes->offline_id != 0;
@@ -95,10 +95,10 @@ void core_offline_restore(struct core *core, uint64_t now, const struct core_not
         good = local_counter_find(core, key[i]) != NULL;
     }
     if (good && notes->offline_id == core->offline.id) {
-        offline_take_bounds(core, now, &note, count, key, bound);
+        offline_set_usage_bounds(core, now, &note, count, key, bound);
     }
 }
 
-bool core_lost_state(const struct core *core) {
+bool core_has_lost_state(const struct core *core) {
     return core->lost_state;
 }

@@ -36,20 +36,20 @@ static void forget_offline_bounds(struct core *core) {
     core->offline.complete = false;
 }
 
-void offline_forget(struct core *core) {
+void offline_withdraw_confirmation(struct core *core) {
     forget_offline_bounds(core);
     core->notes_dirty = core->notes_dirty || core->offline.id != 0;
     core->offline = (struct offline){.id = 0};
 }
 
-static uint64_t silence_note_id(uint64_t members) {
+static uint64_t downtime_note_id(uint64_t members) {
     return ~members;
 }
 
 /* The note has no numbers, so its members count with their reserves. */
-static void confirm_silence(struct core *core) {
+static void confirm_downtime_note(struct core *core) {
     if (core->unheard != 0) {
-        core->offline = (struct offline){.id = silence_note_id(core->unheard),
+        core->offline = (struct offline){.id = downtime_note_id(core->unheard),
                                          .members = core->unheard,
                                          .since = (int64_t)core->created,
                                          .complete = true};
@@ -58,25 +58,25 @@ static void confirm_silence(struct core *core) {
 }
 
 /* Rule 58. */
-void core_was_silent(struct core *core) {
+void core_report_long_downtime(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         core->unheard |= peer->hash != core->self && peer->received == 0 ? peer->bit : 0;
     }
     if (core->offline.id == 0) { /* the others may confirm that note, but not this one */
-        confirm_silence(core);
+        confirm_downtime_note(core);
     }
 }
 
 /* Rules 56, 58. */
 void offline_on_message_from(struct core *core, const struct peer *peer) {
-    if (core->offline.id == silence_note_id(core->offline.members)) { /* also from the disk */
+    if (core->offline.id == downtime_note_id(core->offline.members)) { /* also from the disk */
         core->unheard |= core->offline.members;
     }
     core->unheard &= ~peer->bit;
     if (is_in_member_set(core->offline.members, peer)) {
-        offline_forget(core);
-        confirm_silence(core);
+        offline_withdraw_confirmation(core);
+        confirm_downtime_note(core);
     }
 }
 
@@ -92,8 +92,8 @@ static bool members_are_silent_since(const struct core *core, uint64_t members, 
     return true;
 }
 
-void offline_take_bounds(struct core *core, uint64_t now, const struct core_offline *note,
-                         uint32_t count, const uint32_t *key, const uint32_t *bound) {
+void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core_offline *note,
+                              uint32_t count, const uint32_t *key, const uint32_t *bound) {
     forget_offline_bounds(core);
     for (uint32_t i = 0; i < count; i++) {
         struct counter *counter = &core->counter[key[i]];
@@ -126,11 +126,11 @@ void offline_on_allocation(struct core *core, uint64_t now,
         return;
     }
     core->notes_dirty = core->notes_dirty || !core->offline.complete;
-    offline_take_bounds(core, now, note, allocation->contended, allocation->contended_key,
-                        allocation->offline_held);
+    offline_set_usage_bounds(core, now, note, allocation->contended, allocation->contended_key,
+                             allocation->offline_held);
 }
 
-uint32_t core_offline_bound(const struct core *core, uint32_t key) {
+uint32_t core_offline_usage_bound(const struct core *core, uint32_t key) {
     return key < core->keys ? (uint32_t)core->counter[key].offline : 0;
 }
 
@@ -290,7 +290,7 @@ static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
 }
 
 /* Rule 56. */
-void offline_publish(struct core *core, uint64_t now) {
+void offline_publish_note(struct core *core, uint64_t now) {
     struct core_offline note = {
         .id = core->published.id, .members = offline_members(core, now), .age = UINT32_MAX};
     bool holders = false;
@@ -326,7 +326,8 @@ void offline_publish(struct core *core, uint64_t now) {
     core->allocation.offline = core->published = note;
 }
 
-uint32_t offline_held(const struct core *core, uint64_t now, const struct account *account) {
+uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
+                                       const struct account *account) {
     int64_t held = 0;
     bool unknown = false, inherited = true;
 

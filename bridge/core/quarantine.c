@@ -40,7 +40,7 @@ void quarantine_start(struct core *core, uint64_t now) {
     core->rates_read = false;
 }
 
-void quarantine_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
+void quarantine_get_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         out[i] = (struct core_quarantine_age){clamped_age_ms(now, core->quarantine[i].changed),
                                               clamped_age_ms(now, core->quarantine[i].uncounted),
@@ -72,44 +72,47 @@ void quarantine_merge_ages(struct core *core, uint64_t now,
     }
 }
 
-static uint32_t fraction_of(int64_t count, int64_t limit) {
+static uint32_t fraction_of_limit(int64_t count, int64_t limit) {
     return count >= limit ? CORE_WHOLE : (uint32_t)((count * CORE_WHOLE + limit - 1) / limit);
 }
 
 /* Return what a holder has reported under this epoch of usage that it cannot list. */
-static uint32_t unlisted_excess_of(const struct core *core, const struct peer *peer) {
+static uint32_t unlisted_usage_of_member(const struct core *core, const struct peer *peer) {
     return peer->holds && peer->lead.rates_epoch == core->committed.epoch ? peer->lead.rates_excess
                                                                           : 0;
 }
 
-static bool any_unlisted_excess(const struct core *core) {
+static bool any_member_has_unlisted_usage(const struct core *core) {
     bool any = false;
 
     for (int i = 0; i < core->peers; i++) {
-        any = any || unlisted_excess_of(core, &core->peer[i]) != 0;
+        any = any || unlisted_usage_of_member(core, &core->peer[i]) != 0;
     }
     return any;
 }
 
 /* Return true if a holder has reported its quotas under this epoch, and has omitted at most this.
  */
-static bool has_reported(const struct core *core, const struct peer *peer, enum core_omits most) {
+static bool member_has_reported_quotas(const struct core *core, const struct peer *peer,
+                                       enum core_omits most) {
     return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= most;
 }
 
 /* Return true if the member holds more than its base share only of counters with an account. While
  * parts are quarantined, it can have inherited more, or have had a larger base share. */
-static bool accounts_have_its_excess(const struct core *core, const struct peer *peer) {
+static bool accounts_cover_usage_of_member(const struct core *core, const struct peer *peer) {
     const struct coordinator_view *lead = &peer->lead;
 
     return (lead->joined != CORE_JOIN_NO || lead->at_base_share) && !lead->lost_state &&
            !member_has_unlisted_quotas(core, peer) &&
-           (core->committed.quarantined == 0 || has_reported(core, peer, CORE_OMITS_NOTHING));
+           (core->committed.quarantined == 0 ||
+            member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING));
 }
 
 /* Rule 59. */
-uint32_t quarantine_bound_of(const struct core *core, const struct peer *peer) {
-    uint32_t bound = fraction_of(1, core->rates.committed.count) + unlisted_excess_of(core, peer);
+uint32_t quarantine_bound_for_leaving_member(const struct core *core, const struct peer *peer) {
+    uint32_t bound =
+        fraction_of_limit(1, core->rates.committed.count) + unlisted_usage_of_member(core, peer);
 
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct account *account = &core->account[i];
@@ -117,14 +120,15 @@ uint32_t quarantine_bound_of(const struct core *core, const struct peer *peer) {
         const bool unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
         const int64_t held = (int64_t)entry->outstanding + (unknown ? account->unaccounted : 0);
         if (account->counter->usage_stored && held > 0) {
-            bound = (uint32_t)core_later(bound, fraction_of(held, account->counter->limit.slots));
+            bound =
+                (uint32_t)core_later(bound, fraction_of_limit(held, account->counter->limit.slots));
         }
     }
-    return bound < CORE_WHOLE && accounts_have_its_excess(core, peer) ? bound : 0;
+    return bound < CORE_WHOLE && accounts_cover_usage_of_member(core, peer) ? bound : 0;
 }
 
 /* A node can leave twice without a hand-over. */
-static uint32_t add_bound(uint64_t now, const struct quarantine *part, uint32_t bound) {
+static uint32_t add_usage_bounds(uint64_t now, const struct quarantine *part, uint32_t bound) {
     if (clamped_age_ms(now, part->uncounted) == for_ever) {
         return bound;
     }
@@ -133,7 +137,7 @@ static uint32_t add_bound(uint64_t now, const struct quarantine *part, uint32_t 
 }
 
 /* Rules 53, 54, 59. */
-void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
+void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch) {
     struct quarantine next[CORE_MEMBERS_MAX];
     const bool follows = core->committed.epoch != 0 && epoch == core->committed.epoch + 1;
 
@@ -149,7 +153,7 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
             next[i].changed = (int64_t)now;
         }
         if (!follows || (leaves && !peer->inherited)) {
-            next[i].bound = follows ? add_bound(now, &next[i], peer->leaves_with) : 0;
+            next[i].bound = follows ? add_usage_bounds(now, &next[i], peer->leaves_with) : 0;
             next[i].uncounted = (int64_t)now;
         }
     }
@@ -163,7 +167,7 @@ void quarantine_commit(struct core *core, uint64_t now, uint64_t epoch) {
 /* Rule 55. */
 static bool all_holders_have_reported(const struct core *core, enum core_omits most) {
     for (int i = 0; i < core->peers; i++) {
-        if (core->peer[i].holds && !has_reported(core, &core->peer[i], most)) {
+        if (core->peer[i].holds && !member_has_reported_quotas(core, &core->peer[i], most)) {
             return false;
         }
     }
@@ -174,7 +178,7 @@ static bool all_holders_have_reported(const struct core *core, enum core_omits m
 static bool account_has_all_usage(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && !has_reported(core, peer, CORE_OMITS_NOTHING) &&
+        if (peer->holds && !member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING) &&
             account_lacks_record_of(core, account, peer)) {
             return false;
         }
@@ -213,26 +217,27 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
         }
     }
     for (int i = 0; i < core->peers && counter->usage_stored; i++) {
-        const uint32_t excess = unlisted_excess_of(core, &core->peer[i]);
+        const uint32_t excess = unlisted_usage_of_member(core, &core->peer[i]);
         sum += excess != 0 ? limit * excess / CORE_WHOLE + 2 : 0; /* both base shares are rounded */
     }
     return sum;
 }
 
 /* Rule 55. */
-bool quarantine_all_counted(const struct core *core, uint64_t now) {
+bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         if (clamped_age_ms(now, core->quarantine[i].uncounted) < for_ever) {
             return false;
         }
     }
     return core->committed.quarantined == 0 ||
-           (all_holders_have_reported(core, CORE_OMITS_NOTHING) && !any_unlisted_excess(core));
+           (all_holders_have_reported(core, CORE_OMITS_NOTHING) &&
+            !any_member_has_unlisted_usage(core));
 }
 
 /* ---- the hand-over ---- */
 
-uint64_t core_heir(const struct core *core) {
+uint64_t core_usage_heir(const struct core *core) {
     for (uint32_t i = 0; i < core->committed.members; i++) {
         const struct peer *peer = &core->peer[core_find_peer(core, core->committed.member[i].hash)];
         if (peer->holds && peer->pending_holds) {
@@ -242,7 +247,7 @@ uint64_t core_heir(const struct core *core) {
     return 0;
 }
 
-void core_inherited(struct core *core, uint64_t member) {
+void core_report_usage_inherited(struct core *core, uint64_t member) {
     const int at = core_find_peer(core, member);
 
     if (at >= 0) {
@@ -253,13 +258,14 @@ void core_inherited(struct core *core, uint64_t member) {
 /* ---- the end of a quarantine ---- */
 
 /* Rule 57. */
-void core_rates_read(struct core *core, const struct share_holders *lost_among,
-                     enum core_omits omits) {
+void core_report_quotas_read(struct core *core, const struct share_holders *lost_among,
+                             enum core_omits omits) {
     const struct share_holders *now = &core->rates.committed;
 
     core->rates_excess = 0;
     if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, now)) {
-        const int32_t then = (int32_t)fraction_of(1, share_holders_min_recent_count(lost_among));
+        const int32_t then =
+            (int32_t)fraction_of_limit(1, share_holders_min_recent_count(lost_among));
         core->rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
         if (share_holders_min_recent_count(lost_among) < lost_among->count) {
             core->rates_excess = CORE_WHOLE; /* it may have inherited what it never reported */
@@ -287,7 +293,7 @@ static bool all_support_quarantine_ages(const struct core *core) {
  * is now: it had borrowed, or a node was added since. The other quarantined parts may cover that,
  * so none ends early while such usage counts. */
 static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64_t longest) {
-    bool uncounted = any_unlisted_excess(core);
+    bool uncounted = any_member_has_unlisted_usage(core);
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
         uncounted = uncounted || clamped_age_ms(now, core->quarantine[i].uncounted) < longest;
@@ -299,7 +305,7 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
 uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t longest,
                                 uint64_t unstored) {
     const bool decides =
-        core_leading(core, now) && !core->minority && all_support_quarantine_ages(core);
+        core_is_coordinator(core, now) && !core->minority && all_support_quarantine_ages(core);
     const bool counted = decides && all_holders_have_reported(core, CORE_OMITS_WITHIN_BASE_SHARE) &&
                          !any_usage_is_uncounted(core, now, longest);
     uint64_t parts = 0;

@@ -71,7 +71,7 @@ void daemon_receive(struct daemon *daemon, struct member *member) {
         if (!net_receive(daemon->net, member->net, daemon->now, &bytes)) {
             return;
         }
-        bool leading = core_leading(daemon->core, daemon->now);
+        bool leading = core_is_coordinator(daemon->core, daemon->now);
         enum wire_result result = wire_decode(member->decoder, bytes.bytes, bytes.size,
                                               &daemon->names, leading, &message);
         if (result != WIRE_OK && result != WIRE_MORE) {

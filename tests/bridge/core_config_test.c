@@ -72,8 +72,8 @@ static void test_one_that_was_removed_spreads_the_commit(void **state) {
         node_load(sim, i);
     }
     sim_run(sim, 11.5);
-    assert_true(
-        core_leading(sim->node[1].core, sim_local(sim, 1))); /* the first coordinator resigned */
+    assert_true(core_is_coordinator(sim->node[1].core,
+                                    sim_local(sim, 1))); /* the first coordinator resigned */
     assert_int_equal(sim->node[0].config, 1);
     assert_int_equal(sim->node[1].config, 1);
     assert_int_equal(sim->node[2].config, 0);
@@ -144,7 +144,7 @@ static void test_a_wrong_file_is_replaced_and_withdrawn(void **state) {
     node_load_file(sim, 0, 1);
     sim_run(sim, 7);
     assert_int_equal(node_cap(sim, 0, 0), 1); /* lowered at once, on this node only */
-    assert_true(core_leading(sim->node[0].core, sim_local(sim, 0)));
+    assert_true(core_is_coordinator(sim->node[0].core, sim_local(sim, 0)));
     node_load_file(sim, 0, 0); /* the committed file */
     assert_int_equal(config_of(sim, 0).pending_digest, 0);
     sim_run(sim, 16);

@@ -229,12 +229,12 @@ static void fuzz_one(uint64_t seed) {
         }
         drain(&fuzz);
         for (uint32_t key = 0; key < KEYS; key++) {
-            assert_in_range(local_cap(fuzz.core, fuzz.now, &fuzz.core->counter[key]), 0,
+            assert_in_range(local_slot_cap(fuzz.core, fuzz.now, &fuzz.core->counter[key]), 0,
                             CONF_LIMIT_MAX);
         }
     }
     const uint32_t *watched = NULL;
-    assert_true(core_watched(fuzz.core, &watched) <= KEYS);
+    assert_true(core_watched_counters(fuzz.core, &watched) <= KEYS);
     struct core_stats stats = core_stats(fuzz.core);
     assert_true(stats.ignored > 0 && stats.takeovers > 0 && stats.admissions > 0);
     core_destroy(fuzz.core);

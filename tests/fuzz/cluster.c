@@ -122,7 +122,7 @@ static int32_t own_part(const struct cluster *cluster, const struct host *host, 
     bool fresh = host->persistent.session_end == 0;
     uint64_t from = fresh ? CREATED_MS : host->persistent.session_end;
 
-    if (cluster->now >= from + core_regain_ms(&cluster_timers)) {
+    if (cluster->now >= from + core_reserve_recovery_ms(&cluster_timers)) {
         return reserve;
     }
     return fresh ? 0 : share < reserve ? share : reserve;
@@ -268,7 +268,7 @@ static void feed(struct cluster *cluster, int at) {
                         host->in_use[key] <= host->base_share[host->loaded][key]);
     }
     if (fits) {
-        core_config_fits(host->core, cluster->now);
+        core_report_usage_fits_config(host->core, cluster->now);
         perform(cluster, at);
     }
 }

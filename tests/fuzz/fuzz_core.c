@@ -75,7 +75,7 @@ static void drain(struct lonely *lonely) {
         }
     }
     for (uint32_t key = 0; key < KEYS; key++) {
-        int32_t cap = local_cap(core, now, &core->counter[key]);
+        int32_t cap = local_slot_cap(core, now, &core->counter[key]);
         must(cap >= 0 && cap <= CONF_LIMIT_MAX, "a cap");
     }
 }
@@ -101,7 +101,7 @@ static void host_says(struct lonely *lonely, uint8_t kind) {
         propose(lonely);
         break;
     case 1:
-        core_config_fits(core, now);
+        core_report_usage_fits_config(core, now);
         break;
     case 2:
         (void)core_declare_dead(core, now, lonely->cluster.host[input_below(input, MEMBERS)].hash);
@@ -183,7 +183,7 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
         drain(&lonely);
     }
     const uint32_t *watched = NULL;
-    must(core_watched(lonely.core, &watched) <= KEYS, "watched");
+    must(core_watched_counters(lonely.core, &watched) <= KEYS, "watched");
     core_destroy(lonely.core);
     return 0;
 }

@@ -157,7 +157,7 @@ static void feed_counters(struct sim *sim, int node) {
 
     for (int key = 0; key < sim->keys; key++) {
         if (sim->lowers) {
-            core_counter_throttle(n->core, now, (uint32_t)key, sim->lowered[key] - 1);
+            core_counter_set_throttle(n->core, now, (uint32_t)key, sim->lowered[key] - 1);
             driver_perform_all(sim, node);
             if (n->busy) {
                 return;
@@ -165,7 +165,7 @@ static void feed_counters(struct sim *sim, int node) {
         }
         int32_t wants = node_wants(sim, node, key);
         const uint32_t *watched = NULL;
-        uint32_t count = core_watched(n->core, &watched);
+        uint32_t count = core_watched_counters(n->core, &watched);
         int32_t share = node_share(sim, node, key), cap = node_cap(sim, node, key);
         /* A real bridge learns only of refusals, and not of starts that exceed a new base share. */
         bool feed =
@@ -195,7 +195,7 @@ static void feed_counters(struct sim *sim, int node) {
         }
         if (fits) {
             n->fits_told = true;
-            core_config_fits(n->core, now);
+            core_report_usage_fits_config(n->core, now);
             driver_perform_all(sim, node);
         }
     }

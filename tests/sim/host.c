@@ -84,7 +84,8 @@ static int32_t own_part(struct sim *sim, int node, int key, int32_t share, int32
     bool fresh = n->persistent.session_end == 0 && !sim->boots_at_reserve;
     uint64_t from = fresh ? n->created : n->persistent.session_end;
 
-    if (sim_local(sim, node) >= from + core_regain_ms(&sim->timers) + lingers || sim->no_loan) {
+    if (sim_local(sim, node) >= from + core_reserve_recovery_ms(&sim->timers) + lingers ||
+        sim->no_loan) {
         return reserve;
     }
     return fresh ? 0 : share < reserve ? share : reserve;
@@ -135,7 +136,8 @@ int32_t node_cap(struct sim *sim, int node, int key) {
     if (lingers == 0 || known) {
         return share;
     }
-    if (now < n->created + core_regain_ms(&sim->timers) + lingers && !sim->boots_at_reserve) {
+    if (now < n->created + core_reserve_recovery_ms(&sim->timers) + lingers &&
+        !sim->boots_at_reserve) {
         return 0;
     }
     int32_t reserve = n->reserve[n->config + 1][key];

@@ -196,7 +196,7 @@ int node_leader(struct sim *sim) {
     }
 
     for (int i = 0; i < sim->top; i++) {
-        if (sim->node[i].bridge && core_leading(sim->node[i].core, sim_local(sim, i))) {
+        if (sim->node[i].bridge && core_is_coordinator(sim->node[i].core, sim_local(sim, i))) {
             found[count++] = i;
         }
     }

@@ -79,7 +79,7 @@ void quotas_store_notes(struct sim *sim, int node) {
     if (!n->earlier && !(sim->keeps_notes && published)) {
         core_notes(n->core, sim_local(sim, node), &n->disk.notes);
         for (int key = 0; key < sim->keys; key++) {
-            n->disk.offline[key] = core_offline_bound(n->core, (uint32_t)key);
+            n->disk.offline[key] = core_offline_usage_bound(n->core, (uint32_t)key);
         }
     }
 }
@@ -107,7 +107,7 @@ bool quotas_omit(const struct sim *sim, int node, int key, int32_t base_share,
     bool omitted = (sim->crowded >> key & 1) != 0 && is_quota(sim, key) && !n->earlier &&
                    core_may_omit_quotas(n->core);
 
-    for (uint32_t i = core_watched(n->core, &watched); i-- > 0;) {
+    for (uint32_t i = core_watched_counters(n->core, &watched); i-- > 0;) {
         omitted = omitted && watched[i] != (uint32_t)key;
     }
     if (omitted && *omits != CORE_OMITS_ANY) {
@@ -140,7 +140,7 @@ static void read_rates(struct sim *sim, int node) {
         }
     }
     const bool lost = assumes(sim, n) && !sim->always_reports;
-    core_rates_read(n->core, lost ? &sim->config[n->disk.lost_under].rates : NULL, omits);
+    core_report_quotas_read(n->core, lost ? &sim->config[n->disk.lost_under].rates : NULL, omits);
 }
 
 static void restore_offline_note(struct sim *sim, int node) {
@@ -152,7 +152,7 @@ static void restore_offline_note(struct sim *sim, int node) {
         bound[count] = n->disk.offline[i];
         count += bound[count] != 0;
     }
-    core_offline_restore(n->core, sim_local(sim, node), &n->disk.notes, count, key, bound);
+    core_restore_offline_bounds(n->core, sim_local(sim, node), &n->disk.notes, count, key, bound);
 }
 
 static bool was_off_for_a_window(const struct sim *sim, const struct sim_node *n) {
@@ -170,7 +170,7 @@ static void report_silence(struct sim *sim, int node) {
 
     n->silence_due = CORE_NEVER;
     if (sim->stores && !n->earlier) {
-        core_was_silent(n->core);
+        core_report_long_downtime(n->core);
     }
 }
 
@@ -190,7 +190,7 @@ void quotas_start(struct sim *sim, int node) {
     }
     for (int i = 0; i < MASK_NODES && n->disk.inherited_in == n->epoch + 1; i++) {
         if ((n->disk.inherited >> i & 1) != 0) {
-            core_inherited(n->core, sim->node[i].hash);
+            core_report_usage_inherited(n->core, sim->node[i].hash);
         }
     }
     read_rates(sim, node);
@@ -222,7 +222,7 @@ bool quotas_frozen(const struct sim *sim, int node) {
 
 static int find_heir(const struct sim *sim, int node) {
     const struct sim_node *n = &sim->node[node];
-    const uint64_t hash = core_heir(n->core);
+    const uint64_t hash = core_usage_heir(n->core);
 
     for (int i = 0; i < sim->top; i++) {
         const struct sim_node *heir = &sim->node[i];
@@ -246,12 +246,12 @@ static void inherit(struct sim *sim, int heir, int node) {
         }
     }
     h->disk.inherited |= (uint64_t)1 << node;
-    core_inherited(h->core, n->hash);
+    core_report_usage_inherited(h->core, n->hash);
     sim->count[COUNT_HAND_OVERS]++;
     sim_log(sim, "node %d: hands its starts to node %d", node, heir);
 }
 
-/* @return true: the node waits with core_config_fits() */
+/* @return true: the node waits with core_report_usage_fits_config() */
 static bool hand_over(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
@@ -273,7 +273,7 @@ static bool hand_over(struct sim *sim, int node) {
 bool quotas_tick(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
 
-    if (n->disk.lost_state && !core_lost_state(n->core) && sim_draw(&n->random, 2) == 0) {
+    if (n->disk.lost_state && !core_has_lost_state(n->core) && sim_draw(&n->random, 2) == 0) {
         n->disk.lost_state = false;
     }
     if (sim_local(sim, node) >= n->silence_due) {
@@ -287,7 +287,7 @@ bool quotas_tick(struct sim *sim, int node) {
 void quotas_commit(struct sim *sim, int node, bool first) {
     struct sim_node *n = &sim->node[node];
 
-    if (first && core_lost_state(n->core) && sim->stores) {
+    if (first && core_has_lost_state(n->core) && sim->stores) {
         sim_log(sim, "node %d: has lost its state", node);
         sim->count[COUNT_LOST_STATES]++;
         n->disk.lost_state = true;
@@ -297,7 +297,7 @@ void quotas_commit(struct sim *sim, int node, bool first) {
             n->disk.assumes_until = until > n->disk.assumes_until ? until : n->disk.assumes_until;
         }
     }
-    if (first && n->epoch == 1 && !core_lost_state(n->core)) {
+    if (first && n->epoch == 1 && !core_has_lost_state(n->core)) {
         report_silence(sim, node);
     }
     if ((n->handed_in == n->epoch || assumes(sim, n)) && !holds(sim, n, n->config)) {

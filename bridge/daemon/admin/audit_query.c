@@ -178,7 +178,7 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
                                       known ? "not all nodes have this file" : "no contact with ",
                                       known ? "" : node);
         }
-        return status_of_uncommitted_change(listing, core_raises(daemon->core) ||
+        return status_of_uncommitted_change(listing, core_uses_pending_higher_limit(daemon->core) ||
                                                          comparable_limit(entry, "to") <
                                                              comparable_limit(entry, "from"));
     }

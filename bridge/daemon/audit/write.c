@@ -190,7 +190,8 @@ int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_ov
             ? find_overridden_limit(configs->pending.conf, control_pending(daemon->control), of)
             : now;
     /* as unsigned, negative limits are the highest */
-    return (uint32_t)next < (uint32_t)now || core_raises(daemon->core) ? next : now;
+    return (uint32_t)next < (uint32_t)now || core_uses_pending_higher_limit(daemon->core) ? next
+                                                                                          : now;
 }
 
 static const char *classify_node_change(const struct conf_node *node,

@@ -206,7 +206,7 @@ static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now,
                      (pending.size == 0 ||
                       ruleset_resolve_counter(&pending, entry->name, &match) == SLOTSHARE_ENAME);
     if (entry->removed) {
-        core_counter_end(keys->core, now, key);
+        core_counter_remove(keys->core, now, key);
     }
 }
 

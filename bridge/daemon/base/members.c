@@ -22,8 +22,9 @@ const char *daemon_member_name(const struct daemon *daemon, uint64_t hash) {
 }
 
 uint64_t daemon_coordinator(const struct daemon *daemon) {
-    return core_leading(daemon->core, daemon->now) ? daemon->self
-                                                   : core_coordinator(daemon->core, daemon->now);
+    return core_is_coordinator(daemon->core, daemon->now)
+               ? daemon->self
+               : core_coordinator(daemon->core, daemon->now);
 }
 
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member) {

@@ -43,14 +43,14 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
               counter_ids_name(daemon->keys, key), "share", log_int(share).text, "in_use",
               log_int(in_use).text, "grant", log_uint(grant).text, NULL);
     /* Without the throttle, the core would hide what an observed counter has above its share. */
-    core_counter_throttle(daemon->core, daemon->now, key,
-                          control_counter_throttle(daemon->control, index));
+    core_counter_set_throttle(daemon->core, daemon->now, key,
+                              control_counter_throttle(daemon->control, index));
     core_share_applied(daemon->core, daemon->now, key, grant, in_use);
 }
 
 static void pass_counter_usage_to_core(struct daemon *daemon, uint32_t key,
                                        const struct control_counter *counter) {
-    core_counter_throttle(daemon->core, daemon->now, key, counter->lowered);
+    core_counter_set_throttle(daemon->core, daemon->now, key, counter->lowered);
     core_counter_set_priority_demand(daemon->core, key, counter->first);
     core_counter_update(daemon->core, daemon->now, key, counter->in_use, counter->wants);
 }
@@ -94,7 +94,7 @@ static void warn_of_limit_mismatch(struct daemon *daemon, uint64_t member, uint3
 }
 
 static void log_refusal(struct daemon *daemon) {
-    const struct core_refusal refusal = core_next_refusal(daemon->core);
+    const struct core_refusal refusal = core_take_refusal_for_log(daemon->core);
     if (refusal.what != NULL && daemon->log->level == LOG_LEVEL_DEBUG) {
         log_event(daemon->log, LOG_LEVEL_DEBUG, "refused", "what", refusal.what, "member",
                   daemon_member_name(daemon, refusal.member), "reason", refusal.reason, "rule",

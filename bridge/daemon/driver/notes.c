@@ -31,7 +31,7 @@ enum { TEXT_MAX = 64 * (CORE_MEMBERS_MAX + 1) };
 /* @return false: it was not stored */
 static bool store_with_bounds(struct daemon *daemon, const struct core_notes *notes) {
     const uint32_t *keys;
-    const uint32_t count = core_watched(daemon->core, &keys);
+    const uint32_t count = core_watched_counters(daemon->core, &keys);
     char *text = NULL;
     size_t size = 0;
     FILE *out = open_memstream(&text, &size);
@@ -41,7 +41,7 @@ static bool store_with_bounds(struct daemon *daemon, const struct core_notes *no
     (void)fprintf(out, "%" PRIu64 "\n" BOUNDS "%" PRIu64 " %" PRIu64 "\n", notes->offline_members,
                   notes->offline_at_base_share, notes->offline_age);
     for (uint32_t i = 0; i < count; i++) {
-        const uint32_t bound = core_offline_bound(daemon->core, keys[i]);
+        const uint32_t bound = core_offline_usage_bound(daemon->core, keys[i]);
         if (bound != 0) {
             (void)fprintf(out, "%u %s\n", bound, counter_ids_name(daemon->keys, keys[i]));
         }
@@ -160,7 +160,7 @@ void daemon_notes_restore_bounds(struct daemon *daemon) {
         notes.offline_age = strtoull(at, &at, 10);
         const uint32_t count = read_bounds(daemon, at, key, bound);
         if (count != UINT32_MAX) {
-            core_offline_restore(daemon->core, daemon->now, &notes, count, key, bound);
+            core_restore_offline_bounds(daemon->core, daemon->now, &notes, count, key, bound);
         }
     }
     free(key);

@@ -142,7 +142,7 @@ void daemon_joins_tick(struct daemon *daemon) {
         return;
     }
     daemon->joins.next = daemon->now + LOOK_MS;
-    if (!core_leading(daemon->core, daemon->now) || !daemon_may_change(daemon) ||
+    if (!core_is_coordinator(daemon->core, daemon->now) || !daemon_may_change(daemon) ||
         remove_overdue_joiners(daemon) || !all_members_in_contact(daemon)) {
         return;
     }

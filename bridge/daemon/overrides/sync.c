@@ -370,7 +370,7 @@ static void advance_warm_up_day(struct daemon *daemon) {
     const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
     const uint32_t day = changes->now.day;
     if (changes->clock_offset == 0 || today == changes->today || !daemon_may_change(daemon) ||
-        !core_leading(daemon->core, daemon->now)) {
+        !core_is_coordinator(daemon->core, daemon->now)) {
         return;
     }
     changes->today = today;

@@ -21,7 +21,7 @@ static int pass_above_base_share(const struct control_rate *rate, void *arg) {
 static void end_pass(struct daemon *daemon) {
     struct quota_report *report = &daemon->quota_report;
     const uint32_t *keys;
-    const uint32_t count = core_watched(daemon->core, &keys);
+    const uint32_t count = core_watched_counters(daemon->core, &keys);
     memcpy(daemon->watched, keys, count * sizeof *keys);
     for (uint32_t i = 0; i < count; i++) {
         (void)daemon_read_counter(daemon, daemon->watched[i]);
@@ -31,8 +31,8 @@ static void end_pass(struct daemon *daemon) {
     report->again = report->omits != CORE_OMITS_NOTHING ? daemon->now + AGAIN_MS : 0;
     if (report->epoch == daemon->configs.epoch) {
         const bool lost = checkpoint_assumes_base_shares(daemon);
-        core_rates_read(daemon->core, lost ? &daemon->checkpoint.assumed.holders : NULL,
-                        report->omits);
+        core_report_quotas_read(daemon->core, lost ? &daemon->checkpoint.assumed.holders : NULL,
+                                report->omits);
     }
 }
 

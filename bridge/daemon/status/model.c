@@ -152,6 +152,7 @@ void status_refresh(struct daemon *daemon) {
     if (daemon->serving) {
         list_throttles(daemon);
     }
-    status->raises = daemon->configs.pending.conf != NULL && core_raises(daemon->core);
+    status->raises =
+        daemon->configs.pending.conf != NULL && core_uses_pending_higher_limit(daemon->core);
     daemon_describe_waits(daemon, status->waits_for, sizeof status->waits_for);
 }
