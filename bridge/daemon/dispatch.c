@@ -47,7 +47,7 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
         break;
     case WIRE_FILE:
         if (message->file.load == 0) {
-            daemon_files_receive(daemon, member, &message->file);
+            daemon_receive_config_file(daemon, member, &message->file);
         } else {
             daemon_push_receive(daemon, member, &message->file);
         }
@@ -56,7 +56,7 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
         hand_over_receive(daemon, member, &message->hand_over);
         break;
     case WIRE_REPORT:
-        daemon_report_receive(daemon, member, &message->report);
+        daemon_receive_smtp_reply(daemon, member, &message->report);
         break;
     }
     daemon_perform_actions(daemon);

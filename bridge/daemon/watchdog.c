@@ -20,7 +20,7 @@ uint64_t notify_watchdog_ms(void) {
     return us == 0 ? 0 : us < 4000 ? 1 : us / 2000;
 }
 
-sigset_t notify_signals(int more) {
+sigset_t termination_signals_plus(int more) {
     sigset_t signals;
     sigemptyset(&signals);
     sigaddset(&signals, SIGTERM);
@@ -31,7 +31,7 @@ sigset_t notify_signals(int more) {
 
 /* SIGRTMIN ends this thread. */
 static void *run_wait_thread(void *arg) {
-    const sigset_t signals = notify_signals(SIGRTMIN);
+    const sigset_t signals = termination_signals_plus(SIGRTMIN);
     const uint64_t alive_ms = notify_watchdog_ms();
     const struct timespec alive = {.tv_sec = alive_ms > 0 ? (time_t)(alive_ms / 1000) : INT32_MAX,
                                    .tv_nsec = (long)(alive_ms % 1000) * 1000000};
@@ -47,7 +47,7 @@ static void *run_wait_thread(void *arg) {
 }
 
 int notify_wait_start(pthread_t *thread) {
-    const sigset_t signals = notify_signals(SIGRTMIN);
+    const sigset_t signals = termination_signals_plus(SIGRTMIN);
     (void)pthread_sigmask(SIG_BLOCK, &signals, NULL);
     return pthread_create(thread, NULL, run_wait_thread, NULL);
 }
@@ -111,11 +111,11 @@ int watchdog_start(struct watchdog *dog, uint32_t ticks_max, uint32_t tick_ms, i
     return code != 0 ? code : pthread_detach(thread);
 }
 
-void watchdog_turn(struct watchdog *dog, const struct log *log) {
+void watchdog_note_iteration(struct watchdog *dog, const struct log *log) {
     atomic_store_explicit(&dog->to_syslog, log->to_syslog, memory_order_relaxed);
     atomic_fetch_add_explicit(&dog->turns, 1, memory_order_relaxed);
 }
 
-void watchdog_step(struct watchdog *dog, const char *step) {
+void watchdog_note_step(struct watchdog *dog, const char *step) {
     atomic_store_explicit(&dog->step, step, memory_order_relaxed);
 }

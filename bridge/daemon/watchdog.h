@@ -16,7 +16,7 @@
 #include "shm/util/sd_notify.h"
 
 /** Return SIGTERM and SIGINT, which end the bridge, and one more signal. */
-sigset_t notify_signals(int more);
+sigset_t termination_signals_plus(int more);
 
 /** @return how often to send "WATCHDOG=1", in milliseconds: half of the manager's time-out, as
  * sd_watchdog_enabled(3) advises. 0: the manager does not watch this process. */
@@ -78,10 +78,10 @@ struct watchdog {
 int watchdog_start(struct watchdog *dog, uint32_t ticks_max, uint32_t tick_ms, int fd);
 
 /** Report one iteration of the main loop. `log` says whether to log to syslog. No system call. */
-void watchdog_turn(struct watchdog *dog, const struct log *log);
+void watchdog_note_iteration(struct watchdog *dog, const struct log *log);
 
 /** Report the step that begins; step: a constant string, one word. No system call. */
-void watchdog_step(struct watchdog *dog, const char *step);
+void watchdog_note_step(struct watchdog *dog, const char *step);
 
 /** Count one tick. @return true: the loop hangs, end the process. */
 bool watchdog_tick(struct watchdog *dog);

@@ -51,18 +51,18 @@ static void members_agree(void **state) {
         assert_true(add(&audit_log[i % 2], i % 4 < 2 ? "reply" : "file", i));
     }
     for (int i = 0; i < 600; i++) {
-        char *text = audit_log_message(&audit_log[i % 2]);
+        char *text = audit_log_next_gossip_message(&audit_log[i % 2]);
         receive(&audit_log[1 - i % 2], i % 11 > 1 ? text : "");
         free(text);
     }
-    pass(audit_log_text(&audit_log[0]), &audit_log[2]);
+    pass(audit_log_serialize(&audit_log[0]), &audit_log[2]);
     for (size_t i = 0; i < 3; i++) {
         assert_int_equal(audit_log[i].count, 2 * AUDIT_LOG_KEPT);
         assert_int_equal(audit_log[i].sum, audit_log[2].sum);
         assert_int_equal(field_number(audit_log[i].entry[2 * AUDIT_LOG_KEPT - 1], "at_ms"),
                          2 * AUDIT_LOG_KEPT + 1);
     }
-    char *quiet = audit_log_message(&audit_log[0]);
+    char *quiet = audit_log_next_gossip_message(&audit_log[0]);
     assert_non_null(strstr(quiet, "\"entries\":[]"));
     free(quiet);
     for (size_t i = 0; i < 3; i++) {

@@ -36,7 +36,7 @@ static void see(const char *name, int32_t in_use, uint64_t *memory, void *arg) {
 
 static int32_t sum_of(struct usage_table *totals, const char *name) {
     struct seen seen = {.name = name, .in_use = -1};
-    usage_each(totals, all, see, &seen);
+    usage_visit_cluster_sums(totals, all, see, &seen);
     return seen.in_use;
 }
 
@@ -117,9 +117,9 @@ static void figures(void **state) {
     assert_true(figure.drains);
     assert_int_equal(figure.drain_end, 0);
     assert_false(usage_member_state(totals, 0).no_session);
-    usage_each_of(totals, 0, 12000, count, &in_use);
-    usage_each_of(totals, 1, 12000, count, &in_use);
-    usage_each_of(totals, 2, 12000, count, &in_use);
+    usage_visit_counters_of_member(totals, 0, 12000, count, &in_use);
+    usage_visit_counters_of_member(totals, 1, 12000, count, &in_use);
+    usage_visit_counters_of_member(totals, 2, 12000, count, &in_use);
     assert_int_equal(in_use, 8);
     /* A silent member is dropped after a while. */
     usage_expire(totals, all, 10001 + USAGE_SILENT_MS);
@@ -196,7 +196,7 @@ static void too_many(void **state) {
         hear(totals, 0, 1000, 1, false, name, 1);
     }
     struct seen seen = {.name = "domain:d0.example.com", .in_use = -1};
-    usage_each(totals, all, see, &seen);
+    usage_visit_cluster_sums(totals, all, see, &seen);
     assert_int_equal(seen.visited, USAGE_COUNTERS_MAX);
     assert_int_equal(seen.in_use, 1);
     hear(totals, 0, 1000, 1, false, "domain:d0.example.com", 9);
@@ -276,7 +276,7 @@ static uint32_t talk_turn(struct talk *talk, bool lost) {
         usage_receive(talk->older, 0, talk->now, &talk->message);
     }
     if (usage_member_state(talk->to, 0).incomplete) {
-        usage_request_sweep(talk->from);
+        usage_request_full_resend(talk->from);
     }
     usage_expire(talk->from, all, talk->now);
     usage_expire(talk->to, all, talk->now);
@@ -432,7 +432,7 @@ static void crowd(void **state) {
         }
     }
     struct seen seen = {.name = "domain:d0.example.com", .in_use = -1};
-    usage_each(totals, all, see, &seen);
+    usage_visit_cluster_sums(totals, all, see, &seen);
     assert_int_equal(seen.in_use, CORE_MEMBERS_MAX);
     assert_int_equal(seen.visited, USAGE_COUNTERS_MAX);
     /* When they are silent, all are forgotten. */
@@ -440,7 +440,7 @@ static void crowd(void **state) {
     usage_expire(totals, all, 1002 + USAGE_SILENT_MS);
     usage_expire(totals, all, 1003 + USAGE_SILENT_MS);
     seen.visited = 0;
-    usage_each(totals, all, see, &seen);
+    usage_visit_cluster_sums(totals, all, see, &seen);
     assert_int_equal(seen.visited, 0);
     usage_destroy(totals);
 }

@@ -15,10 +15,10 @@ static long thread_cpu_us(void) {
 
 /* The linker defines these names, by --wrap.
  * NOLINTBEGIN(bugprone-reserved-identifier) */
-void __real_watchdog_step(struct watchdog *dog, const char *step);
-void __wrap_watchdog_step(struct watchdog *dog, const char *step);
+void __real_watchdog_note_step(struct watchdog *dog, const char *step);
+void __wrap_watchdog_note_step(struct watchdog *dog, const char *step);
 
-void __wrap_watchdog_step(struct watchdog *dog, const char *step) {
+void __wrap_watchdog_note_step(struct watchdog *dog, const char *step) {
     static const char *current = "", *longest = "";
     static long turn_began, step_began, longest_us;
     const long now = thread_cpu_us();
@@ -35,6 +35,6 @@ void __wrap_watchdog_step(struct watchdog *dog, const char *step) {
     }
     step_began = now;
     current = step;
-    __real_watchdog_step(dog, step);
+    __real_watchdog_note_step(dog, step);
 }
 /* NOLINTEND(bugprone-reserved-identifier) */

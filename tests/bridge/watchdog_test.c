@@ -26,13 +26,13 @@ static void test_ticks(void **state) {
     (void)state;
     struct watchdog dog = {.ticks_max = 3};
     for (unsigned i = 0; i < 10; i++) {
-        watchdog_turn(&dog, &quiet);
+        watchdog_note_iteration(&dog, &quiet);
         assert_false(watchdog_tick(&dog));
         assert_false(watchdog_tick(&dog));
         assert_false(watchdog_tick(&dog)); /* the first tick after a turn notices that turn */
     }
     assert_true(watchdog_tick(&dog));
-    watchdog_turn(&dog, &quiet);
+    watchdog_note_iteration(&dog, &quiet);
     assert_false(watchdog_tick(&dog)); /* it was only slow */
 }
 
@@ -49,7 +49,7 @@ static pid_t start_still(int fd, uint32_t tick_ms) {
     if (dog == NULL || watchdog_start(dog, 2, tick_ms, fd) != 0) {
         _exit(1);
     }
-    watchdog_step(dog, "net");
+    watchdog_note_step(dog, "net");
     for (;;) {
         (void)poll(NULL, 0, -1);
     }

@@ -78,16 +78,16 @@ int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     char *text = strndup((const char *)data, size);
     must(text != NULL, "out of memory");
 
-    reports_receive(bridge, daemon_member(bridge, name_hash("b", 1)), text);
+    health_reports_receive(bridge, daemon_member(bridge, name_hash("b", 1)), text);
     status_publish(bridge);
     check_posted();
-    free(reports_text(bridge));
+    free(health_reports_serialize(bridge));
 
     daemon_audit_receive(bridge, text);
     json_t *changes = daemon_audit_query(bridge, 0, "");
     must(json_is_array(json_object_get(changes, "changes")), "no list of changes");
     json_decref(changes);
-    free(audit_log_message(&bridge->auditor->audit_log));
+    free(audit_log_next_gossip_message(&bridge->auditor->audit_log));
 
     audit_log_free(&bridge->auditor->audit_log);
     for (struct member *member = bridge->member; member < bridge->member + 3; member++) {

@@ -136,8 +136,8 @@ static void find_live_changes(struct listing *listing) {
 /* ---- one entry ---- */
 
 /* Return the entry that came after this one about the same subject, and take its place. */
-static const json_t *swap_with_successor_entry(struct listing *listing, json_t *entry,
-                                               const char *subject, const char *node) {
+static const json_t *exchange_latest_entry_of_subject(struct listing *listing, json_t *entry,
+                                                      const char *subject, const char *node) {
     char key[KEY_MAX];
     (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
     const json_t *later = json_object_get(listing->later, key); /* others have references, too */
@@ -159,9 +159,9 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
     uint64_t digest = 0;
     const bool contact = daemon_member_digest(daemon, member, &digest);
     const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
-    const json_t *here = swap_with_successor_entry(listing, entry, "file", node);
+    const json_t *here = exchange_latest_entry_of_subject(listing, entry, "file", node);
     const json_t *anywhere =
-        shared && committed ? swap_with_successor_entry(listing, entry, "commit", "") : NULL;
+        shared && committed ? exchange_latest_entry_of_subject(listing, entry, "commit", "") : NULL;
     if (here != NULL ||
         (anywhere != NULL && comparable_limit(anywhere, "to") != comparable_limit(entry, "to"))) {
         return make_change_status("replaced",
@@ -189,7 +189,7 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
 }
 
 static struct standing status_of_override_entry(struct listing *listing, json_t *entry) {
-    const json_t *later = swap_with_successor_entry(listing, entry, "override", "");
+    const json_t *later = exchange_latest_entry_of_subject(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
     if (field_equals(entry, "kind", "clear")) {
@@ -208,7 +208,7 @@ static struct standing node_change_status(struct listing *listing, json_t *entry
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    if (swap_with_successor_entry(listing, entry, lists ? "member" : "drain", "") != NULL) {
+    if (exchange_latest_entry_of_subject(listing, entry, lists ? "member" : "drain", "") != NULL) {
         return make_change_status("replaced", "", "");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {
@@ -320,7 +320,7 @@ static json_t **collect_audit_entries(const struct listing *listing, size_t *cou
         json_object_foreach(lacking, id, entry) {
             all[(*count)++] = entry;
         }
-        qsort(all, *count, sizeof(json_t *), audit_log_order);
+        qsort(all, *count, sizeof(json_t *), audit_log_compare_newest_first);
     }
     json_decref(lacking);
     return all;

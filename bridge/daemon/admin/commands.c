@@ -25,7 +25,7 @@ static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *r
 static bool check_push_reverts_nothing(struct daemon *daemon, const json_t *request,
                                        json_t *reply) {
     char reverts[1000];
-    if (!daemon_push_reverts(daemon, reverts, sizeof reverts)) {
+    if (!daemon_push_describe_reverts(daemon, reverts, sizeof reverts)) {
         return true;
     }
     set_field(reply, "reverts", text_json(reverts));
@@ -55,7 +55,7 @@ static void add_reload_outcome(const struct daemon *daemon, struct reload_outcom
                                                [NET_RENEWAL_SAME] = "the same",
                                                [NET_RENEWAL_NEW] = "new",
                                                [NET_RENEWAL_BAD] = "refused"};
-    set_field(reply, "result", json_string(daemon_reload_word(outcome->result)));
+    set_field(reply, "result", json_string(daemon_reload_result_name(outcome->result)));
     add_config_paths(daemon, outcome->pushed, reply);
     set_field(reply, "digest", hex_json(outcome->digest));
     set_field(reply, "changes", text_json(outcome->difference));
@@ -69,7 +69,7 @@ static void add_reload_outcome(const struct daemon *daemon, struct reload_outcom
     conf_errors_free(&outcome->errors);
 }
 
-static struct conf_note note_from_request(const json_t *request) {
+static struct conf_note author_and_reason_of_request(const json_t *request) {
     struct conf_note note;
     conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
     return note;
@@ -91,7 +91,7 @@ static void answer_restart_needed(struct daemon *daemon, const json_t *request, 
 static void add_warnings(struct daemon *daemon, json_t *reply) {
     struct config_version file;
     if (config_version_read(&file, daemon->config_path, NULL) == 0 &&
-        daemon_changes_add(daemon, &file) == 0) {
+        daemon_add_changes_to_config(daemon, &file) == 0) {
         json_t *lines = json_array();
         for (size_t i = 0; i < file.conf->warnings.count; i++) {
             (void)json_array_append_new(lines, text_json(file.conf->warnings.line[i]));
@@ -112,7 +112,7 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
                       .asked = true, .no_limits = field_is_true(request, "no_limits"), .own = all},
                   &outcome);
     if (outcome.result != RELOAD_REFUSED) {
-        const struct conf_note note = note_from_request(request);
+        const struct conf_note note = author_and_reason_of_request(request);
         daemon_audit_file(daemon, &note, all ? "reload --all" : "");
     }
     if (all && outcome.result != RELOAD_REFUSED) {
@@ -127,7 +127,7 @@ static void answer_reload_dry(struct daemon *daemon, const json_t *request, json
     if (!check_push_reverts_nothing(daemon, request, reply)) {
         return;
     }
-    daemon_reload_dry(daemon, field_is_true(request, "no_limits"), &outcome);
+    daemon_reload_dry_run(daemon, field_is_true(request, "no_limits"), &outcome);
     add_reload_outcome(daemon, &outcome, reply);
     add_warnings(daemon, reply);
     (void)json_object_del(reply, "result"); /* nothing was loaded */
@@ -194,7 +194,7 @@ static void answer_attribute_change(struct daemon *daemon, const json_t *request
     (void)reply;
     daemon_audit_attribute(daemon, &(struct attribution){field_text(request, "kind"),
                                                          field_text(request, "of"),
-                                                         note_from_request(request)});
+                                                         author_and_reason_of_request(request)});
 }
 
 static const struct {
@@ -209,7 +209,7 @@ static const struct {
     {"member-dead", answer_declare_dead, false},
     {"nodes", admin_answer_nodes, true},
     {"quotas", admin_answer_quotas, true},
-    {"from", admin_answer_from, false},
+    {"from", admin_answer_node_counters, false},
     {"files", admin_answer_files, false},
     {"events", answer_log_events_query, true},
     {"history", answer_history, true},
@@ -218,7 +218,7 @@ static const struct {
     {"restart-needed", answer_restart_needed, true},
 };
 
-void daemon_admin(struct daemon *daemon) {
+void daemon_answer_admin_command(struct daemon *daemon) {
     json_t *request;
     const char *name;
     daemon_read_clock(daemon);

@@ -61,15 +61,16 @@ static json_t *node_json(const struct daemon *daemon, const struct node *node) {
 /* ---- nodes: what the cluster waits for ---- */
 
 /* until: on control_now()'s clock; 0: unknown. */
-__attribute__((format(printf, 4, 5))) static void
-add_wait(const struct daemon *daemon, json_t *list, uint64_t until, const char *format, ...) {
+__attribute__((format(printf, 4, 5))) static void add_wait_reason(const struct daemon *daemon,
+                                                                  json_t *list, uint64_t until,
+                                                                  const char *format, ...) {
     char what[1600];
     va_list args;
     va_start(args, format);
     /* NOLINTNEXTLINE(clang-analyzer-valist.Uninitialized): va_start() is above */
     (void)vsnprintf(what, sizeof what, format, args);
     va_end(args);
-    const int64_t left = (int64_t)daemon_left_ms(daemon, until);
+    const int64_t left = (int64_t)daemon_ms_until(daemon, until);
     const json_int_t at = left > 0 ? clock_read_ms(CLOCK_REALTIME) + left : 0;
     (void)json_array_append_new(list,
                                 json_pack("{s:o, s:I}", "what", text_json(what), "until_ms", at));
@@ -81,34 +82,38 @@ static void add_wait_for_draining_member(const struct daemon *daemon, const stru
     const uint64_t end = node->usage.drain_end;
     const int above = (int)(node->usage.in_use - node->usage.share);
     if (!node->usage.drains) { /* bridges of older versions do not send it */
-        add_wait(daemon, list, 0,
-                 "%s drains: it holds %d above its share, and its workers end these within %u s of "
-                 "when it became smaller",
-                 node->status->member->name, above, (timers->drain + timers->grace) / 1000);
+        add_wait_reason(
+            daemon, list, 0,
+            "%s drains: it holds %d above its share, and its workers end these within %u s of "
+            "when it became smaller",
+            node->status->member->name, above, (timers->drain + timers->grace) / 1000);
         return;
     }
-    add_wait(daemon, list, end, "%s drains: it holds %d above its share, and its workers %s",
-             node->status->member->name, above,
-             end > daemon->now ? "are to end the first of these by then"
-                               : "should have ended these by now");
+    add_wait_reason(daemon, list, end, "%s drains: it holds %d above its share, and its workers %s",
+                    node->status->member->name, above,
+                    end > daemon->now ? "are to end the first of these by then"
+                                      : "should have ended these by now");
 }
 
 static void add_wait_for_silent_member(const struct daemon *daemon,
                                        const struct member_status *status, json_t *list) {
     const char *name = status->member->name;
-    const uint64_t gone = status->protocol.received + daemon_gone_ms(daemon);
+    const uint64_t gone = status->protocol.received + daemon_member_expiry_ms(daemon);
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
-        add_wait(daemon, list, 0,
-                 "%s runs, but this node does not hear it: what it holds is not shown here", name);
+        add_wait_reason(daemon, list, 0,
+                        "%s runs, but this node does not hear it: what it holds is not shown here",
+                        name);
     } else if (status->contact == CONTACT_NEVER) {
-        add_wait(daemon, list, 0,
-                 "%s has never been connected: what it may hold is not given to others", name);
+        add_wait_reason(daemon, list, 0,
+                        "%s has never been connected: what it may hold is not given to others",
+                        name);
     } else if (daemon->now < gone) {
-        add_wait(daemon, list, gone,
-                 "%s is silent: what it may hold above its reserve is released then", name);
+        add_wait_reason(daemon, list, gone,
+                        "%s is silent: what it may hold above its reserve is released then", name);
     } else {
-        add_wait(daemon, list, 0,
-                 "%s is lost: only its reserve is kept for it, until it is back or removed", name);
+        add_wait_reason(daemon, list, 0,
+                        "%s is lost: only its reserve is kept for it, until it is back or removed",
+                        name);
     }
 }
 
@@ -120,9 +125,9 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
         return;
     }
     if (!status->session && !status->witness && (node->said || status->member->self)) {
-        add_wait(daemon, list, 0,
-                 "%s has no session: it keeps to its reserve until a coordinator admits it",
-                 node->status->member->name);
+        add_wait_reason(daemon, list, 0,
+                        "%s has no session: it keeps to its reserve until a coordinator admits it",
+                        node->status->member->name);
     }
     /* What has begun of a rate limit cannot be ended. */
     if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
@@ -138,21 +143,23 @@ static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wan
     const char *who = daemon->status.waits_for;
     char difference[300];
     if (daemon_coordinator(daemon) == 0) {
-        add_wait(daemon, list, 0,
-                 "there is no coordinator: shares do not change until a majority of the members is "
-                 "connected");
+        add_wait_reason(
+            daemon, list, 0,
+            "there is no coordinator: shares do not change until a majority of the members is "
+            "connected");
     }
     if (configs->pending.conf != NULL) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, difference,
                                   sizeof difference);
-        add_wait(daemon, list, 0,
-                 "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
-                 "%s",
-                 daemon->status.raises ? "higher" : "lower",
-                 who[0] != '\0' ? who : "the coordinator", difference);
+        add_wait_reason(
+            daemon, list, 0,
+            "a change is not committed yet, so the %s of both limits counts; it waits for %s: "
+            "%s",
+            daemon->status.raises ? "higher" : "lower", who[0] != '\0' ? who : "the coordinator",
+            difference);
     }
     if (limit > 0 && asking > 0 && wanting > (uint32_t)limit) {
-        add_wait(
+        add_wait_reason(
             daemon, list, 0,
             "%u nodes want slots and there are %d: they take turns of at most %u s, and a slot "
             "moves when its connection ends",
@@ -194,7 +201,7 @@ void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *re
     list_usage_by_node(daemon, json_string_value(json_object_get(request, "counter")), reply);
 }
 
-json_t *daemon_nodes(void *daemon, const char *counter) {
+json_t *daemon_nodes_json(void *daemon, const char *counter) {
     json_t *reply = json_object();
     list_usage_by_node(daemon, *counter != '\0' ? counter : NULL, reply);
     return reply;
@@ -228,7 +235,7 @@ static void refuse_unknown_node(const struct daemon *daemon, const char *name, j
     admin_refuse(reply, "%.200s: no such member; there are%s", name, text);
 }
 
-void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *reply) {
+void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply) {
     const char *name = json_string_value(json_object_get(request, "node"));
     const struct member_status *found = NULL;
     status_refresh(daemon);
@@ -241,8 +248,8 @@ void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *rep
     }
     struct listing listing = {.list = json_array()};
     const struct node node = read_node_usage(daemon, found, NULL);
-    usage_each_of(daemon->totals, found->member->place, daemon->now, add_counter_to_listing,
-                  &listing);
+    usage_visit_counters_of_member(daemon->totals, found->member->place, daemon->now,
+                                   add_counter_to_listing, &listing);
     set_field(reply, "node", node_json(daemon, &node));
     set_field(reply, "counters", listing.list);
     set_field(reply, "left_out", json_integer((json_int_t)listing.left_out));

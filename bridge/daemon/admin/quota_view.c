@@ -24,11 +24,11 @@ struct cause {
 };
 
 /* assumed: 0 for a part that is set aside */
-static void add_reason(struct breakdown *to, const char *node, struct cause cause, int32_t assumed,
-                       uint64_t left_ms) {
+static void add_unusable_part(struct breakdown *to, const char *node, struct cause cause,
+                              int32_t assumed, uint64_t left_ms) {
     char why[PROBLEM_PART_MAX];
     (void)snprintf(why, sizeof why, "%s %s", *node != '\0' ? node : "this host", cause.why);
-    const json_int_t until = left_ms > 0 ? daemon_quota_end(left_ms) : 0;
+    const json_int_t until = left_ms > 0 ? daemon_quota_expiry_time(left_ms) : 0;
     (void)json_array_append_new(
         to->reasons,
         json_pack("{s:s, s:o, s:o*, s:s, s:I, s:o}", "kind", assumed > 0 ? "assumed" : "set-aside",
@@ -38,8 +38,8 @@ static void add_reason(struct breakdown *to, const char *node, struct cause caus
 
 /* ---- what the members count ---- */
 
-static void add_usage(struct breakdown *to, const char *node, int32_t in_use,
-                      struct control_assumed_sum assumed) {
+static void add_sent_and_assumed_usage(struct breakdown *to, const char *node, int32_t in_use,
+                                       struct control_assumed_sum assumed) {
     static const struct cause causes[] = {
         [CONTROL_CAUSE_BOOT] = {"boot", "may have sent them just before a boot"},
         [CONTROL_CAUSE_STATE] = {"state-lost", "may have sent them before its state was lost"},
@@ -49,8 +49,8 @@ static void add_usage(struct breakdown *to, const char *node, int32_t in_use,
     to->counted += in_use;
     to->assumed += assumed.count;
     if (assumed.count > 0) {
-        add_reason(to, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)], assumed.count,
-                   assumed.left_ms);
+        add_unusable_part(to, node, causes[cap_min(assumed.cause, CONTROL_CAUSES)], assumed.count,
+                          assumed.left_ms);
     }
 }
 
@@ -59,12 +59,12 @@ static int32_t add_own_usage(struct breakdown *to) {
     const struct conf *conf = to->daemon->conf;
     struct control_counter own = {.in_use = 0};
     (void)control_counter_assumed(to->daemon->control, to->match.counter, &own);
-    add_usage(to, conf->clustered ? conf->node : "", own.in_use, own.assumed);
+    add_sent_and_assumed_usage(to, conf->clustered ? conf->node : "", own.in_use, own.assumed);
     return own.in_use;
 }
 
 /* A member that reports no usage of a counter has its base share. */
-static void add_members(struct breakdown *to, const struct share_holders *holders) {
+static void add_usage_of_members(struct breakdown *to, const struct share_holders *holders) {
     const struct daemon *daemon = to->daemon;
     const uint64_t hash = name_hash(to->match.counter, to->match.length);
     status_each_member(&daemon->status, each) {
@@ -75,7 +75,7 @@ static void add_members(struct breakdown *to, const struct share_holders *holder
         if (member->self) {
             usage.in_use = add_own_usage(to);
         } else {
-            add_usage(
+            add_sent_and_assumed_usage(
                 to, member->name, usage.in_use,
                 (struct control_assumed_sum){usage.assumed, usage.assumed_cause, usage.assumed_ms});
         }
@@ -88,7 +88,7 @@ static void add_members(struct breakdown *to, const struct share_holders *holder
 
 /* Rules 44, 53 and 55. A part that was handed over is free as soon as all holders have reported, so
  * it is named only if it has outlasted the commit that should have ended its quarantine. */
-static void add_quarantined(struct breakdown *to) {
+static void add_quarantined_parts(struct breakdown *to) {
     enum { ENDED_MS = 120000 };
     static const struct cause left = {"left", "has left without handing over what it had sent"};
     static const struct cause unbounded = {
@@ -106,30 +106,31 @@ static void add_quarantined(struct breakdown *to) {
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         if (ages->uncounted < window) {
-            add_reason(to, committed->quarantined[i], ages->bound != 0 ? left : unbounded, 0,
-                       window - ages->uncounted);
+            add_unusable_part(to, committed->quarantined[i], ages->bound != 0 ? left : unbounded, 0,
+                              window - ages->uncounted);
         } else if (ages->changed < window && (to->match.seconds <= CONF_SECONDS_STORED ||
                                               (ages->changed > ENDED_MS && !uncounted))) {
-            add_reason(to, committed->quarantined[i], moved, 0, window - ages->changed);
+            add_unusable_part(to, committed->quarantined[i], moved, 0, window - ages->changed);
         }
     }
 }
 
 /* Rules 16 and 41. */
-static void add_silent(struct breakdown *to) {
+static void add_parts_of_silent_members(struct breakdown *to) {
     static const struct cause down = {"down", "is not in contact, and may have sent them"};
     static const struct cause kept = {"reserve",
                                       "is not in contact, and its reserve is kept for it"};
     const struct daemon *daemon = to->daemon;
-    const uint64_t counts = daemon_gone_ms(daemon) + conf_padded_window_ms(to->match.seconds);
+    const uint64_t counts =
+        daemon_member_expiry_ms(daemon) + conf_padded_window_ms(to->match.seconds);
     status_each_member(&daemon->status, each) {
         const struct member *member = each->member;
         if (member->position >= 0 && status_is_silent(each) &&
             conf_holds_shares(&daemon->configs.committed.conf->member[member->position])) {
             const uint64_t last = each->protocol.received;
             const uint64_t left =
-                daemon_left_ms(daemon, (last != 0 ? last : member->added) + counts);
-            add_reason(to, member->name, left > 0 ? down : kept, 0, left);
+                daemon_ms_until(daemon, (last != 0 ? last : member->added) + counts);
+            add_unusable_part(to, member->name, left > 0 ? down : kept, 0, left);
         }
     }
 }
@@ -151,14 +152,14 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         ruleset_members(&rules, &holders, &self) == SLOTSHARE_OK) {
         ruleset_apply_quarantine(&rules, &holders);
         all.rest = all.match.limit;
-        add_members(&all, &holders);
+        add_usage_of_members(&all, &holders);
     } else {
         (void)add_own_usage(&all);
     }
     const size_t assumptions = json_array_size(all.reasons);
     if (all.rest > 0) {
-        add_quarantined(&all);
-        add_silent(&all);
+        add_quarantined_parts(&all);
+        add_parts_of_silent_members(&all);
     }
     const json_int_t set_aside = json_array_size(all.reasons) > assumptions ? all.rest : 0;
     return json_pack("{s:o, s:i, s:I, s:I, s:I, s:o}", "counter", text_json(all.match.counter),
@@ -202,7 +203,7 @@ static void rank(const char *name, const struct member_usage *usage, void *arg) 
     ranking->count += ranking->count < CANDIDATES;
 }
 
-static void rank_quotas(struct daemon *daemon, struct ranking *ranking) {
+static void rank_quotas_by_usage(struct daemon *daemon, struct ranking *ranking) {
     for (int cause = 0; cause < CONTROL_CAUSES; cause++) {
         struct control_counter most;
         if (control_most_assumed(daemon->control, (enum control_cause)cause, &most)) {
@@ -210,7 +211,8 @@ static void rank_quotas(struct daemon *daemon, struct ranking *ranking) {
         }
     }
     status_each_member(&daemon->status, each) {
-        usage_each_of(daemon->totals, each->member->place, daemon->now, rank, ranking);
+        usage_visit_counters_of_member(daemon->totals, each->member->place, daemon->now, rank,
+                                       ranking);
     }
 }
 
@@ -221,7 +223,7 @@ void admin_answer_quotas(struct daemon *daemon, const json_t *request, json_t *r
     if (daemon->serving && daemon->checkpoint.window != 0) {
         status_refresh(daemon);
         ranking.rules = control_rules(daemon->control);
-        rank_quotas(daemon, &ranking);
+        rank_quotas_by_usage(daemon, &ranking);
     }
     for (size_t i = 0; i < ranking.count && json_array_size(list) < LISTED; i++) {
         json_t *quota = quota_breakdown(daemon, ranking.row[i].name);

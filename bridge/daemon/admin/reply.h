@@ -20,4 +20,4 @@ void admin_add_status(struct daemon *daemon, json_t *reply);
 void admin_answer_nodes(struct daemon *daemon, const json_t *request, json_t *reply);
 
 /** Answer "from" {"node": NAME}: all counters of a node. */
-void admin_answer_from(struct daemon *daemon, const json_t *request, json_t *reply);
+void admin_answer_node_counters(struct daemon *daemon, const json_t *request, json_t *reply);

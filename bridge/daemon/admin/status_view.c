@@ -64,7 +64,7 @@ static json_t *override_status_json(const struct daemon *daemon,
     set_field(item, "without_effect",
               status->without_effect != NULL ? text_json(status->without_effect) : NULL);
     set_field(item, "left_ms",
-              json_integer((json_int_t)daemon_left_ms(daemon, status->override->ms)));
+              json_integer((json_int_t)daemon_ms_until(daemon, status->override->ms)));
     set_field(item, "by", text_json(status->author));
     return item;
 }

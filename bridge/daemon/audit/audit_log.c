@@ -19,7 +19,7 @@ void audit_log_free(struct audit_log *audit_log) {
     *audit_log = (struct audit_log){.count = 0};
 }
 
-int audit_log_order(const void *one, const void *other) {
+int audit_log_compare_newest_first(const void *one, const void *other) {
     const json_t *a = *(json_t *const *)one;
     const json_t *b = *(json_t *const *)other;
     const int64_t at_a = field_number(a, "at_ms");
@@ -27,7 +27,7 @@ int audit_log_order(const void *one, const void *other) {
     return at_a != at_b ? (at_a < at_b ? 1 : -1) : strcmp(field_text(a, "id"), field_text(b, "id"));
 }
 
-static bool has_id(const struct audit_log *audit_log, const json_t *entry) {
+static bool contains_entry_with_same_id(const struct audit_log *audit_log, const json_t *entry) {
     const char *id = field_text(entry, "id");
     for (size_t i = 0; i < audit_log->count; i++) {
         if (field_equals(audit_log->entry[i], "id", id)) {
@@ -42,7 +42,7 @@ static uint64_t entry_hash(const json_t *entry) {
     return name_hash_text(field_text(entry, "id")) >> 1;
 }
 
-static bool is_reply(const json_t *entry) {
+static bool is_smtp_reply_entry(const json_t *entry) {
     return field_equals(entry, "kind", "reply");
 }
 
@@ -51,7 +51,7 @@ static bool is_reply(const json_t *entry) {
 static size_t drop_oldest_if_full(struct audit_log *audit_log, bool replies) {
     size_t count = 0;
     for (size_t i = 0; i < audit_log->count; i++) {
-        count += is_reply(audit_log->entry[i]) == replies;
+        count += is_smtp_reply_entry(audit_log->entry[i]) == replies;
         if (count > AUDIT_LOG_KEPT) {
             audit_log->sum ^= entry_hash(audit_log->entry[i]);
             json_decref(audit_log->entry[i]);
@@ -66,17 +66,18 @@ static size_t drop_oldest_if_full(struct audit_log *audit_log, bool replies) {
 bool audit_log_add(struct audit_log *audit_log, json_t *entry) {
     const int64_t at_ms = field_number(entry, "at_ms");
     if (*field_text(entry, "id") == '\0' || *field_text(entry, "kind") == '\0' || at_ms <= 0 ||
-        at_ms >> TIME_BITS != 0 || has_id(audit_log, entry) ||
+        at_ms >> TIME_BITS != 0 || contains_entry_with_same_id(audit_log, entry) ||
         json_dumpb(entry, NULL, 0, JSON_COMPACT) - 1 >= AUDIT_LOG_ENTRY_MAX) { /* 0: no memory */
         return false;
     }
     size_t place = audit_log->count++;
-    for (; place > 0 && audit_log_order(&entry, &audit_log->entry[place - 1]) < 0; place--) {
+    for (; place > 0 && audit_log_compare_newest_first(&entry, &audit_log->entry[place - 1]) < 0;
+         place--) {
         audit_log->entry[place] = audit_log->entry[place - 1];
     }
     audit_log->entry[place] = json_incref(entry);
     audit_log->sum ^= entry_hash(entry);
-    const bool kept = drop_oldest_if_full(audit_log, is_reply(entry)) != place;
+    const bool kept = drop_oldest_if_full(audit_log, is_smtp_reply_entry(entry)) != place;
     audit_log->unstored = audit_log->unstored || kept;
     return kept;
 }
@@ -85,7 +86,7 @@ uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_
     uint32_t count[2] = {0, 0};
     for (size_t i = 0;
          i < audit_log->count && field_number(audit_log->entry[i], "at_ms") >= since_ms; i++) {
-        count[is_reply(audit_log->entry[i])]++;
+        count[is_smtp_reply_entry(audit_log->entry[i])]++;
     }
     return count[0] > count[1] ? count[0] : count[1];
 }
@@ -102,11 +103,11 @@ static char *write_entries(const struct audit_log *audit_log, json_t *const *ent
     return text;
 }
 
-char *audit_log_text(const struct audit_log *audit_log) {
+char *audit_log_serialize(const struct audit_log *audit_log) {
     return write_entries(audit_log, audit_log->entry, audit_log->count);
 }
 
-char *audit_log_message(struct audit_log *audit_log) {
+char *audit_log_next_gossip_message(struct audit_log *audit_log) {
     const size_t first = audit_log->next < audit_log->count ? audit_log->next : 0;
     const size_t left = audit_log->differs ? audit_log->count - first : 0;
     const size_t count = left < AUDIT_LOG_BATCH ? left : AUDIT_LOG_BATCH;

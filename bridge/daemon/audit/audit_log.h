@@ -35,7 +35,7 @@ struct audit_log {
 void audit_log_free(struct audit_log *audit_log);
 
 /** Compare two `json_t *` for qsort(): the newest entry first. */
-int audit_log_order(const void *one, const void *other);
+int audit_log_compare_newest_first(const void *one, const void *other);
 
 /** Add an entry, and keep a reference to it. @return false: it is invalid, known, or too old */
 bool audit_log_add(struct audit_log *audit_log, json_t *entry);
@@ -44,12 +44,12 @@ bool audit_log_add(struct audit_log *audit_log, json_t *entry);
 uint32_t audit_log_count_since(const struct audit_log *audit_log, int64_t since_ms);
 
 /** Write all entries, as audit_log_receive() reads them. @return free() it; NULL: out of memory */
-char *audit_log_text(const struct audit_log *audit_log);
+char *audit_log_serialize(const struct audit_log *audit_log);
 
 /** Write the next gossip message. While some member's checksum differs, each message carries the
  * next batch of entries.
- * @return as audit_log_text() */
-char *audit_log_message(struct audit_log *audit_log);
+ * @return as audit_log_serialize() */
+char *audit_log_next_gossip_message(struct audit_log *audit_log);
 
 /** Add the valid entries of a text, which may be hostile. */
 void audit_log_receive(struct audit_log *audit_log, const char *text, size_t size);

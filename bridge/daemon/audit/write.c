@@ -102,7 +102,7 @@ json_t *audit_node_entry(const struct daemon *daemon, const struct conf_node *no
 /* ---- the audit log ---- */
 
 static void send_audit_log(struct daemon *daemon) {
-    char *text = audit_log_message(&daemon->auditor->audit_log);
+    char *text = audit_log_next_gossip_message(&daemon->auditor->audit_log);
     if (text != NULL) {
         const struct wire_changes changes = {
             .text = "", .sum = conf_changes_checksum(&daemon->changes.now), .journal = text};
@@ -593,7 +593,7 @@ void daemon_audit_tick(struct daemon *daemon) {
     }
     if (auditor->audit_log.unstored &&
         (daemon->now >= auditor->store_next || daemon->leave_until != 0)) {
-        char *text = audit_log_text(&auditor->audit_log);
+        char *text = audit_log_serialize(&auditor->audit_log);
         auditor->audit_log.unstored =
             !store_audit_file(daemon, STATE_AUDIT_LOG, text, text != NULL ? strlen(text) : 0) &&
             daemon->leave_until == 0;

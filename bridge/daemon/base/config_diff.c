@@ -62,7 +62,8 @@ static void log_config_mismatch(struct daemon *daemon, struct member *member,
     member->differs.until = 0;
 }
 
-void daemon_files_differ(struct daemon *daemon, uint64_t member, uint64_t epoch, uint64_t digest) {
+void daemon_on_config_mismatch(struct daemon *daemon, uint64_t member, uint64_t epoch,
+                               uint64_t digest) {
     struct member *of = daemon_member(daemon, member);
     if (of != NULL) {
         of->differs =
@@ -70,8 +71,8 @@ void daemon_files_differ(struct daemon *daemon, uint64_t member, uint64_t epoch,
     }
 }
 
-bool daemon_files_parse(const struct daemon *daemon, const struct member *member,
-                        const struct wire_file *file, struct config_version *out) {
+bool daemon_parse_member_config(const struct daemon *daemon, const struct member *member,
+                                const struct wire_file *file, struct config_version *out) {
     struct state_saved saved = {.digest = file->digest, .size = strlen(file->text)};
     if (saved.size > TEXT_MAX) {
         return false;
@@ -83,8 +84,8 @@ bool daemon_files_parse(const struct daemon *daemon, const struct member *member
            config_version_restore(out, &saved, member->name, daemon->conf, NULL, 0) == 0;
 }
 
-const char *daemon_files_compare(const struct daemon *daemon, struct member *member,
-                                 uint64_t digest) {
+const char *daemon_describe_config_difference(const struct daemon *daemon, struct member *member,
+                                              uint64_t digest) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
     if (member->comparison.theirs != digest || member->comparison.ours != ours) {
         member->comparison =
@@ -93,7 +94,7 @@ const char *daemon_files_compare(const struct daemon *daemon, struct member *mem
     return member->comparison.text;
 }
 
-/* Compare the file that daemon_files_compare() has requested. */
+/* Compare the file that daemon_describe_config_difference() has requested. */
 static void compare_for_status(const struct daemon *daemon, struct member *member,
                                const struct wire_file *file) {
     const struct conf *ours = daemon_latest_config(daemon)->conf;
@@ -103,14 +104,14 @@ static void compare_for_status(const struct daemon *daemon, struct member *membe
         return;
     }
     comparison->until = 0;
-    if (daemon_files_parse(daemon, member, file, &theirs)) {
+    if (daemon_parse_member_config(daemon, member, file, &theirs)) {
         conf_describe_differences(ours, theirs.conf, comparison->text, sizeof comparison->text);
         config_version_free(&theirs);
     }
 }
 
-void daemon_files_receive(struct daemon *daemon, struct member *member,
-                          const struct wire_file *file) {
+void daemon_receive_config_file(struct daemon *daemon, struct member *member,
+                                const struct wire_file *file) {
     struct files *files = &daemon->files;
     const bool foreign = was_committed_without_us(daemon, member);
     struct config_version theirs;
@@ -121,7 +122,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
     compare_for_status(daemon, member, file);
     if (files->promised != 0 && file->digest == files->promised && file->text[0] != '\0') {
         files->promised = 0; /* one attempt per request */
-        if (daemon_files_parse(daemon, member, file, &theirs)) {
+        if (daemon_parse_member_config(daemon, member, file, &theirs)) {
             config_version_move(&files->found, &theirs);
             daemon->due.proposal = true;
             daemon->proposals.check_next = daemon->now;
@@ -133,7 +134,7 @@ void daemon_files_receive(struct daemon *daemon, struct member *member,
         return;
     }
     member->differs.tries++;
-    if (!daemon_files_parse(daemon, member, file, &theirs)) {
+    if (!daemon_parse_member_config(daemon, member, file, &theirs)) {
         return;
     }
     const bool same = conf_describe_differences(daemon_latest_config(daemon)->conf, theirs.conf,
@@ -168,16 +169,16 @@ static void request_member_config_files(struct daemon *daemon) {
     }
 }
 
-bool daemon_files_fit(const struct config_version *config_version) {
+bool daemon_config_fits_in_message(const struct config_version *config_version) {
     return config_version->size <= TEXT_MAX;
 }
 
-void daemon_files_send(struct daemon *daemon, uint64_t load) {
+void daemon_send_config_file(struct daemon *daemon, uint64_t load) {
     const struct config_version *config_version = daemon_latest_config(daemon);
     struct wire_message message = {.kind = WIRE_FILE};
     daemon->files.requested = false;
     daemon->files.send_next = daemon->now + ANSWER_MS;
-    if (config_version->conf == NULL || !daemon_files_fit(config_version)) {
+    if (config_version->conf == NULL || !daemon_config_fits_in_message(config_version)) {
         return;
     }
     char *text = strndup(config_version->text, config_version->size); /* adds a NUL */
@@ -189,7 +190,7 @@ void daemon_files_send(struct daemon *daemon, uint64_t load) {
     free(text);
 }
 
-void daemon_files_tick(struct daemon *daemon) {
+void daemon_config_exchange_tick(struct daemon *daemon) {
     struct files *files = &daemon->files;
     daemon_each_member(daemon, member) {
         if (member->differs.until != 0 && daemon->now >= member->differs.until) {
@@ -198,6 +199,6 @@ void daemon_files_tick(struct daemon *daemon) {
     }
     request_member_config_files(daemon);
     if (files->requested && daemon->now >= files->send_next) {
-        daemon_files_send(daemon, 0);
+        daemon_send_config_file(daemon, 0);
     }
 }

@@ -173,7 +173,7 @@ bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t 
     return entry->bound;
 }
 
-void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool contended) {
+void counter_ids_publish_contended(struct counter_ids *keys, uint32_t key, bool contended) {
     uint32_t index;
     if (counter_ids_name(keys, key) == NULL || keys->entry[key].contended == contended ||
         !counter_ids_segment_index(keys, key, &index)) {
@@ -185,7 +185,7 @@ void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool con
 
 static void free_counter_key(struct counter_ids *keys, uint32_t key) {
     struct key *entry = &keys->entry[key];
-    counter_ids_show_contended(keys, key, false);
+    counter_ids_publish_contended(keys, key, false);
     if (entry->bound) {
         control_unpin(keys->control, entry->index);
     }

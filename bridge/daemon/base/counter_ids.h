@@ -43,7 +43,7 @@ const char *counter_ids_name(const struct counter_ids *keys, uint32_t key);
 bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t *index);
 
 /** Store in the segment whether the coordinator is reallocating this counter, for monitoring. */
-void counter_ids_show_contended(struct counter_ids *keys, uint32_t key, bool contended);
+void counter_ids_publish_contended(struct counter_ids *keys, uint32_t key, bool contended);
 
 /** Define every key in the core again, because rule sets of the segment have changed. */
 void counter_ids_redefine(struct counter_ids *keys);

@@ -52,7 +52,7 @@ bool daemon_member_digest(const struct daemon *daemon, const struct member *memb
     *out = member->self          ? daemon_latest_config(daemon)->digest
            : state.proposed != 0 ? state.proposed
                                  : state.epoch_digest;
-    return member->self || daemon_hears(daemon, &state);
+    return member->self || daemon_has_recent_contact(daemon, &state);
 }
 
 /* @return the member's current entry, from the pending configuration if it is there, because that

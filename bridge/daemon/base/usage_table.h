@@ -64,7 +64,7 @@ void usage_expire(struct usage_table *totals, struct usage_table_range part, uin
 typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
 
 /** Start the next sweep early, because a member has lost messages. */
-void usage_request_sweep(struct usage_table *totals);
+void usage_request_full_resend(struct usage_table *totals);
 
 /**
  * Send figures that are due. Call it about once a second: begin, pass every counter in use, and
@@ -101,19 +101,19 @@ bool member_usage(const struct usage_table *totals, const char *name, uint32_t m
 
 /** Visit all figures of a member. */
 typedef void (*usage_member_visitor)(const char *name, const struct member_usage *usage, void *arg);
-void usage_each_of(const struct usage_table *totals, uint32_t member, uint64_t now,
-                   usage_member_visitor visit, void *arg);
+void usage_visit_counters_of_member(const struct usage_table *totals, uint32_t member, uint64_t now,
+                                    usage_member_visitor visit, void *arg);
 
 /** Add up the figures of a member, with each connection once, and without a share.
  * @return false: it has sent none */
-bool usage_sum_of(const struct usage_table *totals, uint32_t member, uint64_t now,
-                  struct member_usage *out);
+bool usage_sum_of_member(const struct usage_table *totals, uint32_t member, uint64_t now,
+                         struct member_usage *out);
 
 /** Visit every name with its sum over all members; once more after the sum has become 0. memory:
  * the visitor's own value for this name, initially 0. */
 typedef void (*usage_visitor)(const char *name, int32_t in_use, uint64_t *memory, void *arg);
-void usage_each(struct usage_table *totals, struct usage_table_range part, usage_visitor visit,
-                void *arg);
+void usage_visit_cluster_sums(struct usage_table *totals, struct usage_table_range part,
+                              usage_visitor visit, void *arg);
 
 /**
  * Smooth a sum for display. When a slot moves between two members, figures from before and after

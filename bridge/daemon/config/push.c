@@ -79,7 +79,7 @@ void daemon_push_tick(struct daemon *daemon) {
         store_push_command(daemon, push->number, 0);
     } else if (wanted && daemon->configs.queued.conf == NULL) {
         push->copies -= push->copies > 0;
-        daemon_files_send(daemon, push->number);
+        daemon_send_config_file(daemon, push->number);
     }
 }
 
@@ -93,7 +93,7 @@ static int store_pushed_file(struct daemon *daemon, const struct config_version 
         return text_error(error, size, "out of memory");
     }
     const char *own = daemon->last_good.text;
-    if (own != NULL) { /* without it, only the check of daemon_push_reverts() is lost */
+    if (own != NULL) { /* without it, only the check of daemon_push_describe_reverts() is lost */
         (void)state_store(daemon->state, STATE_REPLACED, 1, 1, own, strlen(own), NULL, 0);
     }
     const int result =
@@ -110,7 +110,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
     if (file->load <= daemon->push.number) {
         return; /* it was used, or operators have changed or sent another file since */
     }
-    const bool good = daemon_files_parse(daemon, member, file, &theirs);
+    const bool good = daemon_parse_member_config(daemon, member, file, &theirs);
     const bool stored = good && store_pushed_file(daemon, &theirs, error, sizeof error) == 0;
     const bool again = good && !stored; /* the disk can have room when the member repeats this */
     if (!again) {
@@ -165,15 +165,16 @@ bool daemon_push_is_current(const struct daemon *daemon) {
 
 /* Parse a file with the members that commands have added or removed, because what a file says about
  * those has no effect. After `slotshare join`, each member's file has another list. */
-static bool with_members(const struct daemon *daemon, const struct config_version *file,
-                         struct config_version *out) {
+static bool parse_with_member_changes(const struct daemon *daemon,
+                                      const struct config_version *file,
+                                      struct config_version *out) {
     const struct conf_changes *now = &daemon->changes.now;
     struct conf_changes members = {.version = now->version, .nodes = now->nodes};
     memcpy(members.node, now->node, sizeof members.node);
     return config_version_with_changes(out, file, &members) == 0;
 }
 
-bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
+bool daemon_push_describe_reverts(struct daemon *daemon, char *out, size_t size) {
     const char *path = daemon->config_path;
     const struct config_version *sent =
         daemon->push.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
@@ -187,8 +188,10 @@ bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size) {
         sent->conf != NULL && !daemon_push_is_current(daemon) &&
         state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1 &&
         config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
-        config_version_read(&own, path, NULL) == 0 && with_members(daemon, &replaced, &base) &&
-        with_members(daemon, sent, &current) && with_members(daemon, &own, &edited) &&
+        config_version_read(&own, path, NULL) == 0 &&
+        parse_with_member_changes(daemon, &replaced, &base) &&
+        parse_with_member_changes(daemon, sent, &current) &&
+        parse_with_member_changes(daemon, &own, &edited) &&
         conf_describe_reverted_changes(base.conf, current.conf, edited.conf, out, size) > 0;
     config_version_free(&replaced);
     config_version_free(&own);

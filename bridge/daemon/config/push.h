@@ -10,7 +10,7 @@
 #include "bridge/daemon/internal.h"
 
 /** Describe the changes of other members that this node's file would undo. @return false: none */
-bool daemon_push_reverts(struct daemon *daemon, char *out, size_t size);
+bool daemon_push_describe_reverts(struct daemon *daemon, char *out, size_t size);
 
 /** Return whether the committed configuration is this node's own file, as it was last loaded. */
 bool daemon_push_is_current(const struct daemon *daemon);

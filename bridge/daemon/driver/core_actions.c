@@ -30,7 +30,7 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
         log_share_failure(daemon, key, 0);
         return;
     }
-    daemon_ceiling_before_share(daemon, index, share);
+    daemon_update_ceiling_for_new_share(daemon, index, share);
     if (assumed > 0) {
         control_rate_assume(daemon->control, index, (uint32_t)assumed);
     }
@@ -134,7 +134,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
         break;
     case CORE_DROP_RECORD:
         if (counter_ids_segment_index(daemon->keys, action->share.key, &index)) {
-            daemon_ceiling_before_share(daemon, index, -1);
+            daemon_update_ceiling_for_new_share(daemon, index, -1);
             control_record_drop(daemon->control, index);
         }
         break;
@@ -145,18 +145,19 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
         daemon->due.scan = true;
         break;
     case CORE_PROMISE:
-        daemon_promise(daemon, action->commit.epoch, action->commit.digest);
+        daemon_promise_config(daemon, action->commit.epoch, action->commit.digest);
         break;
     case CORE_COMMIT:
-        daemon_commit(daemon, action->commit.epoch, action->commit.digest, action->commit.member);
+        daemon_commit_config(daemon, action->commit.epoch, action->commit.digest,
+                             action->commit.member);
         break;
     case CORE_FOREIGN_CONFIG:
         daemon_on_foreign_config(daemon, action->config.member, action->config.epoch,
                                  action->config.digest);
         break;
     case CORE_WARN_FILE:
-        daemon_files_differ(daemon, action->config.member, action->config.epoch,
-                            action->config.digest);
+        daemon_on_config_mismatch(daemon, action->config.member, action->config.epoch,
+                                  action->config.digest);
         break;
     case CORE_SEND_HEARTBEAT:
         daemon_send(daemon, &(struct wire_message){.kind = WIRE_HEARTBEAT,
@@ -198,13 +199,13 @@ static void log_counter_table_full(struct daemon *daemon, const char *name) {
     }
 }
 
-bool daemon_pass_counter(struct daemon *daemon, const struct control_counter *counter) {
+bool daemon_pass_counter_to_core(struct daemon *daemon, const struct control_counter *counter) {
     uint32_t key;
     if (counter->limit < 0 && counter->lowered < 0 && !counter->record) { /* it has no shares */
         return true;
     }
     log_refused_slot(daemon, counter);
-    if (quota_finds_no_key(daemon, counter) ||
+    if (quota_exceeds_id_table(daemon, counter) ||
         !counter_ids_find(daemon->keys, daemon->now, counter->name, counter->limit, &key)) {
         log_counter_table_full(daemon, counter->name);
         return false;
@@ -214,14 +215,14 @@ bool daemon_pass_counter(struct daemon *daemon, const struct control_counter *co
 }
 
 int daemon_update_counter(const struct control_counter *counter, void *arg) {
-    (void)daemon_pass_counter(arg, counter);
+    (void)daemon_pass_counter_to_core(arg, counter);
     return 0;
 }
 
 static int pass_scanned_counter(const struct control_counter *counter, void *arg) {
     struct daemon *daemon = arg;
-    if (quota_list_takes(&daemon->scan_list, daemon, counter) &&
-        !daemon_pass_counter(daemon, counter)) {
+    if (quota_list_admits_counter(&daemon->scan_list, daemon, counter) &&
+        !daemon_pass_counter_to_core(daemon, counter)) {
         daemon->scanned = false;
     }
     return 0;
@@ -235,7 +236,7 @@ void daemon_continue_scan(struct daemon *daemon) {
     daemon->due.scanning = daemon->scan_next != UINT32_MAX;
     if (!daemon->due.scanning) {
         core_scan_done(daemon->core, daemon->now, daemon->scanned,
-                       quota_list_join_omits(&daemon->scan_list));
+                       quota_list_omissions_for_join(&daemon->scan_list));
     }
     perform_core_actions(daemon);
 }

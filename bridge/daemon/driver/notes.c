@@ -29,7 +29,7 @@
 enum { TEXT_MAX = 64 * (CORE_MEMBERS_MAX + 1) };
 
 /* @return false: it was not stored */
-static bool store_with_bounds(struct daemon *daemon, const struct core_notes *notes) {
+static bool store_notes_and_usage_bounds(struct daemon *daemon, const struct core_notes *notes) {
     const uint32_t *keys;
     const uint32_t count = core_watched_counters(daemon->core, &keys);
     char *text = NULL;
@@ -60,7 +60,8 @@ static void store_offline_note_confirmation(struct daemon *daemon, const struct 
     const int size = snprintf(text, sizeof text, "%" PRIu64 "\n", notes->offline_members);
     const bool changed = notes->offline_id != daemon->notes.offline_id;
     daemon->notes.offline_id = notes->offline_id;
-    if ((notes->offline_id != 0 && notes->offline_complete && store_with_bounds(daemon, notes)) ||
+    if ((notes->offline_id != 0 && notes->offline_complete &&
+         store_notes_and_usage_bounds(daemon, notes)) ||
         !changed) {
         return;
     }
@@ -125,7 +126,8 @@ void daemon_notes_load(struct daemon *daemon) {
 }
 
 /* Read the lines "NUMBER NAME". @return how many; UINT32_MAX: one of them cannot be used */
-static uint32_t read_bounds(struct daemon *daemon, char *text, uint32_t *key, uint32_t *bound) {
+static uint32_t parse_usage_bounds(struct daemon *daemon, char *text, uint32_t *key,
+                                   uint32_t *bound) {
     uint32_t count = 0;
     for (char *line = NULL; (line = strsep(&text, "\n")) != NULL;) {
         char *name = NULL;
@@ -158,7 +160,7 @@ void daemon_notes_restore_bounds(struct daemon *daemon) {
         uint32_t *bound = key + daemon->keys_max;
         notes.offline_at_base_share = strtoull(at + sizeof BOUNDS, &at, 10);
         notes.offline_age = strtoull(at, &at, 10);
-        const uint32_t count = read_bounds(daemon, at, key, bound);
+        const uint32_t count = parse_usage_bounds(daemon, at, key, bound);
         if (count != UINT32_MAX) {
             core_restore_offline_bounds(daemon->core, daemon->now, &notes, count, key, bound);
         }

@@ -10,17 +10,17 @@ enum {
     OTHERS_PART = 8, /* that quotas leave to the other limits */
 };
 
-static bool quotas_have_room(const struct daemon *daemon) {
+static bool ids_are_left_for_quotas(const struct daemon *daemon) {
     return counter_ids_count(daemon->keys) < daemon->keys_max - daemon->keys_max / OTHERS_PART;
 }
 
-bool quota_finds_no_key(const struct daemon *daemon, const struct control_counter *counter) {
-    return counter->quota && core_may_omit_quotas(daemon->core) && !quotas_have_room(daemon) &&
-           !counter_ids_has(daemon->keys, counter->name);
+bool quota_exceeds_id_table(const struct daemon *daemon, const struct control_counter *counter) {
+    return counter->quota && core_may_omit_quotas(daemon->core) &&
+           !ids_are_left_for_quotas(daemon) && !counter_ids_has(daemon->keys, counter->name);
 }
 
-bool quota_list_takes(struct quota_list *list, struct daemon *daemon,
-                      const struct control_counter *counter) {
+bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
+                               const struct control_counter *counter) {
     if (!counter->quota || !core_may_omit_quotas(daemon->core)) {
         return true;
     }
@@ -33,7 +33,7 @@ bool quota_list_takes(struct quota_list *list, struct daemon *daemon,
     const uint32_t part = daemon->keys_max / (holders.count > 0 ? holders.count : 1);
     const bool fits =
         above ? list->above++ < part / ABOVE_PART : list->within++ < part / WITHIN_PART;
-    if (counter_ids_has(daemon->keys, counter->name) || (fits && quotas_have_room(daemon))) {
+    if (counter_ids_has(daemon->keys, counter->name) || (fits && ids_are_left_for_quotas(daemon))) {
         return true;
     }
     const enum core_omits omits = above ? CORE_OMITS_ANY : CORE_OMITS_WITHIN_BASE_SHARE;

@@ -17,14 +17,14 @@ struct quota_list {
 struct daemon;
 
 /** Return whether to pass this counter to the core. Otherwise the list notes what it omits. */
-bool quota_list_takes(struct quota_list *list, struct daemon *daemon,
-                      const struct control_counter *counter);
+bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
+                               const struct control_counter *counter);
 
 /** Return what a join omits that has this list. */
-static inline enum core_omits quota_list_join_omits(const struct quota_list *list) {
+static inline enum core_omits quota_list_omissions_for_join(const struct quota_list *list) {
     return list->omits_above_base_share ? CORE_OMITS_ANY : list->omits;
 }
 
 /** Return whether this is a quota that has no key yet, and may get none, because only the part for
  * the other limits is left. */
-bool quota_finds_no_key(const struct daemon *daemon, const struct control_counter *counter);
+bool quota_exceeds_id_table(const struct daemon *daemon, const struct control_counter *counter);

@@ -13,7 +13,7 @@ static bool has_session_with_coordinator(const struct daemon *daemon) {
            memcmp(&memory->session.term, &memory->term, sizeof memory->term) == 0;
 }
 
-static uint64_t drained_ms(const struct daemon *daemon) {
+static uint64_t time_until_drained_ms(const struct daemon *daemon) {
     return daemon->timers.drain + USAGE_MS;
 }
 
@@ -26,7 +26,7 @@ static bool knows_all_usage(const struct daemon *daemon) {
         heard = heard && (member->self || member->position < 0 ||
                           (state.connections >= 0 && !state.incomplete));
     }
-    return heard || daemon->now >= daemon->throttles.held_at + drained_ms(daemon);
+    return heard || daemon->now >= daemon->throttles.held_at + time_until_drained_ms(daemon);
 }
 
 static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) {
@@ -34,7 +34,7 @@ static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) 
     daemon->throttles.held_at = daemon->now;
 }
 
-void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t share) {
+void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, int32_t share) {
     if (!has_session_with_coordinator(daemon)) {
         cap_counter_at_current_share(daemon, index);
     } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session &&
@@ -43,7 +43,7 @@ void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t 
     }
 }
 
-void daemon_ceilings_before_commit(struct daemon *daemon) {
+void daemon_set_ceilings_before_commit(struct daemon *daemon) {
     struct throttle_entry found;
     for (uint32_t next = 0;
          daemon->serving && control_next_throttle(daemon->control, &next, &found);) {
@@ -54,7 +54,7 @@ void daemon_ceilings_before_commit(struct daemon *daemon) {
 }
 
 /* Return what the other members have used of a counter, or may use. */
-static int64_t held_by_others(const struct daemon *daemon, const char *counter) {
+static int64_t slots_held_by_other_members(const struct daemon *daemon, const char *counter) {
     int64_t sum = 0;
     daemon_each_member(daemon, member) {
         struct member_usage usage;
@@ -68,10 +68,10 @@ static int64_t held_by_others(const struct daemon *daemon, const char *counter) 
 
 /* After the drain time and one window, no node has more in use than its share, so the shares are
  * safe again. */
-void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *throttle) {
+void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle_entry *throttle) {
     struct throttles *state = &daemon->throttles;
     const uint32_t index = throttle->index;
-    const uint64_t drained = drained_ms(daemon);
+    const uint64_t drained = time_until_drained_ms(daemon);
     if (state->admitted_at == 0) { /* an earlier bridge may have left ceilings */
         state->admitted_at = state->held_at = daemon->now;
     }
@@ -84,7 +84,7 @@ void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *t
             control_ceiling_lift(daemon->control, index);
         } else if (knows_usage) {
             control_ceiling_raise(daemon->control, index,
-                                  held_by_others(daemon, throttle->override.counter));
+                                  slots_held_by_other_members(daemon, throttle->override.counter));
         }
     } else if (daemon->now >= state->admitted_at + drained + daemon->timers.session) {
         control_ceiling_reserve(daemon->control, index);

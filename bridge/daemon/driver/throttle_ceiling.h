@@ -6,12 +6,12 @@
 
 /** Set or lift the ceiling of a throttled counter before its share is set. share -1: it returns to
  * the base share */
-void daemon_ceiling_before_share(struct daemon *daemon, uint32_t index, int32_t share);
+void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, int32_t share);
 
 /** Set ceilings on the throttled counters before the pending limits are committed in the
  * segment. */
-void daemon_ceilings_before_commit(struct daemon *daemon);
+void daemon_set_ceilings_before_commit(struct daemon *daemon);
 
 /** Adjust or lift the ceiling. Call this regularly for each throttled counter that the nodes
  * share. */
-void daemon_ceiling_review(struct daemon *daemon, const struct throttle_entry *throttle);
+void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle_entry *throttle);

@@ -142,8 +142,9 @@ void daemon_joins_tick(struct daemon *daemon) {
         return;
     }
     daemon->joins.next = daemon->now + LOOK_MS;
-    if (!core_is_coordinator(daemon->core, daemon->now) || !daemon_may_change(daemon) ||
-        remove_overdue_joiners(daemon) || !all_members_in_contact(daemon)) {
+    if (!core_is_coordinator(daemon->core, daemon->now) ||
+        !daemon_may_make_runtime_changes(daemon) || remove_overdue_joiners(daemon) ||
+        !all_members_in_contact(daemon)) {
         return;
     }
     for (size_t i = 0; net_get_node_wanting_to_join(daemon->net, i, name); i++) {
@@ -182,7 +183,8 @@ bool daemon_leave_begin(struct daemon *daemon) {
     /* A member that the file names is expected back, even if a pattern matches it, too. */
     if (configs->epoch == 0 || daemon->conf->self != CONF_SELF_NONE ||
         !node_may_auto_join(configs->committed.conf, daemon->conf->node, NULL) ||
-        !is_member(configs->committed.conf, daemon->conf->node) || !daemon_may_change(daemon) ||
+        !is_member(configs->committed.conf, daemon->conf->node) ||
+        !daemon_may_make_runtime_changes(daemon) ||
         !conf_has_other_sending_member(daemon_latest_config(daemon)->conf, daemon->conf->node) ||
         !all_members_in_contact(daemon)) {
         return false;

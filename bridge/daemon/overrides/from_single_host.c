@@ -35,7 +35,7 @@ void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_ch
             conf_check_override(conf, &override) == NULL) {
             kept = conf_override_put(&new, &override) != NULL && kept;
         } else {
-            daemon_log_ended(daemon, &override);
+            daemon_log_override_ended(daemon, &override);
         }
     }
     if (single->nodes > 0 && single->node[0].drained) {

@@ -61,7 +61,7 @@ static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
 static void propose_config_with_changes(struct daemon *daemon, struct reload_outcome *outcome) {
     const struct config_version *from = daemon_latest_config(daemon);
     struct config_version whole;
-    if (from->conf == NULL || daemon_changes_with(daemon, from, &whole) != 0) {
+    if (from->conf == NULL || daemon_copy_config_with_changes(daemon, from, &whole) != 0) {
         config_error_add(&outcome->errors, daemon->config_path,
                          from->conf == NULL ? "there is no configuration yet" : "out of memory");
         return;
@@ -70,7 +70,7 @@ static void propose_config_with_changes(struct daemon *daemon, struct reload_out
     outcome->differences = conf_describe_differences(from->conf, whole.conf, outcome->difference,
                                                      sizeof outcome->difference);
     outcome->note = find_note_of_sole_change(&whole.conf->changes, &from->conf->changes);
-    outcome->result = daemon_propose(daemon, &whole, &outcome->errors);
+    outcome->result = daemon_propose_config(daemon, &whole, &outcome->errors);
     config_version_free(&whole);
 }
 
@@ -85,7 +85,7 @@ static void log_changes(const struct daemon *daemon, const struct reload_outcome
     log_event(daemon->log, refused ? LOG_LEVEL_ERROR : LOG_LEVEL_NOTICE,
               refused ? "changes_not_loaded" : "changes_loaded", "version",
               log_uint(daemon->changes.now.version).text, "why", why, "result",
-              daemon_reload_word(outcome->result), "changes", outcome->difference, "user",
+              daemon_reload_result_name(outcome->result), "changes", outcome->difference, "user",
               !refused && note->user[0] != '\0' ? note->user : NULL, "reason",
               outcome->errors.count > 0 ? outcome->errors.line[0] : reason, NULL);
 }
@@ -152,7 +152,7 @@ static void log_results_of_merge(struct daemon *daemon, struct conf_changes *bef
         char section[CONF_SECTION_TEXT];
         const bool same = after != NULL && conf_stamp_compare(&old->last, &after->last) == 0;
         if (same && after->over && !old->over) {
-            daemon_log_ended(daemon, after); /* earlier than on this node */
+            daemon_log_override_ended(daemon, after); /* earlier than on this node */
         } else if (after != NULL && !same && !conf_is_back_off(old)) {
             record_superseded_change(daemon, &old->last, conf_override_format_target(old, section),
                                      after->last.author);
@@ -261,7 +261,7 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
         (newest > changes->now.version && newest - changes->now.version > leap_max)) {
         return "impossible version";
     }
-    daemon_changes_set_ends(daemon, said);
+    daemon_set_override_end_times(daemon, said);
     conf_changes_expire_tombstones(said, daemon->now + FORGOTTEN_SOON_MS);
     const int result = merge_into_list(changes, said, &before);
     if (result < 0) {
@@ -316,7 +316,7 @@ static bool end_quarantines(struct daemon *daemon) {
     }
     daemon_each_member(daemon, member) {
         if (!member->self && core_member_state(daemon->core, member->hash, &state) &&
-            !daemon_hears(daemon, &state)) {
+            !daemon_has_recent_contact(daemon, &state)) {
             return false;
         }
     }
@@ -356,7 +356,7 @@ static bool end_expired_overrides(struct daemon *daemon) {
     for (uint32_t i = 0; i < now->overrides; i++) {
         struct conf_override *override = &now->override[i];
         if (!override->over && override->ms <= daemon->now) {
-            daemon_log_ended(daemon, override);
+            daemon_log_override_ended(daemon, override);
             override->over = ended = daemon->due.ceiling = true;
         }
     }
@@ -369,7 +369,8 @@ static void advance_warm_up_day(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const uint32_t today = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / WALL_DAY_S);
     const uint32_t day = changes->now.day;
-    if (changes->clock_offset == 0 || today == changes->today || !daemon_may_change(daemon) ||
+    if (changes->clock_offset == 0 || today == changes->today ||
+        !daemon_may_make_runtime_changes(daemon) ||
         !core_is_coordinator(daemon->core, daemon->now)) {
         return;
     }
@@ -515,7 +516,7 @@ static bool check_and_complete_entries(const struct daemon *daemon, struct conf_
     const struct conf_stamp stamp = daemon_changes_stamp(daemon);
     const char *problem = NULL;
     const char *node = "";
-    daemon_changes_set_ends(daemon, new);
+    daemon_set_override_end_times(daemon, new);
     new->version = new->day_version = new->parts_version = new->absent_last.version = 0;
     new->minute = 0;
     for (uint32_t i = 0; problem == NULL && i < new->overrides; i++) {
@@ -544,7 +545,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     }
     /* Removing dead members can bring the majority back. */
     const bool lists = new.nodes > 0 && new.node[0].listed != CONF_LISTED_IN_FILE;
-    bool good = lists ? daemon->configs.epoch != 0 : daemon_may_change(daemon);
+    bool good = lists ? daemon->configs.epoch != 0 : daemon_may_make_runtime_changes(daemon);
     if (!good) {
         admin_refuse(reply,
                      "there is no coordinator with a majority: nothing can be committed. Try "

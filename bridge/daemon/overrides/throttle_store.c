@@ -28,7 +28,7 @@ void daemon_throttles_store(struct daemon *daemon) {
         return;
     }
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
-        found.override.ms = daemon_left_ms(daemon, found.override.ms);
+        found.override.ms = daemon_ms_until(daemon, found.override.ms);
         whole = whole && conf_override_put(&list, &found.override) != NULL;
     }
     char *text = whole ? conf_changes_text(&list, true) : NULL;

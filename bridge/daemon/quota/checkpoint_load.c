@@ -291,7 +291,7 @@ static void report_silence(struct daemon *daemon) {
     const uint64_t window =
         conf_padded_window_ms(conf_longest_rate_windows(daemon->configs.committed.conf).longest);
     if (daemon->checkpoint.loaded_final &&
-        1000 * (uint64_t)downtime_seconds(daemon) > window + daemon_gone_ms(daemon)) {
+        1000 * (uint64_t)downtime_seconds(daemon) > window + daemon_member_expiry_ms(daemon)) {
         core_report_long_downtime(daemon->core);
     }
 }

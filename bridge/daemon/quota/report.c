@@ -12,7 +12,8 @@ static int pass_above_base_share(const struct control_rate *rate, void *arg) {
     if (!rate->local && !rate->observed && rate->base_share >= 0 &&
         rate->stored.in_use > (uint32_t)rate->base_share &&
         control_counter_read(daemon->control, rate->index, &counter) == SLOTSHARE_OK &&
-        quota_list_takes(list, daemon, &counter) && !daemon_pass_counter(daemon, &counter)) {
+        quota_list_admits_counter(list, daemon, &counter) &&
+        !daemon_pass_counter_to_core(daemon, &counter)) {
         list->omits = CORE_OMITS_ANY;
     }
     return 0;

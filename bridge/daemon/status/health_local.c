@@ -12,7 +12,7 @@ enum { NO_SESSION_MS = 5000 /* an election takes less */ };
 /* ---- files ---- */
 
 /* Return the digest of the configuration of a member; 0: it is not in contact. */
-static uint64_t digest_of(const struct daemon *daemon, const struct member *member) {
+static uint64_t config_digest_of_member(const struct daemon *daemon, const struct member *member) {
     uint64_t digest = 0;
     return daemon_member_digest(daemon, member, &digest) ? digest : 0;
 }
@@ -26,16 +26,16 @@ static bool member_is_the_outlier(const struct daemon *daemon, const struct memb
     const uint64_t committed = daemon->configs.committed.digest;
     int more = 0;
     daemon_each_member(daemon, other) {
-        const uint64_t digest = digest_of(daemon, other);
+        const uint64_t digest = config_digest_of_member(daemon, other);
         more += (digest == ours) - (digest == theirs);
     }
     return member->report == NULL || more > 0 ||
            (more == 0 && theirs != committed && (ours == committed || ours < theirs));
 }
 
-static void add_other_file(const struct daemon *daemon, struct member *member, uint64_t theirs,
-                           struct problem_list *out) {
-    const char *difference = daemon_files_compare(daemon, member, theirs);
+static void add_config_mismatch_problem(const struct daemon *daemon, struct member *member,
+                                        uint64_t theirs, struct problem_list *out) {
+    const char *difference = daemon_describe_config_difference(daemon, member, theirs);
     const char *version = daemon_version_mismatch_hint(daemon, member);
     const bool compared = *difference != '\0';
     char cost[PROBLEM_PART_MAX];
@@ -54,26 +54,28 @@ static void add_other_file(const struct daemon *daemon, struct member *member, u
 }
 
 /* Members differ for a moment in each change, so wait for two sessions. */
-static void add_other_files(struct daemon *daemon, struct problem_list *out) {
+static void add_config_mismatch_problems(struct daemon *daemon, struct problem_list *out) {
     daemon_each_member(daemon, member) {
-        const uint64_t theirs = digest_of(daemon, member);
+        const uint64_t theirs = config_digest_of_member(daemon, member);
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
-        if (daemon_true_for(daemon, differs, &member->differs_since, 2 * daemon->timers.session) &&
+        if (daemon_condition_has_lasted(daemon, differs, &member->differs_since,
+                                        2 * daemon->timers.session) &&
             member_is_the_outlier(daemon, member, theirs)) {
-            add_other_file(daemon, member, theirs, out);
+            add_config_mismatch_problem(daemon, member, theirs, out);
         }
     }
 }
 
 /* Add a configuration that is not committed. */
-static void add_pending(struct daemon *daemon, struct problem_list *out) {
+static void add_uncommitted_config_problem(struct daemon *daemon, struct problem_list *out) {
     const struct configs *configs = &daemon->configs;
     const char *who = daemon->status.waits_for;
     char changes[200];
     char cost[PROBLEM_PART_MAX];
     struct problem_facts facts = {.kind = "pending", .node = "", .cost = cost};
-    const bool lasts = daemon_true_for(daemon, configs->pending.conf != NULL,
-                                       &daemon->shown.pending_since, 2 * daemon->timers.session);
+    const bool lasts =
+        daemon_condition_has_lasted(daemon, configs->pending.conf != NULL,
+                                    &daemon->shown.pending_since, 2 * daemon->timers.session);
     if (!daemon->serving) {
         (void)snprintf(cost, sizeof cost, "it waits for %.200s",
                        *who != '\0' ? who : "the coordinator");
@@ -91,7 +93,8 @@ static void add_pending(struct daemon *daemon, struct problem_list *out) {
     }
 }
 
-static void add_overrides(const struct status *status, struct problem_list *out) {
+static void add_ineffective_override_problems(const struct status *status,
+                                              struct problem_list *out) {
     for (size_t i = 0; i < status->overrides; i++) {
         const char *problem = status->override[i].without_effect;
         json_t *named = problem != NULL ? override_json(status->override[i].override) : NULL;
@@ -123,7 +126,7 @@ void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
     }
 }
 
-static void add_duplicate_member(struct daemon *daemon, struct problem_list *out) {
+static void add_duplicate_member_problem(struct daemon *daemon, struct problem_list *out) {
     struct net_duplicate_member twin;
     if (!net_find_duplicate_member(daemon->net, daemon->now, &twin)) {
         return;
@@ -145,7 +148,7 @@ static void add_duplicate_member(struct daemon *daemon, struct problem_list *out
 }
 
 /* Add this before the general problem of its kind, whose advice would not help. */
-static void add_if_removed(const struct daemon *daemon, struct problem_list *out) {
+static void add_problem_if_node_was_removed(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const struct problem_facts facts = {.kind = "no-session",
                                         .level = PROBLEM_WARNING,
@@ -157,23 +160,23 @@ static void add_if_removed(const struct daemon *daemon, struct problem_list *out
     }
 }
 
-static void add_member(struct daemon *daemon, struct problem_list *out) {
+static void add_membership_problems(struct daemon *daemon, struct problem_list *out) {
     char error[1024];
     const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
     const bool none = daemon->serving && !daemon_in_session(daemon) &&
                       !conf_is_drained(&daemon->changes.now, daemon->conf->node);
-    add_if_removed(daemon, out);
-    if (daemon_true_for(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
+    add_problem_if_node_was_removed(daemon, out);
+    if (daemon_condition_has_lasted(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {
         problem_add_no_session(out, daemon_wall_time(daemon->shown.no_session_since));
     }
     daemon_state_error(daemon, error, sizeof error);
     if (*error != '\0') {
         problem_add(out, &state, "its state cannot be stored");
     }
-    add_other_files(daemon, out);
-    add_pending(daemon, out);
-    add_overrides(&daemon->status, out);
-    add_duplicate_member(daemon, out);
+    add_config_mismatch_problems(daemon, out);
+    add_uncommitted_config_problem(daemon, out);
+    add_ineffective_override_problems(&daemon->status, out);
+    add_duplicate_member_problem(daemon, out);
     problem_add_certificates(out, net_certificates_expiry(daemon->net));
 }
 
@@ -193,7 +196,7 @@ void health_check_local(struct daemon *daemon, struct problem_list *out) {
         problem_add(out, &refused, "the file is not loaded");
     }
     if (daemon->conf->clustered) {
-        add_member(daemon, out);
+        add_membership_problems(daemon, out);
     }
     health_check_tables(daemon, out);
 }

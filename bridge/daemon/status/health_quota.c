@@ -10,16 +10,16 @@
 
 enum { SETTLE_MS = 60000 /* a part that is set aside for less is not worth a warning */ };
 
-int64_t daemon_quota_end(uint64_t left_ms) {
+int64_t daemon_quota_expiry_time(uint64_t left_ms) {
     return ((int64_t)time(NULL) + (int64_t)(left_ms / 1000)) / 60 * 60 + 60;
 }
 
-static struct short_text time_in(uint64_t ms) {
-    return text_utc_time(daemon_quota_end(ms));
+static struct short_text format_time_after_ms(uint64_t ms) {
+    return text_utc_time(daemon_quota_expiry_time(ms));
 }
 
 /* All members know these parts, so the entries are of the cluster. */
-static void add_quarantined(const struct daemon *daemon, struct problem_list *out) {
+static void add_quarantined_quota_problems(const struct daemon *daemon, struct problem_list *out) {
     const struct conf *committed = daemon->configs.committed.conf;
     const uint64_t window = conf_padded_window_ms(conf_longest_rate_windows(committed).longest);
     struct core_notes notes;
@@ -46,13 +46,13 @@ static void add_quarantined(const struct daemon *daemon, struct problem_list *ou
                 cost, sizeof cost,
                 "it has not handed over what it had sent, so that is unknown until %s%s; "
                 "a limit with a shorter window is free earlier",
-                time_in(window - ages->uncounted).text,
+                format_time_after_ms(window - ages->uncounted).text,
                 unbounded ? ", and can be all of each quota" : "");
         } else if (ages->changed > SETTLE_MS + conf_padded_window_ms(CONF_SECONDS_STORED) &&
                    daemon->quota_report.omits == CORE_OMITS_ANY) {
             (void)snprintf(cost, sizeof cost,
                            "%s cannot report all that it has sent, so that lasts until %s at most",
-                           daemon->conf->node, time_in(window - ages->changed).text);
+                           daemon->conf->node, format_time_after_ms(window - ages->changed).text);
         } else {
             continue;
         }
@@ -64,8 +64,8 @@ static void add_quarantined(const struct daemon *daemon, struct problem_list *ou
 /* Add that usage of this cause is only assumed, with one counter as an example.
  * @param end  if counters that are not in use yet will get such usage, too: until when; otherwise 0
  */
-static void add_cause(struct daemon *daemon, enum control_cause cause, int64_t end,
-                      struct problem_list *out) {
+static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause cause, int64_t end,
+                                      struct problem_list *out) {
     static const struct {
         const char *about, *what, *each;
     } texts[] = {
@@ -85,7 +85,7 @@ static void add_cause(struct daemon *daemon, enum control_cause cause, int64_t e
         .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
         .cost = cost,
         .advice = lost ? "keep the directory `state` on a disk that outlives the host" : NULL};
-    uint64_t left_ms = daemon_left_ms(daemon, end > 0 ? (uint64_t)end : 0);
+    uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_most_assumed(daemon->control, cause, &most)) {
         (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",
                        most.assumed.count, most.in_use, most.name);
@@ -93,25 +93,26 @@ static void add_cause(struct daemon *daemon, enum control_cause cause, int64_t e
     }
     if (left_ms > 0) {
         (void)snprintf(cost, sizeof cost, "until %s at most, %s is assumed to be sent%s",
-                       time_in(left_ms).text, texts[cause].each, example);
+                       format_time_after_ms(left_ms).text, texts[cause].each, example);
         problem_add(out, &facts, "%s", texts[cause].what);
     }
 }
 
-static void add_assumed_usage(struct daemon *daemon, int64_t window, struct problem_list *out) {
+static void add_assumed_usage_problems(struct daemon *daemon, int64_t window,
+                                       struct problem_list *out) {
     const struct control_assumed *assumed = &daemon->checkpoint.assumed;
-    add_cause(daemon, CONTROL_CAUSE_STATE,
-              assumed->base_shares ? assumed->base_shares_since + window : 0, out);
+    add_assumed_usage_problem(daemon, CONTROL_CAUSE_STATE,
+                              assumed->base_shares ? assumed->base_shares_since + window : 0, out);
     int64_t crash_end = 0;
     for (uint32_t i = assumed->crashes; i-- > 0;) {
         const struct control_crash *crash = &assumed->crash[i];
         crash_end = crash->kind != CONTROL_CRASH_INHERITED ? crash->since + window : crash_end;
     }
-    add_cause(daemon, CONTROL_CAUSE_BOOT, crash_end, out);
-    add_cause(daemon, CONTROL_CAUSE_INHERITED, 0, out);
+    add_assumed_usage_problem(daemon, CONTROL_CAUSE_BOOT, crash_end, out);
+    add_assumed_usage_problem(daemon, CONTROL_CAUSE_INHERITED, 0, out);
 }
 
-static void add_volatile_state(struct daemon *daemon, struct problem_list *out) {
+static void add_volatile_state_problem(struct daemon *daemon, struct problem_list *out) {
     const struct problem_facts facts = {
         .kind = "state-in-memory",
         .cost = "after a boot, this host does not know what it has sent under its quotas",
@@ -145,9 +146,9 @@ void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
         problem_add(out, &facts,
                     "mail under quotas is held back, because their usage cannot be stored");
     }
-    add_volatile_state(daemon, out);
-    add_assumed_usage(daemon, conf_padded_window_ms(ruleset_longest_window(&rules)), out);
+    add_volatile_state_problem(daemon, out);
+    add_assumed_usage_problems(daemon, conf_padded_window_ms(ruleset_longest_window(&rules)), out);
     if (daemon->conf->clustered) {
-        add_quarantined(daemon, out);
+        add_quarantined_quota_problems(daemon, out);
     }
 }

@@ -13,7 +13,7 @@ enum {
 
 /* ---- reading a report ---- */
 
-struct silence reports_silence(const struct member *listener, const struct member *member) {
+struct silence health_reported_silence(const struct member *listener, const struct member *member) {
     const json_t *found =
         json_object_get(json_object_get(listener->report, "unheard"), member->name);
     return (struct silence){.lasts = found != NULL,
@@ -33,7 +33,7 @@ void reported_usage_of(const struct member *member, struct reported_usage *out) 
 
 /* If several nodes report a problem, its text is that of the one that receives from most members,
  * because its sums are complete. */
-void reports_add_problems(const struct status *status, struct problem_list *out) {
+void health_reports_add_problems(const struct status *status, struct problem_list *out) {
     for (size_t unheard = 0; unheard < CORE_MEMBERS_MAX; unheard++) {
         for (size_t i = 0; i < status->listed_count; i++) {
             const json_t *report = status->listed[i]->member->report;
@@ -84,12 +84,12 @@ static json_t *build_own_health_report(const struct daemon *daemon) {
     return NULL;
 }
 
-void reports_update(struct daemon *daemon, struct member *self) {
+void health_reports_update(struct daemon *daemon, struct member *self) {
     store_member_health_report(self, build_own_health_report(daemon), daemon->now);
     daemon_each_member(daemon, member) {
         /* If a silent member still runs, others relay its report each second. */
         const uint64_t most =
-            reports_silence(self, member).lasts ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
+            health_reported_silence(self, member).lasts ? REPORTS_DELAY_MS - SILENT_MS : STALE_MS;
         if (member->report != NULL && daemon->now > member->reported + most) {
             store_member_health_report(member, NULL, 0);
         }
@@ -103,13 +103,13 @@ static bool report_needs_relay(const struct daemon *daemon, const struct member 
                                const struct member *member) {
     bool missed = false;
     daemon_each_member(daemon, other) {
-        missed =
-            missed || (reports_silence(other, member).lasts && !reports_silence(other, self).lasts);
+        missed = missed || (health_reported_silence(other, member).lasts &&
+                            !health_reported_silence(other, self).lasts);
     }
-    return missed && !reports_silence(self, member).lasts;
+    return missed && !health_reported_silence(self, member).lasts;
 }
 
-char *reports_text(const struct daemon *daemon) {
+char *health_reports_serialize(const struct daemon *daemon) {
     const struct member *self = daemon_member(daemon, daemon->self);
     json_t *all = json_object();
     size_t size = 0;
@@ -129,14 +129,14 @@ char *reports_text(const struct daemon *daemon) {
     return text;
 }
 
-void reports_receive(struct daemon *daemon, const struct member *from, const char *text) {
+void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text) {
     const struct member *self = daemon_member(daemon, daemon->self);
     json_t *all = self != NULL && strlen(text) <= MESSAGE_MAX ? json_loads(text, 0, NULL) : NULL;
     daemon_each_member(daemon, member) {
         json_t *report = json_object_get(all, member->name);
         if (all != NULL && json_is_object(json_object_get(report, "unheard")) &&
             json_array_size(json_object_get(report, "trouble")) <= PROBLEMS_MAX &&
-            (member == from || reports_silence(self, member).lasts)) {
+            (member == from || health_reported_silence(self, member).lasts)) {
             store_member_health_report(member, json_incref(report), daemon->now);
         }
     }

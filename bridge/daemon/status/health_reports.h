@@ -12,16 +12,16 @@
 #include "bridge/daemon/status/model.h"
 
 /** Make this node's report from daemon->status, and drop reports of others that are too old. */
-void reports_update(struct daemon *daemon, struct member *self);
+void health_reports_update(struct daemon *daemon, struct member *self);
 
 /** Return the reports to send. free() it. NULL: out of memory */
-char *reports_text(const struct daemon *daemon);
+char *health_reports_serialize(const struct daemon *daemon);
 
 /** Store the reports that a member has sent. The text is hostile. */
-void reports_receive(struct daemon *daemon, const struct member *from, const char *text);
+void health_reports_receive(struct daemon *daemon, const struct member *from, const char *text);
 
 /** Return for how long `listener` has reported that it receives nothing from `member`. */
-struct silence reports_silence(const struct member *listener, const struct member *member);
+struct silence health_reported_silence(const struct member *listener, const struct member *member);
 
 struct reported_usage {
     bool session;
@@ -32,7 +32,7 @@ struct reported_usage {
 void reported_usage_of(const struct member *member, struct reported_usage *out);
 
 /** Add the problems that the listed members report. */
-void reports_add_problems(const struct status *status, struct problem_list *out);
+void health_reports_add_problems(const struct status *status, struct problem_list *out);
 
 /** After a node has stopped, all others report its silence within this time. */
 enum { REPORTS_DELAY_MS = 5000 };

@@ -22,7 +22,7 @@ static const struct problem_table history = {
 static const struct problem_table changes = {
     .name = "changes", .when_full = "it no longer reaches back a week", .is_record = true};
 
-static void add_tables(const struct daemon *daemon, struct problem_list *out) {
+static void add_full_table_problems(const struct daemon *daemon, struct problem_list *out) {
     if (daemon->conf->clustered) {
         problem_add_if_table_is_full(out, &usage, usage_table_rows(daemon->totals),
                                      USAGE_COUNTERS_MAX);
@@ -62,8 +62,8 @@ static bool is_due_for_log(const char *table, uint64_t now, uint64_t every_ms) {
     return log_rate_ok(&logged[at].rate, now, every_ms);
 }
 
-static void log_tables(struct daemon *daemon, const struct problem_list *problems, const char *kind,
-                       uint64_t every_ms) {
+static void log_full_tables(struct daemon *daemon, const struct problem_list *problems,
+                            const char *kind, uint64_t every_ms) {
     for (size_t i = 0; i < problems->count; i++) {
         const struct problem *row = &problems->row[i];
         if (strcmp(row->kind, kind) == 0 && is_due_for_log(row->about, daemon->now, every_ms)) {
@@ -75,7 +75,7 @@ static void log_tables(struct daemon *daemon, const struct problem_list *problem
 }
 
 void health_check_tables(struct daemon *daemon, struct problem_list *out) {
-    add_tables(daemon, out);
-    log_tables(daemon, out, PROBLEM_TABLE, COMPLAIN_MS);
-    log_tables(daemon, out, PROBLEM_RECORD, HOUR_MS);
+    add_full_table_problems(daemon, out);
+    log_full_tables(daemon, out, PROBLEM_TABLE, COMPLAIN_MS);
+    log_full_tables(daemon, out, PROBLEM_RECORD, HOUR_MS);
 }

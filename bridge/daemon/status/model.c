@@ -25,7 +25,7 @@ static void fill_member_status(const struct daemon *daemon, struct member *membe
                                                                       : CONTACT_CONNECTED;
     out->session = member->self ? daemon_in_session(daemon)
                                 : !usage_member_state(daemon->totals, member->place).no_session;
-    out->usage_known = usage_sum_of(daemon->totals, member->place, daemon->now, &out->usage);
+    out->usage_known = usage_sum_of_member(daemon->totals, member->place, daemon->now, &out->usage);
 }
 
 /* ---- members, as the cluster sees them ---- */
@@ -35,7 +35,7 @@ static bool any_node_hears_member(const struct status *status, const struct memb
     bool reachable = member->self;
     status_each_member(status, other) {
         reachable = reachable || (other->member != member && other->member->report != NULL &&
-                                  !reports_silence(other->member, member).lasts);
+                                  !health_reported_silence(other->member, member).lasts);
     }
     return reachable;
 }
@@ -46,7 +46,7 @@ static struct silence shortest_reported_silence(const struct status *status,
                                                 const struct member *member) {
     struct silence best = {.url = ""};
     for (size_t i = 0; i < status->listed_count; i++) {
-        const struct silence one = reports_silence(status->listed[i]->member, member);
+        const struct silence one = health_reported_silence(status->listed[i]->member, member);
         const bool later = one.since > best.since;
         if (one.lasts &&
             (!best.lasts || (one.never != best.never ? !one.never : later != one.never))) {
@@ -74,12 +74,12 @@ static void classify_member_health(const struct daemon *daemon, struct member_st
     out->wants = usage.wants;
 }
 
-static int by_name(const void *one, const void *other) {
+static int compare_members_by_name(const void *one, const void *other) {
     return strcmp((*(const struct member_status *const *)one)->member->name,
                   (*(const struct member_status *const *)other)->member->name);
 }
 
-void status_judge_members(struct daemon *daemon) {
+void status_classify_members(struct daemon *daemon) {
     struct status *status = &daemon->status;
     const struct member *self = daemon_member(daemon, daemon->self);
     size_t up = 0;
@@ -92,7 +92,8 @@ void status_judge_members(struct daemon *daemon) {
             status->listed[status->listed_count++] = each;
         }
     }
-    qsort(status->listed, status->listed_count, sizeof(struct member_status *), by_name);
+    qsort(status->listed, status->listed_count, sizeof(struct member_status *),
+          compare_members_by_name);
     for (size_t i = 0; i < status->listed_count; i++) {
         struct member_status *each = &status->member[status->listed[i] - status->member];
         classify_member_health(daemon, each);
@@ -147,7 +148,7 @@ void status_refresh(struct daemon *daemon) {
     daemon_each_member(daemon, member) {
         fill_member_status(daemon, member, &status->member[status->members++]);
     }
-    status_judge_members(daemon);
+    status_classify_members(daemon);
     list_overrides(daemon);
     if (daemon->serving) {
         list_throttles(daemon);

@@ -94,7 +94,7 @@ struct status {
 void status_refresh(struct daemon *daemon);
 
 /** Update only the conditions of the members, after a health report has changed. */
-void status_judge_members(struct daemon *daemon);
+void status_classify_members(struct daemon *daemon);
 
 /** Return whether this node has received nothing from a member for a while, or never. */
 static inline bool status_is_silent(const struct member_status *member) {

@@ -17,7 +17,7 @@ static json_t *node_json(const struct status *status, const struct member_status
     json_t *unheard = json_array();
     for (size_t i = 0; node->condition != CONDITION_DOWN && i < status->listed_count; i++) {
         const struct member *other = status->listed[i]->member;
-        if (reports_silence(node->member, other).lasts) {
+        if (health_reported_silence(node->member, other).lasts) {
             (void)json_array_append_new(unheard, text_json(other->name));
         }
     }
@@ -66,8 +66,8 @@ void status_publish(struct daemon *daemon) {
     set_problem_start_times(&found, &status->local);
     problem_copy(&status->local, &found);
     if (self != NULL && daemon->conf->clustered && daemon->serving) {
-        reports_update(daemon, self);
-        status_judge_members(daemon);
+        health_reports_update(daemon, self);
+        status_classify_members(daemon);
     }
     if (status->listed_count > 0) {
         health_check_cluster(daemon, &status->problems);
