@@ -130,7 +130,7 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
 
 static int block_signals(void) {
     sigset_t signals = termination_signals_plus(SIGHUP);
-    sigaddset(&signals, SIGPWR); /* checkpoint_end() looks for it */
+    sigaddset(&signals, SIGPWR); /* checkpoint_write_final() looks for it */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGUSR1, SIG_IGN); /* scripts that rotate logs send these to daemons */
     (void)signal(SIGUSR2, SIG_IGN);

@@ -16,14 +16,15 @@ enum {
     CLOCK_S = 3600,  /* a clock can be wrong by less than this */
     SLACK_S = 60,    /* a right clock differs by less from that of the last boot */
     AGREE_MS = 5000, /* after the first session, members have compared their clocks by then */
-    AGING = 4096,    /* counters in one turn of checkpoint_catch_up() */
+    AGING = 4096,    /* counters in one turn of checkpoint_age_by_downtime() */
 };
 
 /* ---- how old the file of a single host is ---- */
 
 /* Return that age in seconds. 0: a cluster, whose workers always wait for the bridge. UINT64_MAX:
  * the segment knows more, or the clock is wrong. */
-static uint64_t age_of(const struct daemon *daemon, const struct state_record *record) {
+static uint64_t checkpoint_age_seconds(const struct daemon *daemon,
+                                       const struct state_record *record) {
     const char *boot = daemon->checkpoint.boot;
     int64_t age = (int64_t)time(NULL) - (int64_t)record->epoch - SLACK_S;
     if (daemon->conf->clustered) {
@@ -32,7 +33,7 @@ static uint64_t age_of(const struct daemon *daemon, const struct state_record *r
     if (strncmp(record->text, boot, strlen(boot)) == 0) {
         age = (int64_t)(control_now() - strtoull(record->text + strlen(boot), NULL, 10)) / 1000 - 2;
     }
-    if (record->digest == checkpoint_segment(daemon) || age < -CLOCK_S) {
+    if (record->digest == checkpoint_segment_id(daemon) || age < -CLOCK_S) {
         return UINT64_MAX;
     }
     return age > 0 ? (uint64_t)age : 1;
@@ -59,7 +60,7 @@ static void note_usage_known(struct daemon *daemon, uint64_t known) {
 
 /* A quota that is added to a file without any counts from then on, as a renamed one does. Workers
  * need no bridge until it is there. */
-static void note_no_quotas(struct daemon *daemon) {
+static void note_config_has_no_quotas(struct daemon *daemon) {
     const struct ruleset rules = control_rules(daemon->control);
     if (ruleset_shortest_quota_window(&rules) == 0) {
         control_rates_stored(daemon->control, 0, 1);
@@ -80,7 +81,7 @@ static bool match_header_line(const char *line, const char *word, uint64_t numbe
     return true;
 }
 
-static int64_t time_before(uint64_t ms) {
+static int64_t time_ms_ago(uint64_t ms) {
     return (int64_t)control_now() - (int64_t)(ms < UINT32_MAX ? ms : UINT32_MAX);
 }
 
@@ -90,7 +91,7 @@ bool checkpoint_read_crash(const char *line, uint64_t ms, struct control_assumed
         return false;
     }
     const bool known = number[1] <= CONTROL_CRASH_HANDED_OVER;
-    control_assumed_add(out, (struct control_crash){time_before(number[0] + ms),
+    control_assumed_add(out, (struct control_crash){time_ms_ago(number[0] + ms),
                                                     known ? (enum control_crash_kind)number[1]
                                                           : CONTROL_CRASH_OWN});
     return true;
@@ -103,7 +104,7 @@ struct reading {
     bool unlisted;
     size_t dropped; /* lines whose counter has found no room */
     uint64_t clock; /* of the last record */
-    uint64_t age;   /* of this record, from age_of() */
+    uint64_t age;   /* of this record, from checkpoint_age_seconds() */
     uint64_t ms;    /* what its ages have grown since it was written */
 };
 
@@ -113,7 +114,7 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
     uint64_t number[2];
     if (match_header_line(line, "clock", number)) {
         reading->clock = reading->last ? number[0] : reading->clock;
-        reading->same = number[1] == checkpoint_segment(daemon);
+        reading->same = number[1] == checkpoint_segment_id(daemon);
         if (daemon->conf->clustered || reading->same) {
             const uint64_t now = reading->same ? control_now() : reading->clock;
             reading->ms = now > number[0] ? now - number[0] : 0;
@@ -126,13 +127,13 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
             daemon->persistent.generation == 1 && number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
     } else if (match_header_line(line, "unaged", number) && daemon->conf->clustered) {
         checkpoint->loaded_time = number[0] < UINT32_MAX ? (int64_t)number[0] : 0;
-        checkpoint->loaded_at = (uint64_t)time_before(number[1] + reading->ms);
+        checkpoint->loaded_at = (uint64_t)time_ms_ago(number[1] + reading->ms);
         checkpoint->loaded_unaged = true;
     } else if (match_header_line(line, "unlisted", number)) {
         reading->unlisted = true;
     } else if (match_header_line(line, "assume-homes", number)) {
         checkpoint->assumed.base_shares = true;
-        checkpoint->assumed.base_shares_since = time_before(number[0] + reading->ms);
+        checkpoint->assumed.base_shares_since = time_ms_ago(number[0] + reading->ms);
         checkpoint->assumed.no_overrides = number[1] == 1;
         holders->count = 0;
     } else if (match_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
@@ -179,7 +180,7 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
 }
 
 /* Nobody knows the counters that did not fit, so this is like a lost state. */
-static void note_dropped(struct daemon *daemon) {
+static void note_dropped_counters(struct daemon *daemon) {
     daemon->checkpoint.assumed.base_shares = true;
     daemon->checkpoint.assumed.base_shares_since = (int64_t)control_now();
     daemon->checkpoint.assumed.holders.count = 0;
@@ -197,12 +198,12 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     checkpoint->loaded_at = control_now();
     checkpoint->assumed.crashes = 0; /* a single host that joins a cluster reads the file again */
     for (size_t i = file->count; i-- > 0; reading.last = false) {
-        reading.age = age_of(daemon, &file->record[i]);
+        reading.age = checkpoint_age_seconds(daemon, &file->record[i]);
         reading.ms = reading.age > 1 && reading.age != UINT64_MAX ? 1000 * reading.age : 0;
         read_record(daemon, file->whole + (file->record[i].text - file->whole), &reading);
     }
     if (checkpoint->unadmitted && reading.clock == 0) { /* the first commit has written this file */
-        checkpoint_note_return(daemon);
+        checkpoint_note_lost_state(daemon);
     }
     checkpoint->loaded_final = !reading.unlisted;
     if (reading.unlisted && !reading.same) { /* the host has crashed */
@@ -211,7 +212,7 @@ static void read_records(struct daemon *daemon, const struct state_records *file
             (struct control_crash){.since = (int64_t)control_created(daemon->control)});
     }
     if (reading.dropped > 0 && !reading.same) {
-        note_dropped(daemon);
+        note_dropped_counters(daemon);
     }
     control_assume(daemon->control, &checkpoint->assumed);
 }
@@ -224,13 +225,13 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
         char id[CONTROL_BOOT_ID];
         control_boot_id(id);
         (void)snprintf(checkpoint->boot, sizeof checkpoint->boot, "boot %s ", id);
-        note_no_quotas(daemon);
+        note_config_has_no_quotas(daemon);
     }
     const int result = state_load_records(daemon->state, STATE_CHECKPOINT, &file, error, size);
     const struct state_record *last = result > 0 ? &file.record[file.count - 1] : NULL;
     /* What this segment has sent says nothing about the time before it. */
     const bool nothing =
-        result == 0 || (last != NULL && last->digest == checkpoint_segment(daemon));
+        result == 0 || (last != NULL && last->digest == checkpoint_segment_id(daemon));
     if (nothing && !daemon->conf->clustered &&
         (found || (result == 0 && is_first_boot(daemon->config_path)))) {
         note_usage_known(daemon, 1);
@@ -238,7 +239,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
     if (last == NULL) {
         return result;
     }
-    const uint64_t age = age_of(daemon, last);
+    const uint64_t age = checkpoint_age_seconds(daemon, last);
     const bool alone = !daemon->conf->clustered && age != UINT64_MAX;
     /* Without this line, workers have waited only for a window. */
     const uint64_t waited = strncmp(last->text, "boot ", 5) == 0 ? GONE_S : 0;
@@ -264,7 +265,7 @@ static int64_t downtime_seconds(const struct daemon *daemon) {
            INT64_C(2) * WALL_SAME_S;
 }
 
-static int age_usage(const struct control_rate *rate, void *arg) {
+static int age_usage_by_downtime(const struct control_rate *rate, void *arg) {
     struct daemon *daemon = arg;
     control_rate_make_older(daemon->control, rate, daemon->checkpoint.loaded_at,
                             1000 * (uint64_t)downtime_seconds(daemon));
@@ -273,7 +274,7 @@ static int age_usage(const struct control_rate *rate, void *arg) {
 
 /* Earlier crashes and a lost state have aged, too. The time of a crash that has caused this boot is
  * unknown. */
-static void age_assumptions(struct daemon *daemon) {
+static void age_assumed_usage(struct daemon *daemon) {
     struct control_assumed *assumed = &daemon->checkpoint.assumed;
     const int64_t ms = 1000 * downtime_seconds(daemon);
     const int64_t booted = (int64_t)control_created(daemon->control);
@@ -287,7 +288,7 @@ static void age_assumptions(struct daemon *daemon) {
 }
 
 /* Rule 58. After a crash, the bridge may have run for long after its last checkpoint. */
-static void report_silence(struct daemon *daemon) {
+static void report_downtime_to_core(struct daemon *daemon) {
     const uint64_t window =
         conf_padded_window_ms(conf_longest_rate_windows(daemon->configs.committed.conf).longest);
     if (daemon->checkpoint.loaded_final &&
@@ -296,7 +297,7 @@ static void report_silence(struct daemon *daemon) {
     }
 }
 
-void checkpoint_catch_up(struct daemon *daemon) {
+void checkpoint_age_by_downtime(struct daemon *daemon) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     if (checkpoint->loaded_time != 0 && checkpoint->age_by == 0 && daemon_in_session(daemon)) {
         checkpoint->age_by = daemon->now + AGREE_MS;
@@ -311,11 +312,11 @@ void checkpoint_catch_up(struct daemon *daemon) {
     if (downtime_seconds(daemon) > 0) {
         /* After a restart, nobody knows which faults and messages came before the downtime. */
         if (checkpoint->aging == 0 && !checkpoint->loaded_unaged) {
-            age_assumptions(daemon);
-            report_silence(daemon);
+            age_assumed_usage(daemon);
+            report_downtime_to_core(daemon);
         }
         checkpoint->aging = control_some_stored(daemon->control, checkpoint->aging, AGING, false,
-                                                age_usage, daemon);
+                                                age_usage_by_downtime, daemon);
         if (checkpoint->aging != UINT32_MAX) {
             return;
         }

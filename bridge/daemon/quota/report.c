@@ -5,7 +5,7 @@
 
 enum { AGAIN_MS = 600000 /* usage expires, so a list that was too long may fit later */ };
 
-static int pass_above_base_share(const struct control_rate *rate, void *arg) {
+static int report_if_above_base_share(const struct control_rate *rate, void *arg) {
     struct daemon *daemon = arg;
     struct quota_list *list = &daemon->quota_report.list;
     struct control_counter counter;
@@ -19,7 +19,7 @@ static int pass_above_base_share(const struct control_rate *rate, void *arg) {
     return 0;
 }
 
-static void end_pass(struct daemon *daemon) {
+static void finish_quota_scan(struct daemon *daemon) {
     struct quota_report *report = &daemon->quota_report;
     const uint32_t *keys;
     const uint32_t count = core_watched_counters(daemon->core, &keys);
@@ -39,7 +39,7 @@ static void end_pass(struct daemon *daemon) {
 
 /* A counter that was read can rise above its base share only by a grant, so reading `most` of them
  * at a time is enough. */
-static void continue_pass(struct daemon *daemon, uint32_t most) {
+static void continue_quota_scan(struct daemon *daemon, uint32_t most) {
     struct quota_report *report = &daemon->quota_report;
     if (report->epoch != daemon->configs.epoch ||
         (report->again != 0 && daemon->now >= report->again)) {
@@ -50,21 +50,21 @@ static void continue_pass(struct daemon *daemon, uint32_t most) {
         return;
     }
     report->next = control_some_stored(daemon->control, report->next, most, false,
-                                       pass_above_base_share, daemon);
+                                       report_if_above_base_share, daemon);
     report->reads = report->next != UINT32_MAX;
     daemon_perform_actions(daemon);
     if (!report->reads) {
-        end_pass(daemon);
+        finish_quota_scan(daemon);
     }
 }
 
 void quota_report_start(struct daemon *daemon) {
     daemon->quota_report.epoch = 0;
-    continue_pass(daemon, UINT32_MAX);
+    continue_quota_scan(daemon, UINT32_MAX);
 }
 
 void quota_report_tick(struct daemon *daemon) {
     if (daemon->serving) {
-        continue_pass(daemon, CONTROL_SLICE);
+        continue_quota_scan(daemon, CONTROL_SLICE);
     }
 }
