@@ -14,18 +14,18 @@
 
 /* ---- notes for monitoring ---- */
 
-static uint32_t generation_of(const struct control *control, uint32_t index) {
+static uint32_t counter_generation(const struct control *control, uint32_t index) {
     /* relaxed: only displayed */
     return atomic_load_explicit(&control->handle->segment.counters[index].generation,
                                 memory_order_relaxed);
 }
 
-static int64_t window_of(const struct control *control, uint32_t index) {
+static int64_t counter_window_ms(const struct control *control, uint32_t index) {
     return conf_padded_window_ms(
         (uint32_t)rate_packed_window_length(&control->handle->segment, index));
 }
 
-static void note_most(struct most_assumed *most, struct most_assumed next) {
+static void track_longest_assumed_usage(struct most_assumed *most, struct most_assumed next) {
     enum { SAME_MS = 60000 }; /* a boot gives all counters about the same time */
     if (most->count == 0 || next.end > most->end + SAME_MS ||
         (next.end > most->end - SAME_MS && next.count > most->count)) {
@@ -35,16 +35,17 @@ static void note_most(struct most_assumed *most, struct most_assumed next) {
 
 /* If both places are taken, the later part absorbs the new one. The earlier part then still ends in
  * time, so a host that boots each week does not show the sum of a year. */
-void assumed_note(struct control *control, uint32_t index, const struct control_assumption *part) {
+void assumed_usage_note(struct control *control, uint32_t index,
+                        const struct control_assumption *part) {
     struct sample *sample = &control->sample[index];
-    const int64_t now = (int64_t)clock_boot(), window = window_of(control, index);
+    const int64_t now = (int64_t)clock_boot(), window = counter_window_ms(control, index);
     const int64_t since = now - (int64_t)part->ms;
     struct assumed_part *place = NULL;
     if (part->count == 0 || part->ms >= (uint64_t)window) {
         return;
     }
-    if (sample->assumed_in != generation_of(control, index)) {
-        sample->assumed_in = generation_of(control, index);
+    if (sample->assumed_in != counter_generation(control, index)) {
+        sample->assumed_in = counter_generation(control, index);
         memset(sample->assumed, 0, sizeof sample->assumed);
     }
     for (struct assumed_part *one = sample->assumed; one < sample->assumed + CONTROL_ASSUMPTIONS;
@@ -57,20 +58,20 @@ void assumed_note(struct control *control, uint32_t index, const struct control_
     place->since = place->count > 0 && place->since > since ? place->since : since;
     place->cause = part->count > place->count ? part->cause : place->cause;
     place->count = cap_min(place->count + part->count, CONF_LIMIT_MAX);
-    note_most(&control->most_assumed[place->cause],
-              (struct most_assumed){index, place->count, place->since + window});
+    track_longest_assumed_usage(&control->most_assumed[place->cause],
+                                (struct most_assumed){index, place->count, place->since + window});
 }
 
-uint32_t assumed_read(const struct control *control, uint32_t index, uint32_t in_use,
-                      struct control_assumption out[CONTROL_ASSUMPTIONS]) {
+uint32_t assumed_usage_read(const struct control *control, uint32_t index, uint32_t in_use,
+                            struct control_assumption out[CONTROL_ASSUMPTIONS]) {
     const struct sample *sample = &control->sample[index];
     uint32_t parts = 0;
     for (uint32_t i = 0;
-         i < CONTROL_ASSUMPTIONS && sample->assumed_in == generation_of(control, index); i++) {
+         i < CONTROL_ASSUMPTIONS && sample->assumed_in == counter_generation(control, index); i++) {
         const struct assumed_part *one = &sample->assumed[i];
         const int64_t age = (int64_t)clock_boot() - one->since;
         const uint32_t count = cap_min(one->count, in_use);
-        if (count > 0 && age < window_of(control, index)) {
+        if (count > 0 && age < counter_window_ms(control, index)) {
             out[parts++] = (struct control_assumption){count, one->cause, (uint64_t)age};
             in_use -= count;
         }
@@ -78,13 +79,13 @@ uint32_t assumed_read(const struct control *control, uint32_t index, uint32_t in
     return parts;
 }
 
-struct control_assumed_sum assumed_sum(const struct control *control, uint32_t index,
-                                       uint32_t in_use, uint32_t causes) {
+struct control_assumed_sum assumed_usage_sum(const struct control *control, uint32_t index,
+                                             uint32_t in_use, uint32_t causes) {
     struct control_assumption part[CONTROL_ASSUMPTIONS];
     struct control_assumed_sum sum = {.count = 0};
-    const uint32_t parts = assumed_read(control, index, in_use, part);
+    const uint32_t parts = assumed_usage_read(control, index, in_use, part);
     for (uint32_t i = 0; i < parts; i++) {
-        const uint64_t left = (uint64_t)window_of(control, index) - part[i].ms;
+        const uint64_t left = (uint64_t)counter_window_ms(control, index) - part[i].ms;
         if ((causes >> part[i].cause & 1) != 0) {
             sum.cause = (int32_t)part[i].count > sum.count ? part[i].cause : sum.cause;
             sum.count += (int32_t)part[i].count;
@@ -94,34 +95,34 @@ struct control_assumed_sum assumed_sum(const struct control *control, uint32_t i
     return sum;
 }
 
-static struct control_counter read_use(const struct control *control, uint32_t index,
-                                       uint32_t causes) {
+static struct control_counter read_counter_usage(const struct control *control, uint32_t index,
+                                                 uint32_t causes) {
     const struct segment *segment = &control->handle->segment;
     const int in_use = counter_in_use(segment, &segment->counters[index]);
-    return (struct control_counter){.index = index,
-                                    .in_use = in_use,
-                                    .assumed =
-                                        assumed_sum(control, index, (uint32_t)in_use, causes)};
+    return (struct control_counter){
+        .index = index,
+        .in_use = in_use,
+        .assumed = assumed_usage_sum(control, index, (uint32_t)in_use, causes)};
 }
 
-bool control_counter_assumed(struct control *control, const char *name,
-                             struct control_counter *out) {
+bool control_read_assumed_usage(struct control *control, const char *name,
+                                struct control_counter *out) {
     uint32_t index;
     if (control_counter_lookup(control, name, &index) != SLOTSHARE_OK) {
         return false;
     }
-    *out = read_use(control, index, UINT32_MAX);
+    *out = read_counter_usage(control, index, UINT32_MAX);
     return true;
 }
 
-bool control_most_assumed(struct control *control, enum control_cause cause,
-                          struct control_counter *out) {
+bool control_find_longest_assumed_usage(struct control *control, enum control_cause cause,
+                                        struct control_counter *out) {
     const struct most_assumed *most = &control->most_assumed[cause];
     if (most->count == 0 ||
         counter_name(&control->handle->segment, most->index, control->name) < 0) {
         return false;
     }
-    *out = read_use(control, most->index, 1U << cause);
+    *out = read_counter_usage(control, most->index, 1U << cause);
     out->name = control->name;
     return out->assumed.count > 0;
 }
@@ -129,8 +130,8 @@ bool control_most_assumed(struct control *control, enum control_cause cause,
 /* ---- counting it ---- */
 
 /* Count at least `least` events. Those that are missing get this age. */
-static void raise_to(struct control *control, uint32_t index, uint32_t least, int64_t since,
-                     enum control_cause cause) {
+static void raise_usage_to_at_least(struct control *control, uint32_t index, uint32_t least,
+                                    int64_t since, enum control_cause cause) {
     const struct segment *segment = &control->handle->segment;
     const uint64_t age = (uint64_t)((int64_t)clock_boot() - since);
     struct rate_stored rate;
@@ -138,11 +139,11 @@ static void raise_to(struct control *control, uint32_t index, uint32_t least, in
         age < conf_padded_window_ms(rate.seconds)) {
         const uint32_t added =
             rate_raise_usage_to(segment, control->me, index, (struct rate_age){least, age});
-        assumed_note(control, index, &(struct control_assumption){added, cause, age});
+        assumed_usage_note(control, index, &(struct control_assumption){added, cause, age});
     }
 }
 
-void control_assumed_add(struct control_assumed *assumed, struct control_crash crash) {
+void control_record_crash(struct control_assumed *assumed, struct control_crash crash) {
     uint32_t at = assumed->crashes;
     assumed->crashes += assumed->crashes < CONTROL_CRASHES;
     for (; at > 0 && assumed->crash[at - 1].since < crash.since; at--) {
@@ -155,8 +156,8 @@ void control_assumed_add(struct control_assumed *assumed, struct control_crash c
     }
 }
 
-static void apply_crashes(struct control *control, uint32_t index,
-                          const struct counter_setup *setup) {
+static void apply_usage_assumed_for_crashes(struct control *control, uint32_t index,
+                                            const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
     const struct sample *sample = &control->sample[index];
     const uint32_t each =
@@ -180,9 +181,9 @@ static void apply_crashes(struct control *control, uint32_t index,
         }
         least += each;
         if (first_visit && rate.in_use >= least) {
-            assumed_note(control, index, &(struct control_assumption){each, cause, age});
+            assumed_usage_note(control, index, &(struct control_assumption){each, cause, age});
         }
-        raise_to(control, index, least, crash->since, cause);
+        raise_usage_to_at_least(control, index, least, crash->since, cause);
     }
 }
 
@@ -205,7 +206,7 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
         if (part.count > 0 && part.ms < conf_padded_window_ms(rate->stored.seconds)) {
             added = rate_add_events(&control->handle->segment, control->me, rate->index, part.count,
                                     &part, 1);
-            assumed_note(
+            assumed_usage_note(
                 control, rate->index,
                 &(struct control_assumption){part.count, CONTROL_CAUSE_INHERITED, part.ms});
         }
@@ -216,7 +217,7 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
     return added;
 }
 
-void control_assume(struct control *control, const struct control_assumed *assumed) {
+void control_set_assumed_usage(struct control *control, const struct control_assumed *assumed) {
     control->assumed = *assumed;
 }
 
@@ -233,22 +234,23 @@ static uint32_t base_share_at_loss(const struct control_assumed *assumed,
     return cap_min(limit, CONF_LIMIT_MAX) / parts + (limit % parts != 0);
 }
 
-void control_apply_assumed(struct control *control, uint32_t index,
-                           const struct counter_setup *setup) {
+void control_apply_assumed_usage(struct control *control, uint32_t index,
+                                 const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
     if (setup->now.seconds == 0 || setup->now.limit <= 0) {
         return;
     }
     if (assumed->base_shares && !setup->node) {
-        raise_to(control, index, base_share_at_loss(assumed, setup), assumed->base_shares_since,
-                 CONTROL_CAUSE_STATE);
+        raise_usage_to_at_least(control, index, base_share_at_loss(assumed, setup),
+                                assumed->base_shares_since, CONTROL_CAUSE_STATE);
     }
-    apply_crashes(control, index, setup);
+    apply_usage_assumed_for_crashes(control, index, setup);
 }
 
-void control_rate_assume(struct control *control, uint32_t index, uint32_t count) {
+void control_rate_assume_usage(struct control *control, uint32_t index, uint32_t count) {
     const struct control_assumed *assumed = &control->assumed;
-    raise_to(control, index, count,
-             assumed->base_shares ? assumed->base_shares_since : (int64_t)clock_boot(),
-             CONTROL_CAUSE_STATE);
+    raise_usage_to_at_least(control, index, count,
+                            assumed->base_shares ? assumed->base_shares_since
+                                                 : (int64_t)clock_boot(),
+                            CONTROL_CAUSE_STATE);
 }

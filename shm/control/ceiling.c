@@ -37,7 +37,7 @@ static void set_local_throttle_ceiling(const struct segment *segment, uint32_t i
     }
 }
 
-void control_ceiling_hold(struct control *control, uint32_t index) {
+void control_ceiling_set_to_usable(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled_counter(segment, index, &found)) {
@@ -50,7 +50,7 @@ void control_ceiling_hold(struct control *control, uint32_t index) {
     }
 }
 
-void control_ceiling_reserve(struct control *control, uint32_t index) {
+void control_ceiling_set_to_reserve(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled_counter(segment, index, &found)) {
@@ -66,7 +66,7 @@ void control_ceiling_lift(struct control *control, uint32_t index) {
     set_local_throttle_ceiling(&control->handle->segment, index, UINT32_MAX);
 }
 
-void control_ceiling_grant(struct control *control, uint32_t index, int32_t share) {
+void control_ceiling_lift_on_grant(struct control *control, uint32_t index, int32_t share) {
     struct throttled found;
     if (read_throttled_counter(&control->handle->segment, index, &found) &&
         (uint32_t)share > cap_share(found.cap) && share <= found.throttle.limit) {

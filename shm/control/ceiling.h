@@ -18,17 +18,17 @@
 #include "shm/control/control.h"
 
 /** Set the ceiling of a throttled counter to what this node can use of it now. */
-void control_ceiling_hold(struct control *control, uint32_t index);
+void control_ceiling_set_to_usable(struct control *control, uint32_t index);
 
 /** Set the ceiling to this node's reserve of the throttle, because the node is partitioned. */
-void control_ceiling_reserve(struct control *control, uint32_t index);
+void control_ceiling_set_to_reserve(struct control *control, uint32_t index);
 
 /** Remove the ceiling. */
 void control_ceiling_lift(struct control *control, uint32_t index);
 
 /** Remove the ceiling if a grant raises the share to `share`. Outside an admission, the coordinator
  * only grants slots that are free under the throttle. */
-void control_ceiling_grant(struct control *control, uint32_t index, int32_t share);
+void control_ceiling_lift_on_grant(struct control *control, uint32_t index, int32_t share);
 
 /** Return how long the events of a rate limit count. 0: it has no ceiling, or is no rate limit. */
 uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index);

@@ -18,7 +18,7 @@
 #include "shm/segment/lock.h"
 #include "shm/wait/wait.h"
 
-bool control_is_single(const struct control *control) {
+bool control_is_single_host_segment(const struct control *control) {
     struct segment segment = control->paths;
     const bool single = segment_map(&segment, true, NULL) == SLOTSHARE_OK &&
                         !segment_from_other_boot(&segment) && !segment_is_closed(&segment) &&
@@ -76,12 +76,12 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
     return SLOTSHARE_OK;
 }
 
-int control_convert(struct control *control, const struct conf *conf, struct conf_changes *changes,
-                    char *text, size_t text_size) {
+int control_convert_to_member(struct control *control, const struct conf *conf,
+                              struct conf_changes *changes, char *text, size_t text_size) {
     const struct error_text error = {.text = text, .size = text_size};
     slotshare *handle = NULL;
     *changes = (struct conf_changes){0};
-    if (!control_is_single(control)) {
+    if (!control_is_single_host_segment(control)) {
         return SLOTSHARE_OK;
     }
     int result = handle_open(&handle, &control->paths, &(struct config_source){.conf = conf}, false,
@@ -97,6 +97,7 @@ int control_convert(struct control *control, const struct conf *conf, struct con
         result = segment_describe_errno(handle->segment.lock_path, "change limits", &error);
     }
     slotshare_close(handle);
-    /* If the rules do not fit, control_start() replaces the segment when it is unused. */
+    /* If the rules do not fit, control_open_member_segment() replaces the segment when it is
+     * unused. */
     return result == SLOTSHARE_ECONFIG ? SLOTSHARE_OK : result;
 }

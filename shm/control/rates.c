@@ -18,7 +18,7 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
         return 0;
     }
     (void)caps_get_counter_setup(segment, control->name, &setup);
-    control_apply_assumed(control, index, &setup);
+    control_apply_assumed_usage(control, index, &setup);
     /* The name again, because the entry may have got another counter before this reading. */
     if (!rate_read_quota_usage(segment, index, &rate.stored) ||
         counter_name(segment, index, control->name) < 0) {
@@ -34,22 +34,22 @@ int control_visit_rate(struct control *control, uint32_t index, control_rate_vis
 }
 
 /* Return whether workers have used a rate limit since its last visit, or cannot use it. */
-static bool has_changed(const struct control *control, uint32_t index) {
+static bool rate_changed_since_last_visit(const struct control *control, uint32_t index) {
     struct rate_stored rate;
     return rate_read_quota_usage(&control->handle->segment, index, &rate) &&
            (control->sample[index].visited != ((uint64_t)rate.generation << 32 | rate.next) ||
             rate.allowed == 0 || rate.allowed < rate.demand);
 }
 
-uint32_t control_some_stored(struct control *control, uint32_t from, uint32_t most, bool changed,
-                             control_rate_visitor visit, void *arg) {
+uint32_t control_visit_quota_batch(struct control *control, uint32_t from, uint32_t most,
+                                   bool changed, control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
     for (uint32_t i = from; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX;
          i++) {
         if (most-- == 0) {
             return i;
         }
-        if ((!changed || has_changed(control, i)) &&
+        if ((!changed || rate_changed_since_last_visit(control, i)) &&
             control_visit_rate(control, i, visit, arg) != 0) {
             return i + 1;
         }
@@ -57,15 +57,16 @@ uint32_t control_some_stored(struct control *control, uint32_t from, uint32_t mo
     return UINT32_MAX;
 }
 
-void control_each_stored(struct control *control, control_rate_visitor visit, void *arg) {
-    (void)control_some_stored(control, 0, UINT32_MAX, false, visit, arg);
+void control_each_quota(struct control *control, control_rate_visitor visit, void *arg) {
+    (void)control_visit_quota_batch(control, 0, UINT32_MAX, false, visit, arg);
 }
 
-void control_each_refused(struct control *control, control_rate_visitor visit, void *arg) {
+void control_each_refused_quota(struct control *control, control_rate_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
     for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->wanted, i)) != UINT32_MAX;
          i++) {
-        if (!segment_is_clustered(segment)) { /* in a cluster, control_each_wanted() does this */
+        if (!segment_is_clustered(
+                segment)) { /* in a cluster, control_each_refused_counter() does this */
             /* relaxed: only a hint, which a caller sets again with each try */
             atomic_fetch_and_explicit(&segment->wanted[i / 64], ~(UINT64_C(1) << i % 64),
                                       memory_order_relaxed);
@@ -83,27 +84,29 @@ void control_rate_usage(struct control *control, const struct control_rate *rate
     out->count = rate->stored.in_use;
     out->ages =
         rate_read_event_ages(&control->handle->segment, rate->index, &rate->stored, out->age);
-    out->assumptions = assumed_read(control, rate->index, out->count, out->assumed);
+    out->assumptions = assumed_usage_read(control, rate->index, out->count, out->assumed);
 }
 
 /* ---- what workers may send ---- */
 
-void control_rate_allow(struct control *control, const struct control_rate *rate, uint32_t count) {
+void control_rate_grant_allowance(struct control *control, const struct control_rate *rate,
+                                  uint32_t count) {
     const struct segment *segment = &control->handle->segment;
     rate_set_allowance(segment, rate->index, &rate->stored, count);
     wait_wake_all_of_counter(segment, &segment->counters[rate->index]);
 }
 
-void control_rate_close(struct control *control, struct control_rate *rate, uint32_t keep) {
+void control_rate_revoke_allowance(struct control *control, struct control_rate *rate,
+                                   uint32_t keep) {
     const struct rate_stored before = rate->stored;
     rate_revoke_allowance(&control->handle->segment, control->me, rate->index, &rate->stored);
     const uint32_t made = rate->stored.next - before.next;
     if (keep > 0 && made < before.allowed && rate->stored.generation == before.generation) {
-        control_rate_allow(control, rate, cap_min(before.allowed - made, keep));
+        control_rate_grant_allowance(control, rate, cap_min(before.allowed - made, keep));
     }
 }
 
-void control_allow_unlisted(struct control *control, struct rate_unlisted terms) {
+void control_allow_unstored_quotas(struct control *control, struct rate_unlisted terms) {
     /* seq_cst: a worker that has seen the old value has created its counter before, so the next
      * visit finds that counter. */
     atomic_store_explicit(&control->handle->segment.header->unlisted,
@@ -111,7 +114,7 @@ void control_allow_unlisted(struct control *control, struct rate_unlisted terms)
     atomic_thread_fence(memory_order_seq_cst);
 }
 
-void control_rates_stored(struct control *control, uint64_t at, uint64_t known) {
+void control_note_checkpoint_written(struct control *control, uint64_t at, uint64_t known) {
     struct header *header = control->handle->segment.header;
     uint64_t unknown = 0;
     if (known != 0) { /* release: after rate_add_events(); relaxed: the value is not used */
@@ -124,7 +127,7 @@ void control_rates_stored(struct control *control, uint64_t at, uint64_t known) 
 /* ---- usage from elsewhere ---- */
 
 /* Return how many events have no age, because they were stored in advance. */
-static uint32_t count_ageless(const struct control_usage *usage) {
+static uint32_t count_written_ahead_events(const struct control_usage *usage) {
     uint32_t aged = 0;
     for (uint32_t i = 0; i < usage->ages; i++) {
         aged = usage->age[i].count > aged ? usage->age[i].count : aged;
@@ -148,12 +151,13 @@ bool control_rate_restore(struct control *control, const struct control_usage *u
     }
     control->sample[index].restored = rate.generation;
     for (uint32_t i = 0; i < usage->assumptions; i++) {
-        assumed_note(control, index, &usage->assumed[i]);
+        assumed_usage_note(control, index, &usage->assumed[i]);
     }
     if (rate.in_use == 0 && rate.allowed == 0) { /* otherwise this segment has counted them */
         (void)rate_add_events(segment, control->me, index, usage->count, usage->age, usage->ages);
-        assumed_note(control, index,
-                     &(struct control_assumption){count_ageless(usage), CONTROL_CAUSE_BOOT, 0});
+        assumed_usage_note(
+            control, index,
+            &(struct control_assumption){count_written_ahead_events(usage), CONTROL_CAUSE_BOOT, 0});
     }
     return true;
 }
@@ -174,7 +178,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
             return SLOTSHARE_ESTALE;
         }
         (void)caps_get_counter_setup(segment, name, &setup);
-        control_apply_assumed(control, *index, &setup);
+        control_apply_assumed_usage(control, *index, &setup);
         result =
             rate_add_events(segment, control->me, *index, usage->count, usage->age, usage->ages)
                 ? SLOTSHARE_OK
@@ -182,7 +186,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
         for (uint32_t i = 0; i < usage->assumptions; i++) {
             struct control_assumption part = usage->assumed[i];
             part.cause = CONTROL_CAUSE_INHERITED;
-            assumed_note(control, *index, &part);
+            assumed_usage_note(control, *index, &part);
         }
         control->sample[*index].inherited = (uint32_t)hand_over;
         if (!pinned) {
@@ -197,8 +201,8 @@ void control_rate_forget(struct control *control, const struct control_rate *rat
     control->sample[rate->index].assumed_in = 0;
 }
 
-void control_rate_make_older(struct control *control, const struct control_rate *rate,
-                             uint64_t before, uint64_t ms) {
+void control_rate_age_usage(struct control *control, const struct control_rate *rate,
+                            uint64_t before, uint64_t ms) {
     struct assumed_part *part = control->sample[rate->index].assumed;
     rate_age_events(&control->handle->segment, rate->index, &rate->stored, before, ms);
     for (uint32_t i = 0; i < CONTROL_ASSUMPTIONS; i++) {

@@ -62,7 +62,7 @@ int control_counter_lookup(struct control *control, const char *name, uint32_t *
     return result == SLOTSHARE_FULL ? SLOTSHARE_EINVAL : result;
 }
 
-bool control_excess_left(const struct control *control, uint32_t index, int64_t *left_ms) {
+bool control_excess_time_left(const struct control *control, uint32_t index, int64_t *left_ms) {
     const struct segment *segment = &control->handle->segment;
     const struct counter *counter = counter_at(segment, index);
     if (counter == NULL) {
@@ -134,7 +134,7 @@ static void count_waiting_threads(struct control *control, uint64_t now) {
 
 /* Was a connection refused recently that also needs a slot of this counter? */
 static bool is_needed_by_refused_caller(const struct counter *counter) {
-    /* relaxed: control_each_wanted() orders it. Unsigned: the clock may wrap. */
+    /* relaxed: control_each_refused_counter() orders it. Unsigned: the clock may wrap. */
     uint32_t needed = atomic_load_explicit(&counter->needed, memory_order_relaxed);
     return needed != 0 && (uint32_t)clock_coarse() - needed < RECENT_MS;
 }
@@ -179,7 +179,8 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
         sample->short_since = more == 0 ? 0 : sample->short_since;
         return more;
     }
-    if (readonly_cluster_in_use(counter, in_use) + demand > control_limit(control, control->name)) {
+    if (readonly_cluster_in_use(counter, in_use) + demand >
+        control_counter_limit(control, control->name)) {
         return 0; /* no share would help, and smaller messages elsewhere can use the rest */
     }
     const bool is_short = (uint32_t)(in_use + demand) > share;
@@ -270,7 +271,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
     struct counter_setup setup;
     (void)caps_get_counter_setup(segment, control->name, &setup);
     caps_revalidate(segment, index);
-    control_apply_assumed(control, index, &setup);
+    control_apply_assumed_usage(control, index, &setup);
     uint64_t cap = atomic_load_explicit(&counter->cap, memory_order_acquire);
     if (cap & CAP_NODE) { /* also if the file no longer has the limit */
         return SLOTSHARE_EINVAL;
@@ -292,7 +293,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         .oldest_ms = control->sample[index].oldest,
         .first = priority_demand_of(control, index, in_use),
         .wants = estimate_counter_demand(control, index, in_use),
-        .assumed = assumed_sum(control, index, (uint32_t)in_use, UINT32_MAX)};
+        .assumed = assumed_usage_sum(control, index, (uint32_t)in_use, UINT32_MAX)};
     return SLOTSHARE_OK;
 }
 
@@ -336,7 +337,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
     return count == COUNT_EVICTED ? 0 : in_use_now(segment, counter, after);
 }
 
-void control_record_drop(struct control *control, uint32_t index) {
+void control_forget_grant(struct control *control, uint32_t index) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {
         const uint64_t cap =
@@ -348,7 +349,7 @@ void control_record_drop(struct control *control, uint32_t index) {
     }
 }
 
-int32_t control_limit(const struct control *control, const char *name) {
+int32_t control_counter_limit(const struct control *control, const char *name) {
     struct counter_setup setup;
     (void)caps_get_counter_setup(&control->handle->segment, name, &setup);
     return setup.now.limit;
@@ -451,7 +452,7 @@ static bool is_above_reserve(const struct segment *segment, uint32_t index) {
 
 /* Check the next rate limits, in two passes as below. @return false: more are left, or one is unfit
  */
-static bool rates_fit(struct control *control, uint32_t limits_gen, bool *more) {
+static bool rates_fit_pending_config(struct control *control, uint32_t limits_gen, bool *more) {
     const struct segment *segment = &control->handle->segment;
     uint32_t left = CONTROL_SLICE;
     if (control->fits.limits_gen != limits_gen || control->fits.pass == 2) {
@@ -475,7 +476,7 @@ static bool rates_fit(struct control *control, uint32_t limits_gen, bool *more) 
     return true;
 }
 
-bool control_fits(struct control *control, bool *more) {
+bool control_usage_fits_pending_config(struct control *control, bool *more) {
     enum { LOOKS = 500 };
     const struct segment *segment = &control->handle->segment;
     const uint32_t limits_gen = (uint32_t)READ(segment->header->limits_gen);
@@ -496,14 +497,14 @@ bool control_fits(struct control *control, bool *more) {
             sample->fits = limits_gen;
         }
     }
-    return rates_fit(control, limits_gen, more);
+    return rates_fit_pending_config(control, limits_gen, more);
 }
 
 static bool counter_has_granted_share(const struct segment *segment, uint32_t index) {
     return counter_has_grant(&segment->counters[index]);
 }
 
-void control_each_record(struct control *control, control_visitor visit, void *arg) {
+void control_each_granted_counter(struct control *control, control_visitor visit, void *arg) {
     visit_counter_set(control, control->handle->segment.known, counter_has_granted_share, visit,
                       arg);
 }
@@ -541,7 +542,7 @@ uint32_t control_rates_over_reserve(struct control *control, uint32_t from, cont
     return UINT32_MAX;
 }
 
-void control_each_unfit(struct control *control, control_visitor visit, void *arg) {
+void control_each_over_pending_share(struct control *control, control_visitor visit, void *arg) {
     list_counters_in_use(control);
     visit_counter_list(control, control->used, control->used_count, exceeds_pending_share, visit,
                        arg);
@@ -621,6 +622,6 @@ static bool fetch_and_clear_wanted(const struct segment *segment, uint32_t index
     return true;
 }
 
-void control_each_wanted(struct control *control, control_visitor visit, void *arg) {
+void control_each_refused_counter(struct control *control, control_visitor visit, void *arg) {
     visit_counter_set(control, control->handle->segment.wanted, fetch_and_clear_wanted, visit, arg);
 }

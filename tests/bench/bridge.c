@@ -97,13 +97,13 @@ static bool make_call(struct bridge *bridge, int call, const struct conf *next) 
         bridge->result = control_reload(bridge->control, next, bridge->error, sizeof bridge->error);
         break;
     case FITS:
-        (void)control_fits(bridge->control, &more);
+        (void)control_usage_fits_pending_config(bridge->control, &more);
         break;
     case COMMIT:
         control_commit(bridge->control);
         break;
     default:
-        (void)control_reap(bridge->control);
+        (void)control_reap_dead_owners(bridge->control);
         (void)nanosleep(&(struct timespec){.tv_nsec = 60000000}, NULL);
     }
     return more;

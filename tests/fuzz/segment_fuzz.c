@@ -231,19 +231,19 @@ static void serve(void) {
     struct core_persistent memory;
     uint32_t index;
     control_persistent_load(control, &memory);
-    control_each_wanted(control, see_control, control);
+    control_each_refused_counter(control, see_control, control);
     control_each_busy(control, see_control, control);
-    control_each_record(control, see_control, control);
+    control_each_granted_counter(control, see_control, control);
     control_each_over_reserve(control, see_control, control);
     if (known(control_counter_find_or_create(control, "host:full.example", &index)) ==
         SLOTSHARE_OK) {
         (void)control_pin(control, index, "host:full.example");
         control_unpin(control, index);
     }
-    (void)control_reap(control);
-    (void)control_retire(control);
+    (void)control_reap_dead_owners(control);
+    (void)control_evict_idle_counters(control);
     control_persistent_store(control, &memory);
-    (void)control_still_there(control);
+    (void)control_segment_still_exists(control);
     control_close(control);
 }
 

@@ -75,7 +75,7 @@ static int see(const struct control_counter *counter, void *unused) {
 static void answer_doorbell(uint32_t me) {
     (void)me;
     if (control_doorbell_wait(bridge, 0)) {
-        control_each_wanted(bridge, see, NULL);
+        control_each_refused_counter(bridge, see, NULL);
     }
 }
 

@@ -69,7 +69,7 @@ PLACE_TEST(a_successor_finds_what_was_set, clustered) {
 PLACE_TEST(memory_round_trip, clustered) {
     struct control *control = bridge_open(place);
     const uint64_t incarnation = control_incarnation(control);
-    const uint64_t created = control_created(control);
+    const uint64_t created = control_creation_time(control);
     struct core_persistent memory;
     control_persistent_load(control, &memory);
     struct core_persistent fresh = {.generation = 1};
@@ -90,7 +90,7 @@ PLACE_TEST(memory_round_trip, clustered) {
         memory.generation++;
         assert_memory_equal(&again, &memory, sizeof memory);
         assert_true(control_incarnation(control) == incarnation);
-        assert_true(control_created(control) == created);
+        assert_true(control_creation_time(control) == created);
     }
 }
 
@@ -162,9 +162,9 @@ PLACE_TEST(a_removed_segment_admits_nothing, clustered) {
     while (stat_of(handle, "host:edge").waiting != 1) {
         nap();
     }
-    assert_true(control_still_there(control));
+    assert_true(control_segment_still_exists(control));
     assert_int_equal(unlink(place->segment), 0);
-    assert_false(control_still_there(control));
+    assert_false(control_segment_still_exists(control));
     assert_int_equal(child_end(place, pid), 0);
     assert_int_equal(slotshare_acquire(handle, &edge, &slot), SLOTSHARE_EGONE);
     assert_int_equal(slotshare_counters_acquire(handle, &counter, &slot, 0), SLOTSHARE_EGONE);
@@ -190,7 +190,7 @@ PLACE_TEST(the_bridge_reaps, clustered) {
     assert_int_equal(child_end(place, child_start(place, hold_two, 2)), 0);
     assert_int_equal(stat_of(watch, "host:edge").in_use, 2);
     while (given == 0) {
-        given = control_reap(control);
+        given = control_reap_dead_owners(control);
         nap();
     }
     assert_int_equal(given, 2);

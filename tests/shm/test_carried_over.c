@@ -160,7 +160,7 @@ PLACE_TEST(before_it_is_agreed, CLUSTER) {
     assert_int_equal(stat_of(handle, "host:mx").in_use, 2);
     assert_int_equal(take(handle, "d", "mx", &slot[2]), SLOTSHARE_FULL);
     assert_int_equal(take(handle, "d", "mx2", &slot[2]), SLOTSHARE_OK);
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     control_commit(control);
     assert_int_equal(take(handle, "d", "mx", &slot[3]), SLOTSHARE_FULL);
     release(handle, slot[1]);
@@ -178,13 +178,13 @@ PLACE_TEST(more_than_fit, CLUSTER) {
         assert_int_equal(take(handle, "d", "mx", &slot[i]), SLOTSHARE_OK);
     }
     bridge_propose(place, control, next);
-    assert_false(control_fits(control, &(bool){false}));
+    assert_false(control_usage_fits_pending_config(control, &(bool){false}));
     assert_int_equal(slotshare_excess(handle, slot[0], &deadline), SLOTSHARE_EXCESS);
     assert_true(deadline < UINT64_MAX);
     release(handle, slot[0]);
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     /* The pending limit is withdrawn. */
-    control_withdraw(control);
+    control_withdraw_pending_config(control);
     control_restore_caps(control);
     assert_int_equal(take(handle, "d", "mx", &slot[0]), SLOTSHARE_OK);
     assert_int_equal(stat_of(handle, "domain:d").in_use, 3);

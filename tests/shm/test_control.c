@@ -219,20 +219,20 @@ PLACE_TEST(a_refused_take_rings_and_is_wanted_once, clustered) {
     slotshare_slot slot[64];
     struct control_counter seen = {0};
     assert_false(control_doorbell_wait(control, 0));
-    control_each_wanted(control, note_wanted, &seen);
+    control_each_refused_counter(control, note_wanted, &seen);
     assert_int_equal(seen.index, 0);
     session_was(control);
     assert_int_equal(take_all(handle, slot), 2);
     assert_true(control_doorbell_wait(control, -1));
     assert_false(control_doorbell_wait(control, 0));
-    control_each_wanted(control, note_wanted, &seen);
+    control_each_refused_counter(control, note_wanted, &seen);
     assert_int_equal(seen.index, 1);
     assert_int_equal(seen.in_use, 2);
     assert_int_equal(seen.wants, 3);
-    control_each_wanted(control, note_wanted, &seen);
+    control_each_refused_counter(control, note_wanted, &seen);
     assert_int_equal(seen.index, 1); /* once */
     assert_int_equal(take_all(handle, slot + 2), 0);
-    control_each_wanted(control, note_wanted, &seen);
+    control_each_refused_counter(control, note_wanted, &seen);
     assert_int_equal(seen.index, 2);
     control_doorbell_ring(control);
     assert_true(control_doorbell_wait(control, 0));
@@ -276,13 +276,13 @@ PLACE_TEST(what_is_given_back_above_the_share_rings, clustered) {
     session_until(control, control_now() + 600000);
     assert_int_equal(control_share_set(control, index, 4, 1), 0);
     assert_int_equal(take_all(handle, slot), 4);
-    control_each_wanted(control, note_wanted, &seen); /* from the refused take */
+    control_each_refused_counter(control, note_wanted, &seen); /* from the refused take */
     (void)control_doorbell_wait(control, 0);
     assert_int_equal(control_share_set(control, index, 2, 2), 4);
     for (int32_t left = 3; left >= 2; left--) {
         assert_int_equal(slotshare_release(handle, slot[left]), SLOTSHARE_OK);
         assert_true(control_doorbell_wait(control, 0));
-        control_each_wanted(control, note_wanted, &seen);
+        control_each_refused_counter(control, note_wanted, &seen);
         assert_int_equal(seen.in_use, left);
     }
     /* Within the share, other nodes do not need to know. */
@@ -310,13 +310,13 @@ PLACE_TEST(walks, clustered) {
     assert_int_equal(used, 2);
     control_each_over_reserve(control, count_visit, &over);
     assert_int_equal(over, 1);
-    control_each_record(control, count_visit, &records);
+    control_each_granted_counter(control, count_visit, &records);
     assert_int_equal(records, 0);
     assert_int_equal(control_share_set(control, edge_of(control), 8, 1), 8);
-    control_each_record(control, count_visit, &records);
+    control_each_granted_counter(control, count_visit, &records);
     assert_int_equal(records, 1);
-    control_record_drop(control, edge_of(control));
-    control_each_record(control, count_visit, &records);
+    control_forget_grant(control, edge_of(control));
+    control_each_granted_counter(control, count_visit, &records);
     assert_int_equal(records, 1);
 }
 

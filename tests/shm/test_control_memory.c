@@ -38,12 +38,12 @@ static void serve(struct place *place, struct control *control, const struct con
     assert_int_equal(sum, 2);
     place->error[0] = '\0';
     if (went_well(control_reload(control, next, place->error, sizeof place->error), place->error)) {
-        assert_true(control_fits(control, &(bool){false}));
-        control_withdraw(control);
+        assert_true(control_usage_fits_pending_config(control, &(bool){false}));
+        control_withdraw_pending_config(control);
         control_restore_caps(control);
     }
-    (void)control_reap(control);
-    (void)control_retire(control);
+    (void)control_reap_dead_owners(control);
+    (void)control_evict_idle_counters(control);
     control_unpin(control, index);
 }
 

@@ -361,8 +361,8 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
     assert_int_equal(take(handle, &slot[4]), SLOTSHARE_FULL);
     assert_false(stat_of(handle, "host:one").observed);
     assert_int_equal(stat_of(handle, "host:one").excess, 2); /* base share 2 */
-    assert_false(control_fits(control, &(bool){false}));
-    control_withdraw(control);
+    assert_false(control_usage_fits_pending_config(control, &(bool){false}));
+    control_withdraw_pending_config(control);
     control_restore_caps(control);
     assert_true(stat_of(handle, "host:one").observed); /* the one with the record, too */
     assert_int_equal(take(handle, &slot[4]), SLOTSHARE_OK);
@@ -370,7 +370,7 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
     for (int i = 0; i < 3; i++) {
         assert_int_equal(slotshare_release(handle, slot[i]), SLOTSHARE_OK);
     }
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     control_commit(control);
     assert_int_equal(counter_of(control).in_use, 2);
     assert_false(counter_of(control).record);
@@ -380,7 +380,7 @@ PLACE_TEST(a_pending_file_that_enforces_counts, CLUSTER(4, no)) {
     bridge_propose(place, control, observed);
     assert_int_equal(take(handle, &slot[5]), SLOTSHARE_FULL);
     assert_int_equal(stat_of(handle, "host:one").excess, 0);
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     control_commit(control);
     assert_int_equal(take(handle, &slot[5]), SLOTSHARE_OK);
     place_close(handle);

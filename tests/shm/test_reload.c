@@ -253,12 +253,12 @@ PLACE_TEST(pending_then_committed, NULL) {
     assert_int_equal(control_share_set(control, index, 5, 10),
                      0); /* not above the pending base share */
     assert_int_equal(stat_of(watch, "host:one").share, 2);
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     bridge_close(control);
     control = bridge_open_with(place, conf);
-    assert_true(control_pending(control).size > 0);
+    assert_true(control_pending_rules(control).size > 0);
     control_commit(control);
-    assert_int_equal(control_pending(control).size, 0);
+    assert_int_equal(control_pending_rules(control).size, 0);
     assert_int_equal(stat_of(watch, "host:one").limit, 4);
     assert_int_equal(stat_of(watch, "host:one").share, 2);
     bridge_propose(place, control, conf);
@@ -284,7 +284,7 @@ PLACE_TEST(pending_without_absent_members, NULL) {
     assert_int_equal(stat_of(watch, "host:one").share, 4);
     assert_int_equal(control_share_set(control, index, 7, 9), 0);
     assert_int_equal(stat_of(watch, "host:one").share, 6);
-    control_withdraw(control);
+    control_withdraw_pending_config(control);
     control_restore_caps(control);
     conf->member[1].absent = true;
     bridge_propose(place, control, conf);
@@ -335,7 +335,7 @@ PLACE_TEST(a_raise_keeps_shares, NULL) {
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
     assert_int_equal(counter.share, 7);
     assert_int_equal(counter.reserve, 2);
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     control_commit(control);
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_OK);
     assert_true(counter.record);
@@ -343,7 +343,7 @@ PLACE_TEST(a_raise_keeps_shares, NULL) {
     assert_int_equal(counter.limit, 16);
     assert_int_equal(counter.share, 7);
     assert_int_equal(counter.reserve, 4);
-    control_record_drop(control, index);
+    control_forget_grant(control, index);
     bridge_propose(place, control, eight);
     control_commit(control);
     bridge_propose(place, control, sixteen);
@@ -369,8 +369,9 @@ PLACE_TEST(pending_from_the_first_moment, NULL) {
     assert_int_equal(
         control_lock(&control, conf->segment, place->directory, place->error, sizeof place->error),
         SLOTSHARE_OK);
-    assert_int_equal(control_start(control, conf, lower, place->error, sizeof place->error),
-                     SLOTSHARE_OK);
+    assert_int_equal(
+        control_open_member_segment(control, conf, lower, place->error, sizeof place->error),
+        SLOTSHARE_OK);
     assert_true(digest_in_force(control) == conf_digest(conf));
     assert_true(control_pending_digest(control) == conf_digest(lower));
     (void)find_counter(control, "host:one");
@@ -379,7 +380,7 @@ PLACE_TEST(pending_from_the_first_moment, NULL) {
     assert_int_equal(stat_of(watch, "host:one").limit, 4);
     assert_int_equal(stat_of(watch, "host:one").share, 2);
     /* The same as if it had been published later. */
-    control_withdraw(control);
+    control_withdraw_pending_config(control);
     control_restore_caps(control);
     assert_int_equal(stat_of(watch, "host:one").share, 4);
     bridge_propose(place, control, lower);
@@ -409,7 +410,7 @@ PLACE_TEST(pending_then_replaced, NULL) {
     slotshare *watch = place_watch(place);
     assert_int_equal(control_pending_digest(control), 0);
     assert_true(digest_in_force(control) == conf_digest(eight));
-    control_withdraw(control); /* has no effect */
+    control_withdraw_pending_config(control); /* has no effect */
     control_restore_caps(control);
     for (int i = 0; i < 3; i++) {
         bridge_propose(place, control, four);
@@ -421,17 +422,17 @@ PLACE_TEST(pending_then_replaced, NULL) {
         assert_int_equal(share_of(watch, "host:one"), 1);
         control_restore_caps(control);
         assert_int_equal(share_of(watch, "host:one"), 2);
-        control_withdraw(control);
+        control_withdraw_pending_config(control);
         assert_int_equal(share_of(watch, "host:one"), 2);
         control_restore_caps(control);
         assert_int_equal(share_of(watch, "host:one"), 4);
     }
     assert_int_equal(control_share_set(control, index, 6, 9), 0);
     bridge_propose(place, control, two);
-    control_withdraw(control);
+    control_withdraw_pending_config(control);
     control_restore_caps(control);
     assert_int_equal(share_of(watch, "host:one"), 1);
-    control_record_drop(control, index);
+    control_forget_grant(control, index);
     /* If a bridge died while it withdrew a set, the next one completes that. */
     bridge_close(control);
     control = bridge_open_with(place, eight);
@@ -443,7 +444,8 @@ PLACE_TEST(pending_then_replaced, NULL) {
     assert_int_equal(control_pending_digest(control), 0);
     assert_int_equal(stat_of(watch, "host:one").limit, 2);
     assert_int_equal(share_of(watch, "host:one"), 1);
-    assert_int_equal(control_refresh(control, two, error, sizeof place->error), SLOTSHARE_OK);
+    assert_int_equal(control_replace_equivalent_config(control, two, error, sizeof place->error),
+                     SLOTSHARE_OK);
     assert_int_equal(share_of(watch, "host:one"), 1);
 }
 

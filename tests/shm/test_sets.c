@@ -522,7 +522,7 @@ static int count_names(const struct control_counter *counter, void *arg) {
 
 static unsigned wanted_now(struct control *control) {
     unsigned wanted = 0;
-    control_each_wanted(control, note_wanted, &wanted);
+    control_each_refused_counter(control, note_wanted, &wanted);
     return wanted;
 }
 
@@ -606,7 +606,8 @@ PLACE_TEST(the_bridge_sees_no_limit_of_this_node,
     struct control_counter counter;
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_EINVAL);
     static void (*const walks[])(struct control *, control_visitor, void *) = {
-        control_each_record, control_each_over_reserve, control_each_unfit, control_each_wanted};
+        control_each_granted_counter, control_each_over_reserve, control_each_over_pending_share,
+        control_each_refused_counter};
     unsigned seen = 0;
     for (size_t i = 0; i < sizeof walks / sizeof walks[0]; i++) {
         walks[i](control, count_names, &seen);
@@ -618,7 +619,7 @@ PLACE_TEST(the_bridge_sees_no_limit_of_this_node,
     const struct conf *conf = place_conf(
         place, NODE_SMALL CLUSTER_OF_TWO HOST("h0", 80) "max_outbound_connections = 1\n");
     bridge_propose(place, control, conf);
-    assert_true(control_fits(control, &(bool){false}));
+    assert_true(control_usage_fits_pending_config(control, &(bool){false}));
     control_commit(control);
     uint64_t deadline = 0;
     assert_int_equal(slotshare_excess(handle, slot[0], &deadline), SLOTSHARE_EXCESS);

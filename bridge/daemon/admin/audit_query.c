@@ -101,7 +101,7 @@ static void add_live_throttles(struct listing *listing) {
     for (uint32_t next = 0; control_next_throttle(daemon->control, &next, &found);) {
         const struct conf_override *one = &found.override;
         const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
-        if (throttle_is_effective(one, control_limit(daemon->control, one->counter))) {
+        if (throttle_is_effective(one, control_counter_limit(daemon->control, one->counter))) {
             add_change_in_force(listing, audit_override_entry(daemon, one),
                                 make_change_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
                                                    climbs ? log_int(one->limit).text : ""));

@@ -58,7 +58,7 @@ static void add_sent_and_assumed_usage(struct breakdown *to, const char *node, i
 static int32_t add_own_usage(struct breakdown *to) {
     const struct conf *conf = to->daemon->conf;
     struct control_counter own = {.in_use = 0};
-    (void)control_counter_assumed(to->daemon->control, to->match.counter, &own);
+    (void)control_read_assumed_usage(to->daemon->control, to->match.counter, &own);
     add_sent_and_assumed_usage(to, conf->clustered ? conf->node : "", own.in_use, own.assumed);
     return own.in_use;
 }
@@ -206,7 +206,7 @@ static void rank(const char *name, const struct member_usage *usage, void *arg) 
 static void rank_quotas_by_usage(struct daemon *daemon, struct ranking *ranking) {
     for (int cause = 0; cause < CONTROL_CAUSES; cause++) {
         struct control_counter most;
-        if (control_most_assumed(daemon->control, (enum control_cause)cause, &most)) {
+        if (control_find_longest_assumed_usage(daemon->control, (enum control_cause)cause, &most)) {
             rank(most.name, &(struct member_usage){.in_use = most.in_use}, ranking);
         }
     }

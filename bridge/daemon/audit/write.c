@@ -185,10 +185,10 @@ int32_t daemon_committed_limit(const struct daemon *daemon, const struct conf_ov
     }
     const int32_t now =
         find_overridden_limit(configs->committed.conf, control_rules(daemon->control), of);
-    const int32_t next =
-        configs->pending.conf != NULL
-            ? find_overridden_limit(configs->pending.conf, control_pending(daemon->control), of)
-            : now;
+    const int32_t next = configs->pending.conf != NULL
+                             ? find_overridden_limit(configs->pending.conf,
+                                                     control_pending_rules(daemon->control), of)
+                             : now;
     /* as unsigned, negative limits are the highest */
     return (uint32_t)next < (uint32_t)now || core_uses_pending_higher_limit(daemon->core) ? next
                                                                                           : now;

@@ -84,7 +84,7 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
     struct ruleset pending_rules = {0};
     if (keys->control != NULL) {
         rules = control_rules(keys->control);
-        pending_rules = control_pending(keys->control);
+        pending_rules = control_pending_rules(keys->control);
     }
     struct core_limit now = look_up_limit(&rules, name, (struct core_limit){.slots = -1});
     if ((now.slots < 0 || now.slots == CONF_LIMIT_MAX) && said >= 0 && said <= CONF_LIMIT_MAX) {
@@ -200,7 +200,7 @@ static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now,
     struct key *entry = &keys->entry[key];
     struct ruleset_match match;
     const struct ruleset rules = control_rules(keys->control);
-    const struct ruleset pending = control_pending(keys->control);
+    const struct ruleset pending = control_pending_rules(keys->control);
     entry->removed = entry->name != NULL &&
                      ruleset_resolve_counter(&rules, entry->name, &match) == SLOTSHARE_ENAME &&
                      (pending.size == 0 ||

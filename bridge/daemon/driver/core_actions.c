@@ -32,7 +32,7 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
     }
     daemon_update_ceiling_for_new_share(daemon, index, share);
     if (assumed > 0) {
-        control_rate_assume(daemon->control, index, (uint32_t)assumed);
+        control_rate_assume_usage(daemon->control, index, (uint32_t)assumed);
     }
     int32_t in_use = control_share_set(daemon->control, index, share, grant);
     if (in_use < 0) {
@@ -135,7 +135,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
     case CORE_DROP_RECORD:
         if (counter_ids_segment_index(daemon->keys, action->share.key, &index)) {
             daemon_update_ceiling_for_new_share(daemon, index, -1);
-            control_record_drop(daemon->control, index);
+            control_forget_grant(daemon->control, index);
         }
         break;
     case CORE_READ:

@@ -30,7 +30,7 @@ static bool knows_all_usage(const struct daemon *daemon) {
 }
 
 static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) {
-    control_ceiling_hold(daemon->control, index);
+    control_ceiling_set_to_usable(daemon->control, index);
     daemon->throttles.held_at = daemon->now;
 }
 
@@ -39,7 +39,7 @@ void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, 
         cap_counter_at_current_share(daemon, index);
     } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session &&
                knows_all_usage(daemon)) {
-        control_ceiling_grant(daemon->control, index, share);
+        control_ceiling_lift_on_grant(daemon->control, index, share);
     }
 }
 
@@ -87,7 +87,7 @@ void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle
                                   slots_held_by_other_members(daemon, throttle->override.counter));
         }
     } else if (daemon->now >= state->admitted_at + drained + daemon->timers.session) {
-        control_ceiling_reserve(daemon->control, index);
+        control_ceiling_set_to_reserve(daemon->control, index);
         state->held_at = daemon->now;
     } else {
         cap_counter_at_current_share(daemon, index);

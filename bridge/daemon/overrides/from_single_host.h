@@ -3,5 +3,5 @@
 #include "bridge/daemon/internal.h"
 
 /** Make the overrides and the drain of a single host those of the cluster that it has just entered.
- * @param single  from control_convert() */
+ * @param single  from control_convert_to_member() */
 void daemon_keep_single_host_changes(struct daemon *daemon, const struct conf_changes *single);

@@ -53,9 +53,11 @@ static bool is_first_boot(const char *config) {
     return known && status.stx_btime.tv_sec > time(NULL) - up.tv_sec;
 }
 
-/* Let the workers of a single host wait for the bridge. known: as in control_rates_stored() */
+/* Let the workers of a single host wait for the bridge. known: as in
+ * control_note_checkpoint_written() */
 static void note_usage_known(struct daemon *daemon, uint64_t known) {
-    control_rates_stored(daemon->control, control_now() + UINT64_C(1000) * GONE_S, known);
+    control_note_checkpoint_written(daemon->control, control_now() + UINT64_C(1000) * GONE_S,
+                                    known);
 }
 
 /* A quota that is added to a file without any counts from then on, as a renamed one does. Workers
@@ -63,7 +65,7 @@ static void note_usage_known(struct daemon *daemon, uint64_t known) {
 static void note_config_has_no_quotas(struct daemon *daemon) {
     const struct ruleset rules = control_rules(daemon->control);
     if (ruleset_shortest_quota_window(&rules) == 0) {
-        control_rates_stored(daemon->control, 0, 1);
+        control_note_checkpoint_written(daemon->control, 0, 1);
     }
 }
 
@@ -91,9 +93,9 @@ bool checkpoint_read_crash(const char *line, uint64_t ms, struct control_assumed
         return false;
     }
     const bool known = number[1] <= CONTROL_CRASH_HANDED_OVER;
-    control_assumed_add(out, (struct control_crash){time_ms_ago(number[0] + ms),
-                                                    known ? (enum control_crash_kind)number[1]
-                                                          : CONTROL_CRASH_OWN});
+    control_record_crash(out, (struct control_crash){time_ms_ago(number[0] + ms),
+                                                     known ? (enum control_crash_kind)number[1]
+                                                           : CONTROL_CRASH_OWN});
     return true;
 }
 
@@ -207,14 +209,14 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     }
     checkpoint->loaded_final = !reading.unlisted;
     if (reading.unlisted && !reading.same) { /* the host has crashed */
-        control_assumed_add(
+        control_record_crash(
             &checkpoint->assumed,
-            (struct control_crash){.since = (int64_t)control_created(daemon->control)});
+            (struct control_crash){.since = (int64_t)control_creation_time(daemon->control)});
     }
     if (reading.dropped > 0 && !reading.same) {
         note_dropped_counters(daemon);
     }
-    control_assume(daemon->control, &checkpoint->assumed);
+    control_set_assumed_usage(daemon->control, &checkpoint->assumed);
 }
 
 int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size) {
@@ -267,8 +269,8 @@ static int64_t downtime_seconds(const struct daemon *daemon) {
 
 static int age_usage_by_downtime(const struct control_rate *rate, void *arg) {
     struct daemon *daemon = arg;
-    control_rate_make_older(daemon->control, rate, daemon->checkpoint.loaded_at,
-                            1000 * (uint64_t)downtime_seconds(daemon));
+    control_rate_age_usage(daemon->control, rate, daemon->checkpoint.loaded_at,
+                           1000 * (uint64_t)downtime_seconds(daemon));
     return 0;
 }
 
@@ -277,14 +279,14 @@ static int age_usage_by_downtime(const struct control_rate *rate, void *arg) {
 static void age_assumed_usage(struct daemon *daemon) {
     struct control_assumed *assumed = &daemon->checkpoint.assumed;
     const int64_t ms = 1000 * downtime_seconds(daemon);
-    const int64_t booted = (int64_t)control_created(daemon->control);
+    const int64_t booted = (int64_t)control_creation_time(daemon->control);
     for (uint32_t i = 0; i < assumed->crashes; i++) {
         assumed->crash[i].since -= assumed->crash[i].since != booted ? ms : 0;
     }
     if (assumed->base_shares_since < (int64_t)daemon->checkpoint.loaded_at) {
         assumed->base_shares_since -= ms;
     }
-    control_assume(daemon->control, assumed);
+    control_set_assumed_usage(daemon->control, assumed);
 }
 
 /* Rule 58. After a crash, the bridge may have run for long after its last checkpoint. */
@@ -315,8 +317,8 @@ void checkpoint_age_by_downtime(struct daemon *daemon) {
             age_assumed_usage(daemon);
             report_downtime_to_core(daemon);
         }
-        checkpoint->aging = control_some_stored(daemon->control, checkpoint->aging, AGING, false,
-                                                age_usage_by_downtime, daemon);
+        checkpoint->aging = control_visit_quota_batch(daemon->control, checkpoint->aging, AGING,
+                                                      false, age_usage_by_downtime, daemon);
         if (checkpoint->aging != UINT32_MAX) {
             return;
         }

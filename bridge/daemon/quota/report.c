@@ -49,8 +49,8 @@ static void continue_quota_scan(struct daemon *daemon, uint32_t most) {
     if (!report->reads) {
         return;
     }
-    report->next = control_some_stored(daemon->control, report->next, most, false,
-                                       report_if_above_base_share, daemon);
+    report->next = control_visit_quota_batch(daemon->control, report->next, most, false,
+                                             report_if_above_base_share, daemon);
     report->reads = report->next != UINT32_MAX;
     daemon_perform_actions(daemon);
     if (!report->reads) {

@@ -86,7 +86,7 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
         .cost = cost,
         .advice = lost ? "keep the directory `state` on a disk that outlives the host" : NULL};
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
-    if (control_most_assumed(daemon->control, cause, &most)) {
+    if (control_find_longest_assumed_usage(daemon->control, cause, &most)) {
         (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",
                        most.assumed.count, most.in_use, most.name);
         left_ms = most.assumed.left_ms > left_ms ? most.assumed.left_ms : left_ms;

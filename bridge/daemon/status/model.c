@@ -130,7 +130,7 @@ static void list_throttles(struct daemon *daemon) {
     for (uint32_t next = 0; copy < status->throttle + THROTTLES_MAX &&
                             control_next_throttle(daemon->control, &next, &found);) {
         if (throttle_is_effective(&found.override,
-                                  control_limit(daemon->control, found.override.counter))) {
+                                  control_counter_limit(daemon->control, found.override.counter))) {
             *copy = found.override;
             status->override[status->overrides++] = (struct override_status){
                 .override = copy, .throttle = true, .author = copy->lowered.node};

@@ -77,7 +77,7 @@ static void settle(struct world *world, int ending) {
     if (world->control != NULL && ending == 0 && world->segment->header->pending) {
         control_commit(world->control);
     } else if (world->control != NULL && ending == 1) {
-        control_withdraw(world->control);
+        control_withdraw_pending_config(world->control);
         control_restore_caps(world->control);
     }
 }

@@ -59,7 +59,7 @@ static void run_commit(struct world *world, struct actor_report *report) {
 
 static void run_withdraw(struct world *world, struct actor_report *report) {
     (void)report;
-    control_withdraw(world->control);
+    control_withdraw_pending_config(world->control);
 }
 
 static void run_share(struct world *world, struct actor_report *report) {
