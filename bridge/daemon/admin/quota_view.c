@@ -180,7 +180,7 @@ struct ranking {
     } row[CANDIDATES + 1]; /* the last one is spare */
 };
 
-static void rank(const char *name, const struct member_usage *usage, void *arg) {
+static void rank_counter_by_usage(const char *name, const struct member_usage *usage, void *arg) {
     struct ranking *ranking = arg;
     struct ruleset_match match;
     size_t at = ranking->count;
@@ -207,12 +207,13 @@ static void rank_quotas_by_usage(struct daemon *daemon, struct ranking *ranking)
     for (int cause = 0; cause < CONTROL_CAUSES; cause++) {
         struct control_counter most;
         if (control_find_longest_assumed_usage(daemon->control, (enum control_cause)cause, &most)) {
-            rank(most.name, &(struct member_usage){.in_use = most.in_use}, ranking);
+            rank_counter_by_usage(most.name, &(struct member_usage){.in_use = most.in_use},
+                                  ranking);
         }
     }
     status_each_member(&daemon->status, each) {
-        usage_visit_counters_of_member(daemon->totals, each->member->place, daemon->now, rank,
-                                       ranking);
+        usage_visit_counters_of_member(daemon->totals, each->member->place, daemon->now,
+                                       rank_counter_by_usage, ranking);
     }
 }
 
