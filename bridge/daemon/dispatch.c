@@ -4,7 +4,14 @@
  * protocol core, or to the gossip of overrides, usage and files. An invalid message changes
  * nothing, and the reason is logged at most once a minute.
  */
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/dispatch.h"
+#include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/config/push.h"
+#include "bridge/daemon/driver/core_actions.h"
+#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/overrides/throttle_gossip.h"
+#include "bridge/daemon/status/usage_gossip.h"
 
 enum {
     TURN_MS = 50, /* maximum time for messages of one member before the others are served */

@@ -9,6 +9,8 @@
 #include <time.h>
 
 #include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/propose.h"
 #include "shm/monitor/bridge_reply.h"
 
 enum { LISTED_MAX = 1000, TOGETHER_MS = 3600000, KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX };

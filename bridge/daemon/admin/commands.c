@@ -6,11 +6,18 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "bridge/daemon/admin/commands.h"
 #include "bridge/daemon/admin/files_query.h"
 #include "bridge/daemon/admin/quota_view.h"
 #include "bridge/daemon/admin/reply.h"
 #include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/config/push.h"
+#include "bridge/daemon/driver/core_actions.h"
+#include "bridge/daemon/driver/override_list.h"
+#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/status/publish.h"
 #include "shm/monitor/bridge_reply.h"
 
 /* Add the absolute path of the configuration, and of the file of a member that replaces it. */

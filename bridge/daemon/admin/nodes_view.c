@@ -9,6 +9,7 @@
 
 #include "bridge/daemon/admin/quota_view.h"
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/base/members.h"
 
 enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
 

@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/status/health_quota.h"
 
 enum {
     CANDIDATES = 32, /* of the most used quotas are looked at, */

@@ -1,6 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* The reply to the command "status": this bridge, its configurations, members and overrides. */
 #include "bridge/daemon/admin/reply.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/status/health_local.h"
 #include "shm/monitor/format/override_json.h"
 
 enum { DRAINS_MAX = 20 /* draining counters in one reply */ };

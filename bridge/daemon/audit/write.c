@@ -13,6 +13,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "bridge/daemon/base/last_good.h"
+#include "bridge/daemon/base/members.h"
 #include "conf/base/array.h"
 #include "conf/base/name.h"
 #include "conf/base/parser.h"

@@ -4,7 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/base/members.h"
 
 enum {
     WAIT_MS = 20000,  /* wait so long for a file; members of an earlier version send none */

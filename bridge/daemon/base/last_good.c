@@ -5,7 +5,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/base/last_good.h"
 #include "conf/base/parser.h"
 
 /* ---- what was loaded ---- */

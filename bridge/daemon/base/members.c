@@ -5,7 +5,7 @@
  */
 #include <string.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/base/members.h"
 
 struct member *daemon_member(const struct daemon *daemon, uint64_t hash) {
     daemon_each_member(daemon, member) {

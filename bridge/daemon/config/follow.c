@@ -4,7 +4,9 @@
  * once two polls have found the same text, so that it is not read while it is being written. The
  * same poll clears the warning about a refused file when the operator has corrected it.
  */
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/config/follow.h"
+#include "bridge/daemon/base/last_good.h"
+#include "bridge/daemon/config/propose.h"
 
 enum { LOOK_MS = 5000 };
 

@@ -8,6 +8,9 @@
 #include <string.h>
 #include <time.h>
 
+#include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/driver/commit.h"
+
 enum { AGAIN_MS = 2000, CONTACT_MS = 3000, COPIES = 3, NODE_BITS = 20, SENT_NONE = 1 };
 
 /* ---- sending ---- */

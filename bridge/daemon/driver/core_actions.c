@@ -6,8 +6,12 @@
  */
 #include <string.h>
 
+#include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/driver/commit.h"
+#include "bridge/daemon/driver/core_actions.h"
+#include "bridge/daemon/driver/notes.h"
 #include "bridge/daemon/driver/throttle_ceiling.h"
-#include "bridge/daemon/internal.h"
 
 /* ---- actions: the segment ---- */
 

@@ -21,7 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/driver/notes.h"
 #include "conf/cluster/windows.h"
 
 #define BOUNDS "bounds 1 "

@@ -8,7 +8,10 @@
 #include <string.h>
 #include <time.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/driver/override_list.h"
+#include "bridge/daemon/overrides/auto_join.h"
+#include "bridge/daemon/overrides/sync.h"
 
 enum {
     LOOK_MS = 500,

@@ -10,6 +10,8 @@
 #include <string.h>
 
 #include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/driver/override_list.h"
+#include "bridge/daemon/overrides/sync.h"
 
 static bool override_lowers_limit(const struct daemon *daemon,
                                   const struct conf_override *override) {

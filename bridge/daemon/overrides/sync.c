@@ -8,6 +8,10 @@
 #include <time.h>
 
 #include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/propose.h"
+#include "bridge/daemon/driver/override_list.h"
+#include "bridge/daemon/overrides/sync.h"
 #include "conf/cluster/windows.h"
 #include "conf/time/hours.h"
 #include "shm/monitor/bridge_reply.h"

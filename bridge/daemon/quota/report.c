@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include <string.h>
 
+#include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/internal.h"
 
 enum { AGAIN_MS = 600000 /* usage expires, so a list that was too long may fit later */ };

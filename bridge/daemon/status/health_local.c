@@ -1,7 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /* Health checks of this node: shm/monitor/health/list.h. The sampler checks the segment, and this
  * file adds what only the bridge knows. */
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/health_local.h"
+#include "bridge/daemon/base/config_diff.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/status/health_quota.h"
 #include "bridge/daemon/status/health_tables.h"
 #include "bridge/daemon/status/sampler.h"
 #include "shm/monitor/bridge_reply.h"

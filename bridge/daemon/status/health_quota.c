@@ -5,7 +5,7 @@
 #include <sys/vfs.h>
 #include <time.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/health_quota.h"
 #include "conf/cluster/windows.h"
 
 enum { SETTLE_MS = 60000 /* a part that is set aside for less is not worth a warning */ };

@@ -3,6 +3,7 @@
 
 #include <string.h>
 
+#include "bridge/daemon/base/members.h"
 #include "bridge/daemon/internal.h"
 #include "shm/monitor/bridge_reply.h"
 

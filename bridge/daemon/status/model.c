@@ -4,6 +4,8 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/status/health_reports.h"
 

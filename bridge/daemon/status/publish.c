@@ -3,8 +3,11 @@
  * for the history, and to other processes as the status file (shm/monitor/status_file.h). */
 #include <string.h>
 
-#include "bridge/daemon/internal.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/status/health_cluster.h"
+#include "bridge/daemon/status/health_local.h"
 #include "bridge/daemon/status/health_reports.h"
+#include "bridge/daemon/status/publish.h"
 #include "bridge/daemon/status/sampler.h"
 
 /* ---- the status file ---- */

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The last known good text of this node's configuration file. */
+#include "bridge/daemon/internal.h"
+
+/** Keep the text of the file that was just loaded. Takes ownership. */
+void daemon_last_good_keep(struct daemon *daemon, char *text);
+/** Return the hash of the file's present text. If that is the kept one, renew the stamps. */
+uint64_t daemon_last_good_poll(struct daemon *daemon);
+/** Note that the file has that text now, which ends the ceiling of a partial edit. */
+void daemon_last_good_confirm(struct daemon *daemon);
+/** Store that text for daemon_last_good_restore(), if this node belongs to a cluster. */
+void daemon_last_good_store(struct daemon *daemon);
+/** Log why the file was not loaded, and report it as a problem. Without errors, clear the
+ * problem. */
+void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *errors);
+/** Find the last good text of a file that has errors.
+ * @param out  must be empty
+ * @return false: there is none, because the node is new or a single host, or [node] does not say
+ * where its state is */
+bool daemon_last_good_restore(const struct daemon_options *options, struct config_version *out);
+/** Return whether this is a single host, and the limits of its file are in force. Commands load the
+ * file there without the bridge. */
+bool daemon_file_is_in_force(const struct daemon *daemon);
+/** With `follow = yes`, refuse a file that looks truncated, because no operator has asked to load
+ * it. If it is an edit, keep it as last_good.partial. */
+void daemon_check_not_truncated(struct daemon *daemon, const struct config_version *file,
+                                struct conf_errors *errors);

@@ -1,0 +1,7 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Reload the configuration file automatically when it changes. */
+#include "bridge/daemon/internal.h"
+
+/** Load the file if it has changed, and says `follow = yes`. */
+void daemon_follow_tick(struct daemon *daemon);

@@ -1,0 +1,7 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Pass each message from a member to the part of the daemon that handles its type. */
+#include "bridge/daemon/internal.h"
+
+/** Receive and handle messages of a member, up to a limit per call. */
+void daemon_receive(struct daemon *daemon, struct member *member);

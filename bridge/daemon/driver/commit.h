@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Store the promises and commits of configurations, and activate the committed limits. */
+#include "bridge/daemon/internal.h"
+
+/** Log an event of a configuration. text: NULL or "": none */
+void daemon_log_config(struct daemon *daemon, enum log_level level, const char *event,
+                       uint64_t epoch, uint64_t digest, const char *key, const char *text);
+/** Store or remove a state file. Failures are logged. @return true: it is on the disk */
+bool daemon_store_state(struct daemon *daemon, enum state_file file, uint64_t epoch,
+                        uint64_t digest, const char *text, size_t size);
+void daemon_remove_state(struct daemon *daemon, enum state_file file);
+/** Store the committed configuration again if its text has changed. An earlier version may not
+ * understand the former one. No promise is necessary, because the meaning is the same. */
+void daemon_rewrite_committed_config(struct daemon *daemon, const struct config_version *file);
+/** Perform CORE_PROMISE and CORE_COMMIT. */
+void daemon_promise_config(struct daemon *daemon, uint64_t epoch, uint64_t digest);
+void daemon_commit_config(struct daemon *daemon, uint64_t epoch, uint64_t digest, bool member);
+/** Perform CORE_FOREIGN_CONFIG. */
+void daemon_on_foreign_config(struct daemon *daemon, uint64_t member, uint64_t epoch,
+                              uint64_t digest);

@@ -1,0 +1,10 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Store and restore what this member must remember about the quotas of the others. */
+#include "bridge/daemon/internal.h"
+
+/** Perform CORE_STORE_NOTES, or read daemon->notes for a core that starts. */
+void daemon_notes_store(struct daemon *daemon);
+void daemon_notes_load(struct daemon *daemon);
+/** Give a new core the stored numbers of the offline note that it confirms. */
+void daemon_notes_restore_bounds(struct daemon *daemon);
