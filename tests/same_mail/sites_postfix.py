@@ -347,8 +347,8 @@ def last_attempt_beside_dead_mx(t):
 
 @site(*POSTFIX)
 def equal_mx_without_address(t):
-    """One of two equal MX hosts has no address, so Postfix never tries it. Mail waits for the other one, and does not go
-    through the deferred queue again and again."""
+    """One of two equal MX hosts has no address, so Postfix never tries it. Mail waits for the other one, and is not
+    deferred."""
     t.mx("mx1.one.example", ["one.example"])
     t.receiver("mx2.one.example", "one.example", message_s=0.3, tls="none")
     t.limit(host="mx2.one.example", connections=2)
@@ -356,7 +356,7 @@ def equal_mx_without_address(t):
     sent = t.send(to("one.example", 60))
     t.finish()
     deferrals = sum(server.host.read(server.logs[0]).count("status=deferred") for server in t.servers)
-    t.require(deferrals < len(sent) / 6, f"{len(sent)} messages were deferred {deferrals} times")
+    t.require(deferrals == 0, f"{len(sent)} messages were deferred {deferrals} times")
 
 
 def deferred_beside_closed_mx(t, **settings):
