@@ -7,8 +7,10 @@
 #include <spawn.h>
 #include <stdio.h>
 #include <sys/auxv.h>
+#include <sys/stat.h>
 #include <sys/wait.h>
 #include <sysexits.h>
+#include <time.h>
 #include <unistd.h>
 
 #include "shm/system/fd_passing.h"
@@ -37,6 +39,73 @@ static void start_watcher(void) {
     }
 }
 
+/* @return the age in seconds of a process of smtp(8); -1: it is another program, or has ended */
+static long long smtp_process_age(long pid) {
+    enum { START_TIME_FIELD = 22 };
+    char text[1024];
+    struct timespec uptime;
+    (void)snprintf(text, sizeof text, "/proc/%ld/stat", pid);
+    FILE *file = fopen(text, "re");
+    if (file == NULL) {
+        return -1;
+    }
+    const char *field = fgets(text, sizeof text, file) != NULL ? strstr(text, "(smtp) ") : NULL;
+    (void)fclose(file);
+    for (int number = 2; field != NULL && number < START_TIME_FIELD; number++) {
+        field = strchr(field + 1, ' ');
+    }
+    return field != NULL && clock_gettime(CLOCK_BOOTTIME, &uptime) == 0
+               ? uptime.tv_sec - strtoll(field, NULL, 10) / sysconf(_SC_CLK_TCK)
+               : -1;
+}
+
+/* Has master(8) an smtp process from before this library was installed? */
+static bool earlier_smtp_runs(void) {
+    enum { ROUNDING_S = 2 };
+    char text[64];
+    Dl_info library;
+    struct stat installed;
+    if (dladdr(&settings, &library) == 0 || stat(library.dli_fname, &installed) != 0) {
+        return false;
+    }
+    const long long library_age = time(NULL) - installed.st_ctime;
+    (void)snprintf(text, sizeof text, "/proc/%d/task/%d/children", getppid(), getppid());
+    FILE *children = fopen(text, "re");
+    if (children == NULL) {
+        return false;
+    }
+    bool runs = false;
+    while (!runs && fscanf(children, "%63s", text) == 1) {
+        const long long age = smtp_process_age(strtol(text, NULL, 10));
+        runs = age >= 0 && age + ROUNDING_S >= library_age;
+    }
+    (void)fclose(children);
+    return runs;
+}
+
+/* An earlier process takes a connection from the cache without telling the watcher, which would
+ * take it for idle, and end it in the middle of a message. So processes that start beside one
+ * neither fill nor use the cache. */
+static void execute_again(char **argv) {
+    static char *const no_cache[] = {"-o", "smtp_connection_cache_on_demand=no", "-o",
+                                     "smtp_connection_cache_destinations=", NULL};
+    size_t count = 0;
+    while (argv[count] != NULL) {
+        count++;
+    }
+    char **arguments = calloc(1, count * sizeof *argv + sizeof no_cache);
+    if (arguments == NULL) {
+        return;
+    }
+    memcpy(arguments, argv, count * sizeof *argv);
+    if (earlier_smtp_runs()) {
+        memcpy(arguments + count, no_cache, sizeof no_cache);
+    }
+    /* NOLINTNEXTLINE(performance-no-int-to-ptr): the kernel passes the path so */
+    (void)execv((const char *)getauxval(AT_EXECFN), arguments);
+    free(arguments);
+}
+
 void postfix_load_shim(char **argv) {
     const char *loaded = getenv("LD_PRELOAD");
     char path[PATH_MAX];
@@ -48,8 +117,7 @@ void postfix_load_shim(char **argv) {
         start_watcher();
         (void)snprintf(libraries, sizeof libraries, "%s:%s", path, loaded != NULL ? loaded : "");
         if (setenv("LD_PRELOAD", libraries, 1) == 0) {
-            /* NOLINTNEXTLINE(performance-no-int-to-ptr): the kernel passes the path so */
-            (void)execv((const char *)getauxval(AT_EXECFN), argv);
+            execute_again(argv);
         }
     }
     log_line("smtp cannot load " SHIM ", so mail is deferred: install slotshare again");
