@@ -78,7 +78,7 @@ bool control_excess_time_left(const struct control *control, uint32_t index, int
     return deadline != UINT64_MAX;
 }
 
-void control_forget_if_idle(const struct segment *segment, uint32_t index) {
+void control_untrack_idle_counter(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     if (!counter_has_grant(counter) &&
         atomic_load_explicit(&counter->pinned, memory_order_relaxed) == 0) {
@@ -110,7 +110,7 @@ void control_unpin(struct control *control, uint32_t index) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {
         atomic_store_explicit(&counter->pinned, 0, memory_order_release);
-        control_forget_if_idle(&control->handle->segment, index);
+        control_untrack_idle_counter(&control->handle->segment, index);
     }
 }
 
@@ -345,7 +345,7 @@ void control_forget_grant(struct control *control, uint32_t index) {
         if (cap_reserve(cap) == CAP_UNLIMITED) { /* it had a share only while it was lowered */
             caps_invalidate(&control->handle->segment);
         }
-        control_forget_if_idle(&control->handle->segment, index);
+        control_untrack_idle_counter(&control->handle->segment, index);
     }
 }
 
