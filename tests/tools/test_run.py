@@ -66,6 +66,7 @@ class Status(Case):
         self.assertEqual((done.returncode, done.stdout, done.stderr), (0, b"in", b"--wait|a b|"))
 
     def test_not_found(self):
+        self.environment["PATH"] = os.defpath
         status, out, errors = self.call(*RUN, "--", "no-such-command")
         self.assertEqual((status, out), (127, ""))
         self.assertEqual(errors, "slotshare run: cannot run 'no-such-command': "
