@@ -214,10 +214,12 @@ class WatcherTest(WatcherCase):
     def test_only_an_equal_host_replaces_a_full_one(self):
         self.begin(ONE, "wait=0")
         self.connected()
-        for hosts, verdict in ((f"10:{MX} 10:other.example", "e"), (f"10:{MX} 20:other.example", "d")):
+        alone, equal, backup = f"10:{MX}", f"10:{MX} 10:other.example", f"10:{MX} 20:other.example"
+        # At connect(), the shim lists only the equal hosts that have an address.
+        for hosts, with_address, verdict in ((equal, equal, "e"), (backup, alone, "d"), (equal, alone, "d")):
             client = self.job(hosts=hosts)
             client.recv(9)
-            self.assertEqual(self.connect(client)[0][0], verdict)
+            self.assertEqual(self.connect(client, host=with_address)[0][0], verdict)
 
     def test_a_message_counts_once(self):
         """However many addresses fail, and however its recipients come."""
