@@ -10,7 +10,9 @@
 #include <unistd.h>
 
 #include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/base/members.h"
 #include "bridge/daemon/status/health_reports.h"
+#include "bridge/daemon/status/publish.h"
 #include "shm/monitor/bridge_reply.h"
 #include "tests/fuzz/input.h"
 #include "tests/fuzz/place.h"
