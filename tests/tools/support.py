@@ -66,10 +66,11 @@ def eventually(what, condition):
 
 
 def remove_folder(folder: str) -> None:
-    """Rename the folder first, because a process can outlive its test and create a file there. The keeper of a
-    killed slotshare-socket does that."""
-    os.rename(folder, folder + ".old")
-    shutil.rmtree(folder + ".old")
+    """A process can outlive its test and create a file in the folder, as the children of a killed service do.
+    Renaming the folder stops those that use its path. Those that have it as their working directory soon end."""
+    old = folder + ".old"
+    os.rename(folder, old)
+    eventually(f"{old} is removed", lambda: shutil.rmtree(old, ignore_errors=True) or not os.path.exists(old))
 
 
 def help_fields(text, section):
