@@ -1,0 +1,39 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Find dead processes, and reclaim their slots (*reaping*). A single host has no daemon, so any
+ * process may do this. The reaper first takes a try-lock in the dead process's owner record
+ * (liveness.h), and frees that record last. So if the reaper is killed, too, the next one finds the
+ * record still in use, and finishes the work.
+ *
+ * handle.h declares the two entry points. This header has the steps that owner.c also needs when a
+ * process attaches or detaches.
+ */
+#include "shm/api/handle.h"
+
+/** The state and the result of one search for dead processes. */
+struct pass {
+    int fd;         /* for claims; -1: this process cannot claim now */
+    uint32_t given; /* released slots */
+    bool others;    /* others are reclaiming records just now */
+};
+
+/** Search for dead processes and reap them, unless some process did so within the last min_ms. */
+struct pass run_reaping_pass(slotshare *handle, uint64_t min_ms);
+
+/** Reclaim everything of `leader`'s process: finish its operations (if dead), release its slots,
+ * and free its records. The caller has the lock of the leader, or is the leader.
+ * @return the number of released slots */
+uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, bool dead);
+
+/** Release the slots that are held in one chunk of slot records. @return their number */
+uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, uint32_t chunk);
+
+/** End the wait of an owner, and wake the other waiters of the counter at which it waited. */
+void wake_waiters(const struct segment *segment, struct owner *owner);
+
+/** Return whether this owner record is in use by the process whose first record is `leader`. */
+bool owner_belongs_to_process(const struct segment *segment, uint32_t index, uint32_t leader);
+
+/** Mark an owner record as free, so that another thread can claim it. */
+void free_owner_record(struct owner *owner);
