@@ -9,7 +9,7 @@
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/config/push.h"
 #include "bridge/daemon/driver/core_actions.h"
-#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/overrides/change_gossip.h"
 #include "bridge/daemon/overrides/throttle_gossip.h"
 #include "bridge/daemon/status/usage_gossip.h"
 

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
 /* The public functions that acquire slots. Start reading this directory here. slotshare_acquire()
- * resolves a connection to its counters (find.h). A connection with one counter then takes the fast
- * path here. All others make an attempt (attempt.h), and wait if necessary (waiter.h). layout.h
- * describes what all processes share, and handle.h what each process has for itself. */
+ * resolves a connection to its counters (find_counters.h). A connection with one counter then takes
+ * the fast path here. All others make an attempt (attempt.h), and wait if necessary (waiter.h).
+ * layout.h describes what all processes share, and handle.h what each process has for itself. */
 #include "shm/api/demand.h"
-#include "shm/api/find.h"
+#include "shm/api/find_counters.h"
 #include "shm/api/reload.h"
 #include "shm/api/waiter.h"
 #include "shm/limits/recount.h"

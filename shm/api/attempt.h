@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * One attempt to acquire the slots of a connection, with fairness among callers. take.h only checks
- * the limits. This layer first lets those callers go ahead that have priority, whose turn it is, or
- * that have claimed capacity of a rate limit. If the attempt is refused, it finds the counter that
- * is to blame, and registers the caller's own priority or claim there.
+ * One attempt to acquire the slots of a connection, with fairness among callers. all_or_nothing.h
+ * only checks the limits. This layer first lets those callers go ahead that have priority, whose
+ * turn it is, or that have claimed capacity of a rate limit. If the attempt is refused, it finds
+ * the counter that is to blame, and registers the caller's own priority or claim there.
  */
-#include "shm/api/take.h"
+#include "shm/api/all_or_nothing.h"
 
 /** Return whether `first` lists the binding of the waiter for counter number `at`. */
 bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,

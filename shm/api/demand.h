@@ -2,7 +2,7 @@
 #pragma once
 /** When a caller is refused a slot, tell the bridge which counters it needs, so that the bridge
  * asks the coordinator for larger shares of them. */
-#include "shm/api/take.h"
+#include "shm/api/all_or_nothing.h"
 
 /** Why a counter has no capacity for a caller. */
 enum shortage {

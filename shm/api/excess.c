@@ -7,9 +7,9 @@
 
 #include <stdlib.h>
 
+#include "shm/api/all_or_nothing.h"
 #include "shm/api/handle.h"
 #include "shm/api/reload.h"
-#include "shm/api/take.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
 #include "shm/table/counter.h"

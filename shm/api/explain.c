@@ -11,7 +11,7 @@
 #include <unistd.h>
 
 #include "conf/ruleset/describe.h"
-#include "shm/api/find.h"
+#include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"

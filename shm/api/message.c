@@ -5,7 +5,7 @@
  */
 #include "shm/api/attempt.h"
 #include "shm/api/demand.h"
-#include "shm/api/find.h"
+#include "shm/api/find_counters.h"
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"
 

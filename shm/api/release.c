@@ -3,7 +3,7 @@
  * slotshare_release(): give back the slots that a connection holds, one for each of its limits, and
  * wake the next waiter of each.
  */
-#include "shm/api/take.h"
+#include "shm/api/all_or_nothing.h"
 #include "shm/wait/wait.h"
 
 /* Does this process have the slot record? Otherwise a copied handle of another process would

@@ -16,7 +16,7 @@
 #include "shm/api/config_source.h"
 #include "shm/api/handle.h"
 #include "shm/api/override_counter.h"
-#include "shm/api/report.h"
+#include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
 #include "shm/segment/lock.h"

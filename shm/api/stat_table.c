@@ -11,7 +11,7 @@
 #include "conf/ruleset/format.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
-#include "shm/api/report.h"
+#include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 
 /* A process keeps its chunks until it exits, so their free places are of no use to others. */

@@ -4,7 +4,7 @@
 #include <poll.h>
 
 #include "shm/api/demand.h"
-#include "shm/api/holders.h"
+#include "shm/api/hold_and_wait.h"
 #include "shm/limits/recount.h"
 #include "shm/wait/fairness.h"
 #include "shm/wait/priority.h"

@@ -509,8 +509,9 @@ void control_each_granted_counter(struct control *control, control_visitor visit
                       arg);
 }
 
-/* Workers read the exact clock once per tick (take.h). So some can use a session that has ended
- * until the next tick. Those that take later see the end, and those that took before are counted.
+/* Workers read the exact clock once per tick (all_or_nothing.h). So some can use a session that has
+ * ended until the next tick. Those that take later see the end, and those that took before are
+ * counted.
  */
 static void await_next_clock_tick(void) {
     const struct timespec pause = {.tv_nsec = 1000000};

@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * Dispatch the requests that arrive on the admin socket, by the table `commands`. Requests that
- * change overrides, drains or members are carried out in overrides/sync.c.
+ * change overrides, drains or members are carried out in overrides/change_gossip.c.
  */
 #include <stdlib.h>
 #include <string.h>
@@ -16,7 +16,7 @@
 #include "bridge/daemon/config/push.h"
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/driver/override_list.h"
-#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/overrides/change_gossip.h"
 #include "bridge/daemon/status/publish.h"
 #include "shm/monitor/bridge_reply.h"
 

@@ -11,7 +11,7 @@
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/driver/override_list.h"
 #include "bridge/daemon/overrides/auto_join.h"
-#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/overrides/change_gossip.h"
 
 enum {
     LOOK_MS = 500,

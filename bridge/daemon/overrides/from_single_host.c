@@ -11,7 +11,7 @@
 
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/driver/override_list.h"
-#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/overrides/change_gossip.h"
 
 static bool override_lowers_limit(const struct daemon *daemon,
                                   const struct conf_override *override) {

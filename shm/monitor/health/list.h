@@ -54,7 +54,8 @@ struct problem_facts {
 
 struct problem_list {
     char node[SLOTSHARE_BINDING_MAX + 1]; /**< this one; "": a single host */
-    const char *name, *directory; /**< of the segment, for the commands (paste.h); can be NULL */
+    const char *name,
+        *directory; /**< of the segment, for the commands (suggested_command.h); can be NULL */
     size_t count;
     struct problem {
         enum problem_level level;

@@ -11,7 +11,7 @@
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
 #include "bridge/daemon/driver/override_list.h"
-#include "bridge/daemon/overrides/sync.h"
+#include "bridge/daemon/overrides/change_gossip.h"
 #include "conf/cluster/windows.h"
 #include "conf/time/hours.h"
 #include "shm/monitor/bridge_reply.h"

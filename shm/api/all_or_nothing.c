@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/take.h"
+#include "shm/api/all_or_nothing.h"
 
 #include "conf/base/name.h"
 #include "shm/api/demand.h"

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/holders.h"
+#include "shm/api/hold_and_wait.h"
 
 #include <string.h>
 

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/report.h"
+#include "shm/api/report_reply.h"
 
 #include <stdio.h>
 #include <time.h>

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/monitor/paste.h"
+#include "shm/monitor/suggested_command.h"
 
 #include <stdlib.h>
 #include <string.h>

@@ -1,10 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/find.h"
+#include "shm/api/find_counters.h"
 
 #include <string.h>
 
+#include "shm/api/all_or_nothing.h"
 #include "shm/api/handle.h"
-#include "shm/api/take.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
 #include "shm/table/capacity.h"
