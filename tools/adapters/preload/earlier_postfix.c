@@ -4,6 +4,7 @@
  * none: each new smtp process loads the shim (tools/adapters/postfix) in addition. */
 #include <errno.h>
 #include <limits.h>
+#include <poll.h>
 #include <spawn.h>
 #include <stdio.h>
 #include <sys/auxv.h>
@@ -13,6 +14,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "shm/system/clock.h"
 #include "shm/system/fd_passing.h"
 #include "tools/adapters/preload/preload.h"
 
@@ -124,10 +126,23 @@ void postfix_load_shim(char **argv) {
     _exit(EX_UNAVAILABLE);
 }
 
+/* End an idle connection, and wait until the receiver has closed it. QUIT also reaches a receiver
+ * behind tlsproxy(8), which closes this socket after the receiver has. */
+static void end_cached_connection(int fd) {
+    static const char quit[] = "QUIT\r\n";
+    const int64_t deadline = clock_ms() + CLOSE_MS;
+    struct pollfd closed = {.fd = fd, .events = POLLRDHUP};
+    (void)send(fd, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
+    for (int64_t left = CLOSE_MS; left > 0 && poll(&closed, 1, (int)left) < 0 && errno == EINTR;) {
+        left = deadline - clock_ms();
+    }
+    (void)shutdown(fd, SHUT_RDWR);
+}
+
 /* Daemons that still run the earlier library attach two descriptors to each connection that they
  * pass on. Postfix would take that for an error, and tlsproxy(8) for a failed handshake. So drop
  * the two. One of them had the slot. While tlsproxy has a connection, the sender keeps a copy of
- * that; a cached connection would have none, so it ends here. */
+ * that; a cached connection would have none, so it ends here, before its slot. */
 ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int flags) {
     int fds[FD_PASSING_MAX];
     if (message->msg_control == NULL || message->msg_controllen < CMSG_LEN(sizeof *fds) ||
@@ -148,11 +163,11 @@ ssize_t postfix_recvmsg_drop_legacy_fds(int from, struct msghdr *message, int fl
     }
     if (header->cmsg_type == SCM_RIGHTS && header->cmsg_len == CMSG_LEN(sizeof fds)) {
         memcpy(fds, CMSG_DATA(header), sizeof fds);
+        if (strcmp(settings.program, "tlsproxy") != 0) {
+            end_cached_connection(fds[0]);
+        }
         (void)NEXT(close)(fds[1]);
         (void)NEXT(close)(fds[2]);
-        if (strcmp(settings.program, "tlsproxy") != 0) {
-            (void)shutdown(fds[0], SHUT_RDWR);
-        }
     }
     header->cmsg_len = CMSG_LEN(sizeof *fds);
     memcpy(message->msg_control, header, CMSG_LEN(sizeof *fds));
