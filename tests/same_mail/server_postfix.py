@@ -147,7 +147,11 @@ class Postfix(MailServer):
 
     def requeue(self, ids):
         self.postsuper("-r", ids)
-        self.run("postkick", "public", "pickup", "W")
+        self.wake_pickup()
+
+    def wake_pickup(self):
+        """pickup(8) closes the connection if the request takes a second, as on a busy machine."""
+        self.run("sh", "-c", "for _ in 1 2 3 4 5; do postkick public pickup W && exit; done; exit 1")
 
     def hold_and_release(self):
         self.run("postsuper", "-h", "ALL", "deferred")

@@ -678,7 +678,7 @@ def near_expiry(t):
     sent = t.send(to("one.example", len(t.servers)))
     for message in sent * t.with_slotshare:
         def is_named(message=message):
-            return message.queue_id in message.server.run("slotshare", "postfix", "check", check=False)
+            return f"the first, {message.queue_id}" in message.server.run("slotshare", "postfix", "check", check=False)
 
         t.until("the mail is deferred", lambda server=message.server: server.files("/var/spool/postfix/deferred"))
         t.require(not is_named(), "check names new mail")
@@ -689,6 +689,46 @@ def near_expiry(t):
         message.server.run("postsuper", "-H", "ALL")
     t.open(closed)
     t.finish(flush=True)
+
+
+def follow_advice(server, command):
+    """Run the command that `check` prints with these first words. Return whether there is one."""
+    found = re.search(f"{command}.*", server.run("slotshare", "postfix", "check", check=False))
+    for step in found[0].split("; ") if found else ():
+        server.run(*step.split())
+        time.sleep(5)  # the watcher reads main.cf meanwhile
+    return bool(found)
+
+
+@site(*POSTFIX)
+def last_attempt_is_named(t):
+    """Mail that is past its lifetime waits for a closed limit. The operator runs the commands that `check` prints, with a
+    pause before the reload. The mail then waits in the deferred queue, and does not bounce."""
+    t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(maximal_queue_lifetime=f"{LIFETIME_S}s", smtpd_client_restrictions="static:HOLD", on=["--set", "wait=1"])
+    release_expired_mail(t, to("one.example", 4))
+    for server in t.servers * t.with_slotshare:
+        t.until("check names the mail", lambda server=server: follow_advice(server, "postconf -e maximal_queue_lifetime"))
+        t.until("check is content", lambda server=server: "lifetime" not in server.run("slotshare", "postfix", "check", check=False))
+    t.open(closed)
+    t.finish(flush=True)
+
+
+@site(*POSTFIX)
+def expired_on_hold(t):
+    """Mail has been on hold for longer than its lifetime. `check` says how to release it so that no limit bounces it."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start(maximal_queue_lifetime=f"{LIFETIME_S}s", smtpd_client_restrictions="static:HOLD")
+    sent = t.send(to("one.example", len(t.servers)))
+    time.sleep(LIFETIME_S + 1)
+    if t.with_slotshare:
+        t.require(all(follow_advice(server, "postsuper -r") for server in t.servers), "check does not name the mail")
+    else:
+        t.on_queue("requeue", sent)
+    t.each("wake_pickup")
+    t.finish()
 
 
 @site(*POSTFIX)

@@ -20,6 +20,15 @@ SO_COOKIE = 57
 MX, COUNTER = "mx.example", "host:mx.example"
 ONE = f'[host "{MX}"]\ncluster_max_outbound_connections = 1\n'
 MASTER = ("smtp unix - - y - 8 smtp\nslow unix - - y - - smtp\nbulk unix - - y - - smtp -o smtp_bind_address=192.0.2.1\n")
+# Starts a queue manager and the watcher. A line of input ends the queue manager.
+MASTER_DAEMON = """\
+import subprocess, sys
+manager = subprocess.Popen(["./qmgr", "-c", "input()"])
+subprocess.run(sys.argv[1:], check=True)
+print(flush=True)
+manager.wait()
+sys.stdin.read()
+"""
 
 
 def refusal(service="smtp", domain="a.example", host=MX):
@@ -202,6 +211,29 @@ class WatcherTest(WatcherCase):
         for _ in range(4):
             self.assertTrue(self.is_waiting(self.job()))
         self.assertEqual(self.job().recv(9), b"y")
+
+    def test_a_longer_lifetime_applies_when_the_queue_manager_has_it(self):
+        """Until then, a deferral would still bounce the mail, and `check` says so."""
+        self.begin(ONE.replace("= 1", "= 0"), main_cf=f"maximal_queue_lifetime = 2d\nconfig_directory = {self.folder}\n")
+        os.kill(self.watcher, signal.SIGTERM)
+        eventually("the watcher has ended", lambda: gone(self.watcher))
+        os.symlink(sys.executable, self.path("qmgr"))
+        master = self.start(sys.executable, "-c", MASTER_DAEMON, WATCHER, self.folder, cwd=self.folder, start_new_session=True,
+                            stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+        master.stdout.readline()
+        self.start_watcher()
+        old = self.job(name=f"A1 {int(time.time()) - 3 * 86400}")
+        self.assertTrue(self.is_waiting(old))
+        self.assertRegex(self.ask(self.dial(), "status"), "A1.*maximal_queue_lifetime=6d bounce_queue_lifetime=6d; postfix reload")
+        with open(self.path("main"), encoding="ascii") as main:
+            self.write("main", f"maximal_queue_lifetime = 6d\ndaemon_timeout = 100m\n{main.read()}")
+        self.write("main.cf", "")
+        eventually("the watcher has read main.cf", lambda: "50 minutes" in self.ask(self.dial(), "status"))
+        self.assertTrue(self.is_waiting(old))
+        master.stdin.write(b"reload\n")
+        master.stdin.flush()
+        self.assertEqual(old.recv(9), b"y")
+        self.assertEqual(self.ask(self.dial(), "status"), "y")
 
     def test_a_listing_tells_other_mail_from_notices(self):
         self.begin(ONE.replace("= 1", "= 0"), main_cf="bounce_queue_lifetime = 0\n")

@@ -9,8 +9,10 @@
  * listing of the queue shows the message's sender.
  *
  * Only root can keep Postfix from that bounce if a limit stays closed, so the operator is warned
- * when three quarters of the lifetime have passed.
+ * when three quarters of the lifetime have passed, and again during the last attempt, for which
+ * Postfix lists no reason.
  */
+#include <stdio.h>
 #include <string.h>
 #include <time.h>
 
@@ -27,27 +29,40 @@ static json_t *listed, *being_listed;
 /* In the present listing: the mail to warn of, and which of it expires first. */
 static struct endangered {
     unsigned count;
-    int64_t expires_at;
+    int64_t expires_at, first_arrival;
     char queue_id[QUEUE_ID_BYTES];
 } endangered;
 
-/* Postfix cuts the lifetime of notices to that of other mail. */
-static int64_t shorter_lifetime_s(void) {
-    return settings->notice_lifetime_s < settings->lifetime_s ? settings->notice_lifetime_s
-                                                              : settings->lifetime_s;
+struct command {
+    char text[128];
+};
+
+/* Return the command that lets a message of this age wait for as long again as it was allowed to.
+ */
+static struct command command_to_extend_lifetimes(int64_t age_s) {
+    enum { DAY_S = 86400, MOST_DAYS = 100 }; /* with more, the queue manager does not start */
+    struct command command;
+    const int64_t wanted = (age_s + lifetime_of_mail_s()) / DAY_S + 1;
+    const int days = wanted < MOST_DAYS ? (int)wanted : MOST_DAYS;
+    (void)snprintf(
+        command.text, sizeof command.text,
+        "postconf -e maximal_queue_lifetime=%dd bounce_queue_lifetime=%dd; postfix reload", days,
+        days);
+    return command;
 }
 
 void expiry_note_queued_message(const struct listed_message *message) {
     enum { AHEAD_S = 600 }; /* much longer than the pause between two listings */
     const int64_t age = time(NULL) - message->arrival;
-    const int64_t lifetime = message->is_notice ? shorter_lifetime_s() : settings->lifetime_s;
+    const int64_t lifetime = message->is_notice ? lifetime_of_notices_s() : lifetime_of_mail_s();
     const int64_t expires_at = message->arrival + lifetime;
     if (message->has_route_tag && !message->is_held && age >= lifetime - lifetime / 4 &&
         (endangered.count++ == 0 || expires_at < endangered.expires_at)) {
         endangered.expires_at = expires_at;
+        endangered.first_arrival = message->arrival;
         memcpy(endangered.queue_id, message->queue_id, sizeof endangered.queue_id);
     }
-    if (age + MARGIN_S + AHEAD_S >= shorter_lifetime_s()) {
+    if (age + MARGIN_S + AHEAD_S >= lifetime_of_notices_s()) {
         being_listed = being_listed != NULL ? being_listed : json_object();
         (void)json_object_set_new_nocheck(being_listed, message->queue_id,
                                           json_integer(expires_at));
@@ -60,11 +75,12 @@ void expiry_on_queue_listing_end(void) {
     } else {
         problem_set(PROBLEM_EXPIRY,
                     "a limit has held back %u message%s for so long that Postfix can bounce the "
-                    "first, %s, from %s on: raise the limit that 'mailq' names, raise "
-                    "maximal_queue_lifetime and bounce_queue_lifetime, or keep such mail with "
-                    "'postsuper -h'",
+                    "first, %s, from %s on: raise the limit that 'mailq' names, hold such mail "
+                    "with 'postsuper -h' and release it later with 'postsuper -r', or keep it for "
+                    "longer: %s",
                     endangered.count, endangered.count == 1 ? "" : "s", endangered.queue_id,
-                    text_day_and_time(endangered.expires_at).text);
+                    text_day_and_time(endangered.expires_at).text,
+                    command_to_extend_lifetimes(time(NULL) - endangered.first_arrival).text);
     }
     endangered.count = 0;
     json_decref(listed);
@@ -76,5 +92,19 @@ bool message_is_about_to_expire(const char *queue_id, int64_t born_at) {
     const json_t *known = json_object_get(being_listed, queue_id);
     known = known != NULL ? known : json_object_get(listed, queue_id);
     return time(NULL) + MARGIN_S >=
-           (known != NULL ? json_integer_value(known) : born_at + shorter_lifetime_s());
+           (known != NULL ? json_integer_value(known) : born_at + lifetime_of_notices_s());
+}
+
+void expiry_report_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {
+    if (count == 0) {
+        problem_clear(PROBLEM_LAST_ATTEMPT);
+        return;
+    }
+    problem_set(
+        PROBLEM_LAST_ATTEMPT,
+        "mail that is past its lifetime waits for a closed or slow limit in %u smtp "
+        "process%s, the oldest being %s. Postfix bounces it if it has to wait for %d minutes, "
+        "and more such mail at once. Raise the limit, or keep the mail for longer: %s",
+        count, count == 1 ? "" : "es", queue_id, (int)(settings->longest_wait_ms / 60000),
+        command_to_extend_lifetimes(time(NULL) - born_at).text);
 }

@@ -205,6 +205,7 @@ void server_run(int fd, pid_t master) {
                               program_file_was_replaced(master))) {
             stop_listening();
         }
+        lifetimes_follow_queue_manager(master);
         if (listener < 0) {
             drop_clients_without_connection();
         }

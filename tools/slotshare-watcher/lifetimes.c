@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: MIT */
+/* The lifetimes after which Postfix bounces mail.
+ *
+ * The watcher reads a changed main.cf within seconds, but the queue manager keeps its settings
+ * until `postfix reload` replaces it. If the watcher trusted a longer lifetime before that, it
+ * would defer the very mail that the operator wants to save, and the queue manager would bounce it.
+ */
+#include <errno.h>
+#include <signal.h>
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/slotshare-watcher/watcher.h"
+
+static struct queue_manager {
+    pid_t pid; /* 0: none is known, so main.cf applies */
+    int64_t lifetime_s, notice_lifetime_s;
+} manager;
+
+static bool is_queue_manager(const char *pid) {
+    char text[64];
+    (void)snprintf(text, sizeof text, "/proc/%s/comm", pid);
+    FILE *file = fopen(text, "re");
+    if (file == NULL) {
+        return false;
+    }
+    const bool is_read = fgets(text, sizeof text, file) != NULL;
+    (void)fclose(file);
+    return is_read && (strcmp(text, "qmgr\n") == 0 || strcmp(text, "oqmgr\n") == 0);
+}
+
+/* @return 0: none runs, or /proc hides it */
+static pid_t find_queue_manager(pid_t master) {
+    char path[64], pid[16];
+    pid_t found = 0;
+    (void)snprintf(path, sizeof path, "/proc/%d/task/%d/children", master, master);
+    FILE *children = fopen(path, "re");
+    if (children == NULL) {
+        return 0;
+    }
+    while (found == 0 && fscanf(children, "%15s", pid) == 1) {
+        found = is_queue_manager(pid) ? (pid_t)strtol(pid, NULL, 10) : 0;
+    }
+    (void)fclose(children);
+    return found;
+}
+
+void lifetimes_follow_queue_manager(pid_t master) {
+    enum { EVERY_MS = 1000 };
+    static int64_t next;
+    if (now < next) {
+        return;
+    }
+    next = now + EVERY_MS;
+    if (manager.pid == 0 || (kill(manager.pid, 0) != 0 && errno == ESRCH)) {
+        /* A new one can have read a main.cf that the watcher is still to load. */
+        manager = (struct queue_manager){settings_have_changed() ? 0 : find_queue_manager(master),
+                                         settings->lifetime_s, settings->notice_lifetime_s};
+    }
+}
+
+static int64_t shorter(int64_t one, int64_t other) {
+    return one < other ? one : other;
+}
+
+int64_t lifetime_of_mail_s(void) {
+    return manager.pid != 0 ? shorter(settings->lifetime_s, manager.lifetime_s)
+                            : settings->lifetime_s;
+}
+
+/* Postfix cuts it to that of other mail. */
+int64_t lifetime_of_notices_s(void) {
+    const int64_t configured = shorter(settings->notice_lifetime_s, lifetime_of_mail_s());
+    return manager.pid != 0 ? shorter(configured, manager.notice_lifetime_s) : configured;
+}
