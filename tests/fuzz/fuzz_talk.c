@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
-/* Both sides of a conversation, for the gate. The receiver begins, and '|' changes the side. */
+/* Both sides of a conversation, for the gate. The receiver begins, and '|' changes the side.
+ * With a '~' at the beginning, the gate joins in the middle. */
 #include <string.h>
 
 #include "tests/fuzz/input.h"
@@ -13,7 +14,7 @@ static void report(void *arg, const char *line) {
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct smtp_tracker talk = {0};
     bool receives = true;
-    smtp_tracker_begin(&talk);
+    (size > 0 && data[0] == '~' ? smtp_tracker_join : smtp_tracker_begin)(&talk);
     for (const char *at = (const char *)data, *end = at + size; at < end;) {
         const char *bar = memchr(at, '|', (size_t)(end - at));
         size_t part = (size_t)((bar != NULL ? bar : end) - at);

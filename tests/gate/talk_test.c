@@ -15,11 +15,12 @@ static void report(void *arg, const char *line) {
 }
 
 /* Follow the parts of a script, between which is '|', in pieces of this size. The receiver begins,
- * and the sides take turns. */
+ * and the sides take turns. After a leading '~', the tracker joins in the middle. */
 static void play(const char *script, size_t piece) {
     talk = (struct smtp_tracker){0};
     reports = 0;
-    smtp_tracker_begin(&talk);
+    (*script == '~' ? smtp_tracker_join : smtp_tracker_begin)(&talk);
+    script += *script == '~';
     for (bool receives = true; *script != '\0';) {
         const size_t left = strcspn(script, "|");
         size_t size = left < piece ? left : piece;
@@ -61,6 +62,12 @@ TEST(phases) {
         {DATA "text\n.\n|250 Ok\n|MAIL FROM:<>\n|250 Ok\n", SMTP_IN_MAIL, false, 2, 0},
         {DATA "text\n.\nMAIL is a word\r\n.\r\n|250 Ok\r\n", SMTP_IDLE, true, 1, 0},
         {HELLO "DATA\n|354 Go\n|text\n.\nMAIL FROM:<>\n|250 Ok\n", SMTP_BUSY, false, 1, 0},
+        {"|DATA\r\nMail\r\n|220 mx\r\n|Mail\r\n|354 Go\r\n|Mail\r\n", SMTP_BUSY, false, 0, 0},
+        {HELLO "DATA\r\nMail\r\n.\r\n|354 Go\r\n|MAIL FROM:<>\r\n", SMTP_BUSY, false, 1, 0},
+        {HELLO "RCPT TO:<a>\r\nDATA\r\n|550 No\r\n554 No\r\n|MAIL FROM:<>\r\n", SMTP_BUSY, false, 1,
+         2},
+        {HELLO "AUTH LOGIN\r\n|334 x\r\n|bDAt\r\n|334 x\r\n|MAil\r\n|235 Ok\r\n", SMTP_IDLE, false,
+         0, 0},
         {HELLO "AUTH PLAIN eA==\r\n|235 Ok\r\n", SMTP_IDLE, false, 0, 0},
         {HELLO "STARTTLS\r\n|454 No\r\n", SMTP_IDLE, false, 0, 1},
         {HELLO "STARTTLS\r\n|220 Go\r\n|MAIL\n|421 x\n", SMTP_UNKNOWN, false, 0, 0},
@@ -75,6 +82,33 @@ TEST(phases) {
             assert_int_equal(smtp_tracker_can_reconnect(&talk), cases[i].can_move);
             assert_int_equal(talk.messages, cases[i].messages);
             assert_int_equal(reports, cases[i].reports);
+        }
+    }
+}
+
+TEST(only_a_reply_shows_that_a_line_was_a_command) {
+    static const struct {
+        const char *script;
+        enum smtp_step missed;
+        bool in_data, is_lost;
+    } cases[] = {
+        {"~|MAIL FROM:<>\r\n", STEP_NONE, false, false},
+        {"~|MAIL FROM:<>\r\n|rest of a line\r\n", STEP_NONE, false, false},
+        {"~|MAIL FROM:<>\r\n|250 Ok\r\n", STEP_MAIL, false, false},
+        {"~|MAIL FROM:<>\r\nDATA\r\nBDAT 5\r\n.\r\n|250 Ok\r\n", STEP_NONE, false, false},
+        {"~|text\r\n.\r\nMAIL FROM:<>\r\n|250 Ok\r\n", STEP_MAIL, false, false},
+        {"~|Mailing\r\nData are\r\n|250 The end of a chunk\r\n", STEP_NONE, false, false},
+        {"~|DATA\r\n|354 Go\r\n", STEP_TEXT, true, false},
+        {"~354 Go\r\n", STEP_NONE, true, false},
+        {"~|BDAT 99\r\n|250 Ok\r\n", STEP_NONE, false, true},
+        {"~|STARTTLS\r\n|220 Go\r\n", STEP_NONE, false, true},
+    };
+    for (size_t i = 0; i < sizeof cases / sizeof cases[0]; i++) {
+        for (size_t piece = 1; piece <= strlen(cases[i].script); piece++) {
+            play(cases[i].script, piece);
+            assert_int_equal(smtp_tracker_missed_step(&talk), cases[i].missed);
+            assert_int_equal(talk.in_data, cases[i].in_data);
+            assert_int_equal(talk.is_lost, cases[i].is_lost);
         }
     }
 }

@@ -217,7 +217,7 @@ static bool take_over_previous_gate_flows(int kept) {
         if (flow->had_slot && result >= 0 && slots[count++].tag != 0) {
             flow->state.claim = CLAIM_HELD;
             gate_segment.uses++;
-            count_first_message_if_owed(flow);
+            count_first_message_in_advance(flow);
         }
     }
     free(slots);

@@ -71,6 +71,7 @@ struct flow_state {
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[NAME_BYTES], host[NAME_BYTES];
     uint8_t owes_message; /**< its first message has not been counted */
+    uint8_t is_paid; /**< its next MAIL has been counted, unless data after `sent` passes unseen */
 };
 
 /** A packet that waits in the kernel, and the gate's copy of it. */
@@ -266,6 +267,9 @@ void flow_note_message_limits(struct flow *flow, const struct slotshare_explanat
 
 /** Count its first message if that is still owed, because it may have passed unseen. */
 void count_first_message_if_owed(struct flow *flow);
+
+/** The same after a restart, which has lost its reservation. That message may still be to come. */
+void count_first_message_in_advance(struct flow *flow);
 
 /** Begin or stop to count its messages, as its limits demand.
  * @param is_new  it has not been greeted yet */

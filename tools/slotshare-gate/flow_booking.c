@@ -105,6 +105,7 @@ void cancel_first_message_reservation(struct flow *flow) {
         credits_until = clock_ms() + CREDIT_MS;
         booking->paid_at = 0;
         flow->state.owes_message = true;
+        flow->state.is_paid = false;
         flow->is_dirty = true;
     }
 }

@@ -2,7 +2,11 @@
 /* Limits for messages and recipients. Under such a limit, each packet of a connection waits for the
  * gate until TLS begins. The gate follows the commands, and holds the packet with MAIL or DATA
  * while the limit is exhausted. If a packet has other commands before that one, they pass in a
- * shortened packet, and TCP retransmits the rest. */
+ * shortened packet, and TCP retransmits the rest.
+ *
+ * After a restart, a reload or data that has passed unseen, a line can be a command or part of a
+ * text. The gate lets it pass. If a reply then shows that a message has begun, the program's next
+ * packet waits until that message is counted. */
 #include <stdlib.h>
 
 #include "shm/system/clock.h"
@@ -13,9 +17,9 @@ struct inspection {
     struct smtp_tracker smtp;
     bool is_in_step;   /* `followed` is known */
     uint32_t followed; /* the program's next sequence number that has not passed */
+    uint32_t seen;     /* the same that the gate has not seen */
     uint32_t heard;    /* the same of the receiver, if is_hearing */
     bool is_hearing;
-    bool is_paid;      /* the next MAIL has been counted */
     int64_t paused_at; /* since when a message waits; 0: none does */
 };
 
@@ -41,20 +45,34 @@ void count_first_message_if_owed(struct flow *flow) {
     mark_first_message_counted(flow);
 }
 
+void count_first_message_in_advance(struct flow *flow) {
+    if (flow->state.owes_message) {
+        flow->state.is_paid =
+            slotshare_message(gate_segment.handle, flow->state.slot, NULL) == SLOTSHARE_OK;
+    }
+    mark_first_message_counted(flow);
+}
+
+static void begin_inspection(struct flow *flow, bool is_new) {
+    struct inspection *inspection = flow->inspection;
+    inspection->is_in_step = is_new;
+    inspection->followed = inspection->seen = flow->state.sent;
+    if (is_new) {
+        smtp_tracker_begin(&inspection->smtp);
+        inspection->smtp.only_counts = true;
+        flow->state.is_paid = flow->booking.paid_at != 0;
+    } else {
+        smtp_tracker_join(&inspection->smtp);
+    }
+}
+
 void start_or_stop_message_counting(struct flow *flow, bool is_new) {
     const bool is_needed =
         flow->has_message_limit && flow->state.claim == CLAIM_HELD && !flow->state.is_opaque;
     if (is_needed && flow->inspection == NULL) {
-        struct inspection *inspection = flow->inspection = calloc(1, sizeof *inspection);
-        if (inspection != NULL) {
-            smtp_tracker_begin(&inspection->smtp);
-            inspection->smtp.only_counts = true;
-            inspection->smtp.awaited = is_new;
-            inspection->smtp.messages = !is_new; /* it may be within one that was counted */
-            inspection->smtp.in_mail = !is_new;
-            inspection->smtp.code = !is_new;
-            inspection->is_in_step = is_new;
-            inspection->followed = flow->state.isn + 1;
+        flow->inspection = calloc(1, sizeof *flow->inspection);
+        if (flow->inspection != NULL) {
+            begin_inspection(flow, is_new);
         }
     } else if (!is_needed && flow->inspection != NULL) {
         flow_accept_held_packet(flow, false);
@@ -63,14 +81,14 @@ void start_or_stop_message_counting(struct flow *flow, bool is_new) {
     }
     if (flow->inspection == NULL) { /* nobody will see whether a message begins */
         count_first_message_if_owed(flow);
+        flow->state.is_paid = false;
     }
 }
 
 /* Count the message that begins with this step, if a limit counts it there. TLS counts as one.
  * @return as slotshare_message_for() */
 static int count_message(struct flow *flow, enum smtp_step step) {
-    struct inspection *inspection = flow->inspection;
-    const struct smtp_tracker *smtp = &inspection->smtp;
+    const struct smtp_tracker *smtp = &flow->inspection->smtp;
     const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
     int result = SLOTSHARE_OK;
     if (flow->has_recipient_limit ? step != STEP_TEXT : !begins) {
@@ -79,14 +97,26 @@ static int count_message(struct flow *flow, enum smtp_step step) {
     if (flow->has_recipient_limit) {
         result = slotshare_message_for(gate_segment.handle, flow->state.slot,
                                        clamp_recipient_count(smtp->recipients), NULL);
-    } else if (!inspection->is_paid && flow->booking.paid_at == 0) {
+    } else if (!flow->state.is_paid) {
         result = slotshare_message(gate_segment.handle, flow->state.slot, NULL);
     }
     if (result == SLOTSHARE_OK) {
-        inspection->is_paid = !flow->has_recipient_limit && step != STEP_MAIL; /* TLS can fail */
+        flow->state.is_paid = !flow->has_recipient_limit && step != STEP_MAIL; /* TLS can fail */
         mark_first_message_counted(flow);
     }
     return result;
+}
+
+static int count_missed_steps(struct flow *flow) {
+    struct smtp_tracker *smtp = &flow->inspection->smtp;
+    for (enum smtp_step step; (step = smtp_tracker_missed_step(smtp)) != STEP_NONE;) {
+        const int result = count_message(flow, step);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        smtp_tracker_forget_missed_step(smtp);
+    }
+    return SLOTSHARE_OK;
 }
 
 /* A 421 must not take the place of a reply that the receiver owes, which may accept a message. */
@@ -102,8 +132,9 @@ static void pass_admitted_commands(struct flow *flow) {
     struct packet *packet = &flow->held.packet;
     const char *data = (const char *)packet->bytes + packet->data_at;
     const size_t size = packet->size - packet->data_at, old = inspection->followed - packet->seq;
+    const uint32_t messages = inspection->smtp.messages;
     size_t at = old;
-    int result = SLOTSHARE_OK;
+    int result = count_missed_steps(flow);
     while (at < size && result == SLOTSHARE_OK) {
         result = count_message(
             flow, smtp_tracker_classify_command(&inspection->smtp, data + at, size - at));
@@ -119,8 +150,12 @@ static void pass_admitted_commands(struct flow *flow) {
         }
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
         inspection->paused_at = at > old ? 0 : inspection->paused_at;
-        if (inspection->smtp.messages > 0) { /* a MAIL that came in pieces was no step */
+        if (inspection->smtp.messages != messages) { /* a MAIL that came in pieces was no step */
             count_first_message_if_owed(flow);
+            flow->state.is_paid = false;
+        }
+        if (flow->state.owes_message || flow->state.is_paid) { /* the next gate needs `sent` */
+            flow_store_write(flow);
         }
         if (is_shortened) {
             flow_pass_edited(flow, &flow->held.ticket, packet, false);
@@ -159,8 +194,8 @@ static void track_reply_packet(struct inspection *inspection, const struct packe
 }
 
 static void stop_inspecting_if_encrypted(struct flow *flow) {
-    if (flow->inspection->smtp.is_lost && flow->held.packet.bytes == NULL &&
-        flow->state.stage <= FLOW_OPEN) {
+    if ((flow->inspection->smtp.is_lost || flow->state.is_opaque) &&
+        flow->held.packet.bytes == NULL && flow->state.stage <= FLOW_OPEN) {
         flow->state.is_opaque = true;
         flow->is_dirty = true;
         start_or_stop_message_counting(flow, false);
@@ -169,23 +204,47 @@ static void stop_inspecting_if_encrypted(struct flow *flow) {
     }
 }
 
+/* Data passes unseen in a SYN, in a flowtable, or while conntrack has lost the labels. */
+static void skip_unseen_data(struct flow *flow, uint32_t next) {
+    struct inspection *inspection = flow->inspection;
+    if (next - inspection->followed > 1) { /* more than the program's FIN */
+        count_first_message_if_owed(flow);
+        flow->state.is_paid = false;
+        smtp_tracker_join(&inspection->smtp);
+    }
+    inspection->followed = next;
+    flow_drop_held_packet(flow);
+}
+
+static void follow_sequence_of_program(struct flow *flow, const struct packet *packet) {
+    struct inspection *inspection = flow->inspection;
+    const uint32_t next = packet->seq + packet->data_size;
+    if (!inspection->is_in_step) {
+        flow->state.is_paid = flow->state.is_paid && packet->seq == inspection->followed;
+        inspection->is_in_step = true;
+        inspection->followed = inspection->seen = packet->seq;
+    }
+    /* Unless the gate has kept data back, TCP may never repeat what is missing. */
+    if (packet->data_size > 0 && seq_after(packet->seq, inspection->followed) &&
+        !seq_after(inspection->seen, inspection->followed)) {
+        skip_unseen_data(flow, packet->seq);
+    }
+    if (packet->data_size > 0 && seq_after(next, inspection->seen)) {
+        inspection->seen = next;
+    }
+}
+
 void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply) {
     struct inspection *inspection = flow->inspection;
     const struct packet *packet = &queued->packet;
-    if (!is_reply && !inspection->is_in_step) {
-        inspection->is_in_step = true;
-        inspection->followed = packet->seq;
+    if (!is_reply) {
+        follow_sequence_of_program(flow, packet);
     }
     if (is_reply) {
-        track_reply_packet(inspection, packet);
-        /* Data can pass unseen: in a SYN, or while the labels were lost with conntrack's entry. */
         if (inspection->is_in_step && seq_after(packet->ack, inspection->followed)) {
-            if (packet->ack - inspection->followed > 1) { /* more than the program's FIN */
-                count_first_message_if_owed(flow);
-            }
-            inspection->followed = packet->ack;
-            flow_drop_held_packet(flow);
+            skip_unseen_data(flow, packet->ack);
         }
+        track_reply_packet(inspection, packet);
         packet_accept(&queued->ticket, NULL);
     } else if (packet->data_size == 0 ||
                !seq_after(packet->seq + packet->data_size, inspection->followed)) {

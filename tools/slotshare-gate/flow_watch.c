@@ -239,6 +239,7 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
         report_uncountable_messages(flow, true);
     }
     flow->reports = is_reply ? flow->reports : 0;
+    state->is_paid = state->is_paid && is_reply; /* inspected commands do not come here */
     state->is_answered = is_reply;
     state->active_at = clock_ms();
     flow->is_dirty = true;

@@ -5,7 +5,7 @@
 #include <string.h>
 #include <strings.h>
 
-enum { VERB = 4, TLS_HANDSHAKE = 0x16, READY = 220, SEND_DATA = 354 };
+enum { VERB = 4, TLS_HANDSHAKE = 0x16, READY = 220, CHALLENGE = 334, SEND_DATA = 354 };
 
 /* Add data up to its first line end. @return the bytes that belong to the line */
 static size_t add_to_line(struct line *line, const char *data, size_t size, bool *is_whole) {
@@ -25,14 +25,63 @@ void smtp_tracker_begin(struct smtp_tracker *smtp) {
     *smtp = (struct smtp_tracker){.awaited = 1, .hello = hello};
 }
 
+/* The connection may be within a message that was counted. */
+void smtp_tracker_join(struct smtp_tracker *smtp) {
+    *smtp = (struct smtp_tracker){
+        .messages = 1, .code = READY, .in_mail = true, .only_counts = true, .is_joining = true};
+}
+
+enum smtp_step smtp_tracker_missed_step(const struct smtp_tracker *smtp) {
+    return smtp->is_joining      ? STEP_NONE
+           : smtp->doubtful.mail ? STEP_MAIL
+           : smtp->doubtful.data ? STEP_TEXT
+                                 : STEP_NONE;
+}
+
+void smtp_tracker_forget_missed_step(struct smtp_tracker *smtp) {
+    *(smtp->doubtful.mail ? &smtp->doubtful.mail : &smtp->doubtful.data) = false;
+}
+
+static bool begins_with(const char *text, const char *word) {
+    return strncasecmp(text, word, strlen(word)) == 0;
+}
+
+/* A text ends with a dot before the receiver replies, so only the lines after the last dot can be
+ * commands. */
+static void track_doubtful_line(struct smtp_tracker *smtp) {
+    const char *text = smtp->command.text;
+    smtp->asks_tls = begins_with(text, "STARTTLS");
+    if (begins_with(text, ".\r\n") || begins_with(text, ".\n")) {
+        smtp->doubtful = (struct doubtful_commands){0};
+        smtp->in_mail = false;
+    } else if (begins_with(text, "MAIL FROM")) {
+        smtp->doubtful.mail = smtp->in_mail = true;
+        smtp->recipients = 0;
+    } else if (begins_with(text, "RCPT TO")) {
+        smtp->recipients += smtp->recipients < UINT32_MAX;
+    } else if (begins_with(text, "DATA\r\n") || begins_with(text, "DATA\n")) {
+        smtp->doubtful.data = true;
+    } else if (begins_with(text, "BDAT ")) {
+        smtp->doubtful.bdat = true;
+    }
+}
+
+/* The answer to a challenge of AUTH is base64, which can begin like any command. */
+static bool answers_challenge(const struct smtp_tracker *smtp) {
+    return smtp->code == CHALLENGE && smtp->awaited == 0;
+}
+
 static bool is_smtp_verb(const char *text, const char *verb) {
     return strncasecmp(text, verb, VERB) == 0;
 }
 
 static void track_command(struct smtp_tracker *smtp) {
     const struct line *line = &smtp->command;
+    const bool is_answer = answers_challenge(smtp);
     smtp->awaited++;
-    if (is_smtp_verb(line->text, "EHLO") || is_smtp_verb(line->text, "HELO")) {
+    if (is_answer) {
+        smtp->is_unique = true;
+    } else if (is_smtp_verb(line->text, "EHLO") || is_smtp_verb(line->text, "HELO")) {
         smtp->hello = *line;
         smtp->is_unique = smtp->is_unique || line->text[line->length - 1] != '\n';
         smtp->in_mail = false;
@@ -46,9 +95,12 @@ static void track_command(struct smtp_tracker *smtp) {
         smtp->in_mail = false;
     } else if (is_smtp_verb(line->text, "DATA")) {
         smtp->uses_bare_lf = strchr(line->text, '\r') == NULL;
+        smtp->in_data = true; /* a script sends its text without waiting for the reply */
+        smtp->text_has_ended = false;
+        smtp->until_354 = smtp->awaited;
     } else if (!is_smtp_verb(line->text, "NOOP")) {
         smtp->is_unique = true;
-        smtp->asks_tls = strncasecmp(line->text, "STARTTLS", strlen("STARTTLS")) == 0;
+        smtp->asks_tls = begins_with(line->text, "STARTTLS");
         smtp->is_lost = is_smtp_verb(line->text, "BDAT"); /* any bytes follow */
     }
 }
@@ -60,6 +112,7 @@ static void track_message_body(struct smtp_tracker *smtp) {
     smtp->may_have_ended = is_bare_dot && !smtp->uses_bare_lf;
     if (strcmp(smtp->command.text, ".\r\n") == 0 || (is_bare_dot && smtp->uses_bare_lf)) {
         smtp->in_data = smtp->in_mail = false;
+        smtp->text_has_ended = true;
         smtp->awaited++;
     }
 }
@@ -70,7 +123,8 @@ static bool is_tls_handshake_start(const struct smtp_tracker *smtp, const char *
 
 enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, const char *data,
                                              size_t size) {
-    if (smtp->is_lost || smtp->in_data || smtp->command.length > 0 || size < VERB) {
+    if (smtp->is_lost || smtp->is_joining || smtp->in_data || answers_challenge(smtp) ||
+        smtp->command.length > 0 || size < VERB) {
         return STEP_NONE;
     }
     if (is_smtp_verb(data, "DATA") || is_smtp_verb(data, "BDAT") ||
@@ -104,7 +158,9 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
         at +=
             smtp->in_data && smtp->command.length == 0 ? skip_body_lines(data + at, size - at) : 0;
         at += add_to_line(&smtp->command, data + at, size - at, &is_whole);
-        if (is_whole && !smtp->in_data) {
+        if (is_whole && smtp->is_joining) {
+            track_doubtful_line(smtp);
+        } else if (is_whole && !smtp->in_data) {
             track_command(smtp);
         } else if (is_whole) {
             track_message_body(smtp);
@@ -116,12 +172,22 @@ size_t smtp_tracker_on_command(struct smtp_tracker *smtp, const char *data, size
 
 static void track_reply(struct smtp_tracker *smtp) {
     const char digits[] = {smtp->reply.text[0], smtp->reply.text[1], smtp->reply.text[2], '\0'};
+    const bool is_before_354 = smtp->until_354 > 1;
+    if (smtp->is_joining) {
+        if (strspn(digits, "0123456789") < strlen(digits)) { /* the rest of a line, or TLS */
+            return;
+        }
+        smtp->is_joining = false;
+        smtp->is_lost = smtp->doubtful.bdat;
+    }
     smtp->code = (int)strtol(digits, NULL, 10);
-    if (smtp->in_data && smtp->may_have_ended) {
+    if (smtp->in_data && smtp->may_have_ended && smtp->until_354 == 0) {
         smtp->in_mail = smtp->may_have_ended = false;
         smtp->awaited++;
     }
-    smtp->in_data = smtp->code == SEND_DATA;
+    smtp->in_data =
+        smtp->code == SEND_DATA ? !smtp->text_has_ended : smtp->in_data && is_before_354;
+    smtp->until_354 = is_before_354 ? smtp->until_354 - 1 : 0;
     smtp->in_tls = smtp->asks_tls && smtp->code == READY;
     smtp->is_lost = smtp->is_lost || smtp->in_tls || (smtp->awaited == 0 && !smtp->only_counts);
     smtp->awaited -= smtp->awaited > 0;

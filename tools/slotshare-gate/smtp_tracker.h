@@ -14,10 +14,23 @@ struct line {
     char text[512];
 };
 
+/** The points of a session at which a message can be counted. */
+enum smtp_step {
+    STEP_NONE,
+    STEP_MAIL, /**< a message begins */
+    STEP_TEXT  /**< its text or TLS begins, so no further recipient of it can be seen */
+};
+
+/** Lines that were commands, unless they were part of a message's text. */
+struct doubtful_commands {
+    bool mail, data, bdat;
+};
+
 struct smtp_tracker {
     uint32_t awaited;    /**< replies that the receiver owes */
     uint32_t messages;   /**< that have begun */
     uint32_t recipients; /**< that the program has named since MAIL */
+    uint32_t until_354;  /**< awaited replies up to that to DATA; 0: it has come */
     int code;            /**< of the last reply */
     bool in_mail;        /**< after MAIL, until the message is sent or given up */
     bool in_data;        /**< the program sends the text of a message */
@@ -29,7 +42,10 @@ struct smtp_tracker {
     bool uses_bare_lf;   /**< the DATA command had no CR */
     bool may_have_ended; /**< the last line of the text was a dot with a bare LF */
     bool only_counts;    /**< go on after an unexpected reply; then the phase is not reliable */
-    struct line hello;   /**< the last EHLO or HELO, with its line end */
+    bool text_has_ended; /**< since the last DATA */
+    bool is_joining;     /**< no reply has come since smtp_tracker_join() */
+    struct doubtful_commands doubtful; /**< that have passed meanwhile */
+    struct line hello;                 /**< the last EHLO or HELO, with its line end */
     struct line command, reply;
 };
 
@@ -44,12 +60,13 @@ enum smtp_phase {
 /** Begin a connection, which waits for its greeting. This keeps `hello`. */
 void smtp_tracker_begin(struct smtp_tracker *smtp);
 
-/** The points of a session at which a message can be counted. */
-enum smtp_step {
-    STEP_NONE,
-    STEP_MAIL, /**< a message begins */
-    STEP_TEXT  /**< its text or TLS begins, so no further recipient of it can be seen */
-};
+/** Begin at an unknown point of a connection, only to count its messages. No step is reported until
+ * a reply shows whether the program was sending commands or a text. */
+void smtp_tracker_join(struct smtp_tracker *smtp);
+
+/** Return the first step that has turned out to have passed while joining. */
+enum smtp_step smtp_tracker_missed_step(const struct smtp_tracker *smtp);
+void smtp_tracker_forget_missed_step(struct smtp_tracker *smtp);
 
 /** Return the step that begins with this data of the program. */
 enum smtp_step smtp_tracker_classify_command(const struct smtp_tracker *smtp, const char *data,
