@@ -136,8 +136,9 @@ static bool reap_dead_processes(slotshare *handle, struct pass *pass, uint32_t m
             !owner_belongs_to_process(segment, index, index)) {
             continue;
         }
-        const bool look = (at / count + index) % parts == 0 || liveness_seems_dead(segment, index);
-        visits += look && reap_if_dead(handle, pass, index) ? DEATH : 1;
+        const bool check_lock =
+            (at / count + index) % parts == 0 || liveness_seems_dead(segment, index);
+        visits += check_lock && reap_if_dead(handle, pass, index) ? DEATH : 1;
     }
     atomic_store_explicit(&segment->header->visited, at, memory_order_relaxed);
     return left == 0;

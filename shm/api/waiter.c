@@ -128,9 +128,9 @@ uint64_t waiter_max_sleep_ms(const slotshare *handle, const struct thread *self,
 /* Do not wait long in a segment that others want to replace. */
 static bool wait_is_cancelled(const slotshare *handle, int fd, uint64_t since) {
     enum { END_MS = 2000 };
-    struct pollfd look = {.fd = fd, .events = POLLIN | POLLRDHUP};
-    return fd >= 0 && (poll(&look, 1, 0) > 0 || (segment_awaits_replacement(&handle->segment) &&
-                                                 clock_boot() - since >= END_MS));
+    struct pollfd cancel = {.fd = fd, .events = POLLIN | POLLRDHUP};
+    return fd >= 0 && (poll(&cancel, 1, 0) > 0 || (segment_awaits_replacement(&handle->segment) &&
+                                                   clock_boot() - since >= END_MS));
 }
 
 COLD int waiter_wait(slotshare *handle, struct thread *self, const slotshare_counters *counters,

@@ -477,13 +477,13 @@ static bool rates_fit_pending_config(struct control *control, uint32_t limits_ge
 }
 
 bool control_usage_fits_pending_config(struct control *control, bool *more) {
-    enum { LOOKS = 500 };
+    enum { CHECKS_PER_CALL = 500 };
     const struct segment *segment = &control->handle->segment;
     const uint32_t limits_gen = (uint32_t)READ(segment->header->limits_gen);
-    uint32_t left = LOOKS;
+    uint32_t left = CHECKS_PER_CALL;
     *more = false;
     /* Twice, because the second pass finds takes that were under way during the first. */
-    for (int look = 0; look < 2; look++) {
+    for (int pass = 0; pass < 2; pass++) {
         list_counters_in_use(control);
         for (uint32_t i = 0; i < control->used_count; i++) {
             struct sample *sample = &control->sample[control->used[i]];

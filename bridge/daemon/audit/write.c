@@ -495,7 +495,7 @@ static bool audit_log_says_drained(const struct audit_log *audit_log) {
     return false;
 }
 
-/* Record what has changed in the segment since the last look. */
+/* Record what has changed in the segment since it was last polled. */
 static void record_segment_changes(struct daemon *daemon, const struct attribution *attribution,
                                    const char *how) {
     struct auditor *auditor = daemon->auditor;
@@ -527,16 +527,18 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
     auditor->seen = now;
 }
 
-/* Look at rules that have not changed for one tick. Their signature has arrived by then. */
+/* Audit a rule set once it has not changed for one tick. By then, the command that made the change
+ * has told the bridge its user. */
 static void audit_segment_if_stable(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
         return;
     }
-    if (auditor->looked == 0 || (stat.rules == auditor->rules && stat.rules != auditor->looked)) {
-        record_segment_changes(daemon, NULL, auditor->looked == 0 ? "start" : "");
-        auditor->looked = stat.rules;
+    if (auditor->audited_rules == 0 ||
+        (stat.rules == auditor->rules && stat.rules != auditor->audited_rules)) {
+        record_segment_changes(daemon, NULL, auditor->audited_rules == 0 ? "start" : "");
+        auditor->audited_rules = stat.rules;
     }
     auditor->rules = stat.rules;
 }

@@ -21,8 +21,9 @@ struct auditor {
     struct log_rate store_rate;
 
     /* Commands change the segment of a single host without the bridge. */
-    struct conf_changes seen; /**< its overrides and drain at the last look */
-    uint64_t rules, looked;   /**< number of its rule set at the last tick, and at the last look */
+    struct conf_changes seen; /**< its overrides and drain when last audited */
+    uint64_t rules,
+        audited_rules; /**< generation of its rule set at the last tick, and when last audited */
 };
 
 /** The operator to whom a change that was just made is attributed. */

@@ -226,8 +226,8 @@ void counter_ids_redefine(struct counter_ids *keys) {
 }
 
 void counter_ids_sweep(struct counter_ids *keys, uint64_t now) {
-    uint32_t look = keys->fresh < SWEEP_KEYS ? keys->fresh : SWEEP_KEYS;
-    for (; look > 0; look--) {
+    uint32_t left = keys->fresh < SWEEP_KEYS ? keys->fresh : SWEEP_KEYS;
+    for (; left > 0; left--) {
         uint32_t key = keys->hand;
         keys->hand = keys->hand + 1 < keys->fresh ? keys->hand + 1 : 0;
         /* A late record brings the account back. Admissions then name the counter, and a restarted

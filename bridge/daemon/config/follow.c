@@ -8,7 +8,7 @@
 #include "bridge/daemon/base/last_good.h"
 #include "bridge/daemon/config/propose.h"
 
-enum { LOOK_MS = 5000 };
+enum { POLL_MS = 5000 };
 
 /* A member does this in daemon_apply_ceiling(). On a single host, the next load of a file ends the
  * ceiling, whichever process makes it. */
@@ -21,7 +21,7 @@ static void apply_single_host_ceiling(struct daemon *daemon) {
     }
 }
 
-/* Writing a file takes time, so wait until two looks find the same text. */
+/* Writing a file takes time, so wait until two polls find the same text. */
 void daemon_follow_tick(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
     struct follow *follow = &daemon->follow;
@@ -29,7 +29,7 @@ void daemon_follow_tick(struct daemon *daemon) {
     if ((!own->follow && !refused) || daemon->now < follow->next) {
         return;
     }
-    follow->next = daemon->now + LOOK_MS;
+    follow->next = daemon->now + POLL_MS;
     const uint64_t now = daemon_last_good_poll(daemon);
     const bool settled = now == follow->seen;
     follow->tried = follow->tried && settled;

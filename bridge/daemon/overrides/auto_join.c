@@ -14,7 +14,7 @@
 #include "bridge/daemon/overrides/change_gossip.h"
 
 enum {
-    LOOK_MS = 500,
+    POLL_MS = 500,
     CONTACT_MS = 3000, /* a change waits for all members, so begin none if one is silent */
     JOIN_S = 60,       /* a node that has not joined by then holds up other changes */
     AGAIN_S = 300,     /* pause after that */
@@ -144,7 +144,7 @@ void daemon_joins_tick(struct daemon *daemon) {
     if (daemon->now < daemon->joins.next) {
         return;
     }
-    daemon->joins.next = daemon->now + LOOK_MS;
+    daemon->joins.next = daemon->now + POLL_MS;
     if (!core_is_coordinator(daemon->core, daemon->now) ||
         !daemon_may_make_runtime_changes(daemon) || remove_overdue_joiners(daemon) ||
         !all_members_in_contact(daemon)) {

@@ -20,14 +20,14 @@
 #include "shm/util/text.h"
 
 enum {
-    LOOKS = 16,      /* the last ones, which decide together */
-    FOUND = 3,       /* so many of them must have found as many connections */
-    EACH = 4,        /* one of so many looks compares each process, which reads /proc */
-    OLD_MS = 30000,  /* without a configuration: when a slot without a connection is idle */
-    STUCK = 10,      /* after so many times of that, its process is not expected to release it */
-    FIND_LOOKS = 10, /* of bypass_detect_once() */
+    SAMPLES = 16,      /* the latest samples, which decide together */
+    FOUND = 3,         /* so many of them must have found as many connections */
+    EACH = 4,          /* each so many samples, compare per process, which reads /proc */
+    OLD_MS = 30000,    /* without a configuration: when a slot without a connection is idle */
+    STUCK = 10,        /* after so many times of that, its process is not expected to release it */
+    FIND_SAMPLES = 10, /* of bypass_detect_once() */
     FIND_PAUSE_MS = 100, /* between these */
-    LOOK_MS = 250,       /* between those of the thread */
+    SAMPLE_MS = 250,     /* between the samples of the thread */
 };
 
 struct bypass_detector {
@@ -36,8 +36,8 @@ struct bypass_detector {
     struct ignored now;   /* for both */
     struct ports further; /* the same */
     uint64_t old_now;
-    uint32_t found[LOOKS];
-    uint32_t looks;
+    uint32_t found[SAMPLES];
+    uint32_t samples;
     json_t *holders;   /* of the last search */
     json_t *idle;      /* as in the result; NULL: none */
     int64_t was_idle;  /* slots, at the search before */
@@ -111,7 +111,7 @@ static bool count_slots_of_segment(struct bypass_detector *detector, const char 
 
 /* Add up the slots in use, and find the further ports for the next list of connections.
  * @param owners  add the processes that hold them; NULL: not wanted
- * @return false: lookout->reason */
+ * @return false: detector->reason says why they are unknown */
 static bool count_slots_of_all_segments(struct bypass_detector *detector, struct holders *owners) {
     static const char end[] = ".seg";
     struct slotshare_segment_stat stat;
@@ -171,10 +171,10 @@ static bool compare_socket_and_slot_totals(struct bypass_detector *detector, str
 
 /* Return the highest number that FOUND of the last polls have reached. */
 static uint32_t bypass_count_seen_in_most_samples(const struct bypass_detector *detector) {
-    uint32_t found[LOOKS];
+    uint32_t found[SAMPLES];
     memcpy(found, detector->found, sizeof found);
-    qsort(found, LOOKS, sizeof *found, array_compare_numbers);
-    return found[LOOKS - FOUND];
+    qsort(found, SAMPLES, sizeof *found, array_compare_numbers);
+    return found[SAMPLES - FOUND];
 }
 
 static bool holder_pid_is_known(const json_t *holders) {
@@ -212,8 +212,8 @@ static uint32_t compare_per_process(struct bypass_detector *detector, struct hol
 static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     struct holders owners = {.old_ms = detector->old_now};
     const bool each =
-        detector->looks % EACH == 0 || (detector->found[(detector->looks - 1) % LOOKS] > 0 &&
-                                        bypass_count_seen_in_most_samples(detector) == 0);
+        detector->samples % EACH == 0 || (detector->found[(detector->samples - 1) % SAMPLES] > 0 &&
+                                          bypass_count_seen_in_most_samples(detector) == 0);
     size_t with_slot = 0;
     if (!compare_socket_and_slot_totals(detector, each ? &owners : NULL, &with_slot)) {
         free(owners.row);
@@ -225,7 +225,7 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     const uint32_t by_sums = connections > slots ? (uint32_t)connections - slots : 0;
     const uint32_t by_process = each ? compare_per_process(detector, &owners) : 0;
     free(owners.row);
-    detector->found[detector->looks++ % LOOKS] = by_process > by_sums ? by_process : by_sums;
+    detector->found[detector->samples++ % SAMPLES] = by_process > by_sums ? by_process : by_sums;
     const uint32_t count = bypass_count_seen_in_most_samples(detector);
     if (count == 0 && by_process == 0) {
         json_decref(detector->holders);
@@ -258,7 +258,7 @@ struct bypass_detector *bypass_detector_start(const char *name, const char *dire
         return NULL;
     }
     run_detector(detector); /* the result is known from now on */
-    if (!periodic_start(&detector->repeat, run_detector, detector, LOOK_MS)) {
+    if (!periodic_start(&detector->repeat, run_detector, detector, SAMPLE_MS)) {
         destroy_detector(detector);
         return NULL;
     }
@@ -281,7 +281,7 @@ json_t *bypass_detect_once(const char *name, const char *directory, const struct
         return NULL;
     }
     run_detector(detector);
-    for (int i = 1; i < FIND_LOOKS && bypass_connection_count(detector->latest) >= 0; i++) {
+    for (int i = 1; i < FIND_SAMPLES && bypass_connection_count(detector->latest) >= 0; i++) {
         (void)poll(NULL, 0, FIND_PAUSE_MS);
         run_detector(detector);
     }
