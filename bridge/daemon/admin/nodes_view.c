@@ -19,16 +19,16 @@ enum { COUNTERS_MAX = 5000 /* of one node in one reply */ };
 struct node {
     const struct member_status *status;
     struct member_usage usage;
-    bool said; /* figure is known */
+    bool reported; /* the node has reported this usage */
 };
 
 /* counter: NULL: sum of all, without a share. */
 static struct node read_node_usage(const struct daemon *daemon, const struct member_status *status,
                                    const char *counter) {
-    struct node node = {.status = status, .usage = status->usage, .said = status->usage_known};
+    struct node node = {.status = status, .usage = status->usage, .reported = status->usage_known};
     if (counter != NULL) {
         node.usage = (struct member_usage){.share = -1};
-        node.said =
+        node.reported =
             member_usage(daemon->totals, counter, status->member->place, daemon->now, &node.usage);
     }
     return node;
@@ -125,7 +125,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
         add_wait_for_silent_member(daemon, status, list);
         return;
     }
-    if (!status->session && !status->witness && (node->said || status->member->self)) {
+    if (!status->session && !status->witness && (node->reported || status->member->self)) {
         add_wait_reason(daemon, list, 0,
                         "%s has no session: it keeps to its reserve until a coordinator admits it",
                         node->status->member->name);

@@ -17,7 +17,7 @@
 
 enum {
     USAGE_COUNTERS_MAX = 65536,
-    USAGE_SILENT_MS = 10000,   /**< drop figures of a member after this silence */
+    USAGE_SILENT_MS = 10000,   /**< drop a member's usage after this silence */
     USAGE_SWEEP_MS = 30000,    /**< from the start of one sweep to the next */
     USAGE_SWEEP_MIN_MS = 3000, /**< the same if a member has requested one */
     USAGE_REPEAT_MS = 5000,    /**< minimum interval for changes that are not urgent */
@@ -37,13 +37,13 @@ struct usage_table *usage_table_create(void);
 /** Return how many counters it has. */
 uint32_t usage_table_rows(const struct usage_table *totals);
 
-/* ---- figures of members ---- */
+/* ---- usage of the other members ---- */
 
-/** Store the figures of a message. member: here and below, less than CORE_MEMBERS_MAX */
+/** Store the usage entries of a message. member: here and below, less than CORE_MEMBERS_MAX */
 void usage_receive(struct usage_table *totals, uint32_t member, uint64_t now,
                    const struct wire_totals *message);
 
-/** What a member has reported besides its figures. */
+/** What a member has reported besides the usage of each counter. */
 struct usage_member_state {
     bool incomplete; /**< messages were lost, or sent before this node listened, so a sweep should
                         be requested */
@@ -52,13 +52,13 @@ struct usage_member_state {
 };
 struct usage_member_state usage_member_state(const struct usage_table *totals, uint32_t member);
 
-/** Drop the member's figures, because its number may be given to another member. */
+/** Drop the member's usage, because its number may be given to another member. */
 void usage_forget(struct usage_table *totals, uint32_t member);
 
-/** Drop old figures and unused names. Call it for all names about once a second. */
+/** Drop outdated usage entries and unused names. Call it for all names about once a second. */
 void usage_expire(struct usage_table *totals, struct usage_table_range part, uint64_t now);
 
-/* ---- figures of this node ---- */
+/* ---- usage of this node ---- */
 
 /** Send a message to all members. no_session and the list of lost ones are not set. */
 typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
@@ -67,8 +67,8 @@ typedef void (*usage_sender)(const struct wire_totals *message, void *arg);
 void usage_request_full_resend(struct usage_table *totals);
 
 /**
- * Send figures that are due. Call it about once a second: begin, pass every counter in use, and
- * end.
+ * Send the usage entries that are due. Call it about once a second: begin, pass every counter in
+ * use, and end.
  * @param self         this node's number, always the same
  * @param connections  of this node that hold slots, + 1; 0: unknown
  */
@@ -80,7 +80,7 @@ void usage_send_end(struct usage_table *totals, struct usage_table_range part);
 
 /* ---- reading ---- */
 
-/** One member's figure for one counter. */
+/** One member's usage of one counter. */
 struct member_usage {
     int32_t in_use;
     int32_t share;      /**< -1: unlimited, or not sent */
@@ -95,16 +95,16 @@ struct member_usage {
     uint64_t assumed_ms;
 };
 
-/** @return true, and fill *out, if the member has sent a figure for this name. */
+/** @return true, and fill *out, if the member has sent its usage of this counter. */
 bool member_usage(const struct usage_table *totals, const char *name, uint32_t member, uint64_t now,
                   struct member_usage *out);
 
-/** Visit all figures of a member. */
+/** Visit all usage entries of a member. */
 typedef void (*usage_member_visitor)(const char *name, const struct member_usage *usage, void *arg);
 void usage_visit_counters_of_member(const struct usage_table *totals, uint32_t member, uint64_t now,
                                     usage_member_visitor visit, void *arg);
 
-/** Add up the figures of a member, with each connection once, and without a share.
+/** Add up the usage of a member, with each connection once, and without a share.
  * @return false: it has sent none */
 bool usage_sum_of_member(const struct usage_table *totals, uint32_t member, uint64_t now,
                          struct member_usage *out);
@@ -116,9 +116,9 @@ void usage_visit_cluster_sums(struct usage_table *totals, struct usage_table_ran
                               usage_visitor visit, void *arg);
 
 /**
- * Smooth a sum for display. When a slot moves between two members, figures from before and after
- * can add up to more than the limit for a moment, although no more is in use. So a sum above the
- * limit is shown only after 5 s.
+ * Smooth a sum for display. When a slot moves between two members, usage reports from before and
+ * after can add up to more than the limit for a moment, although no more is in use. So a sum above
+ * the limit is shown only after 5 s.
  * @param within  when the sum was last within the limit; 0: never
  */
 int32_t usage_smooth_sum(int32_t in_use, int32_t limit, uint64_t *within, uint64_t now);

@@ -28,7 +28,7 @@ static const struct option_row option_rows[] = {
 
 /* Scripts keep the first headings, which people misread as messages and as a receiver's refusals.
  */
-static void print_figure_headings(void) {
+static void print_history_headings(void) {
     const bool terminal = terminal_width(stdout) > 0;
     printf("%8s  %8s  %7s  %7s\n", terminal ? "ADMITTED" : "SENT", terminal ? "HELD" : "REFUSED",
            "LONGEST", "FULL");
@@ -44,7 +44,7 @@ static void print_legend(void) {
 }
 
 /* Print the numbers of a counter, or of one of its hours. */
-static void print_history_figures(const json_t *item) {
+static void print_history_row(const json_t *item) {
     const int64_t wait_ms = field_number(item, "longest_wait_ms");
     const int64_t full_s = field_number(item, "full_s");
     printf("%8" PRId64 "  %8" PRId64 "  %7s  %7s\n", field_number(item, "sent"),
@@ -79,12 +79,12 @@ static void print_counters(const json_t *answer) {
     json_t *item;
     print_summary(answer);
     printf("%-*s  %6s  ", NAME_WIDTH, "COUNTER", "LIMIT");
-    print_figure_headings();
+    print_history_headings();
     json_array_foreach(json_object_get(answer, "counters"), i, item) {
         const int width =
             text_truncate_to_width(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
         printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", field_number(item, "limit"));
-        print_history_figures(item);
+        print_history_row(item);
     }
     print_legend();
 }
@@ -93,10 +93,10 @@ static void print_hourly_history(const json_t *counter) {
     size_t i;
     json_t *item;
     printf("%-16s  ", "HOUR FROM");
-    print_figure_headings();
+    print_history_headings();
     json_array_foreach(json_object_get(counter, "hours"), i, item) {
         printf("%s  ", text_local_time(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
-        print_history_figures(item);
+        print_history_row(item);
     }
     print_legend();
 }
