@@ -521,5 +521,5 @@ json_t *history_recent_json(struct history *history, const struct snapshot *snap
         add_recent_samples_json(history, counter, counters);
         (void)pthread_mutex_unlock(&history->lock);
     }
-    return json_pack("{s:i, s:o}", "interval_ms", (int)WEEK_SAMPLE_MS, "counters", counters);
+    return json_pack("{s:i, s:o}", "interval_ms", (int)HISTORY_SAMPLE_MS, "counters", counters);
 }

@@ -17,7 +17,7 @@
 #include "shm/monitor/health/list.h"
 #include "shm/monitor/snapshot.h"
 
-enum { HISTORY_HOURS = 168, HISTORY_COUNTERS = 1000, WEEK_SAMPLE_MS = 5000 };
+enum { HISTORY_HOURS = 168, HISTORY_COUNTERS = 1000, HISTORY_SAMPLE_MS = 5000 };
 
 struct history;
 

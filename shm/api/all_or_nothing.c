@@ -101,7 +101,7 @@ static void link_slots_of_connection(const struct segment *segment,
                               acquired->record[i - 1] + 1, memory_order_relaxed);
     }
     out->record = acquired->record[last];
-    out->tag = acquired->tag[last] | (uint64_t)last << SLOT_MORE_SHIFT;
+    out->tag = acquired->tag[last] | (uint64_t)last << SLOT_LINKED_SHIFT;
     /* release: after the links. Only this thread writes here, because the record is held and its
      * tag is unknown to others. */
     atomic_store_explicit(&segment->slots[out->record].word, out->tag, memory_order_release);

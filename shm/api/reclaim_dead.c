@@ -40,12 +40,13 @@ static uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_
 }
 
 uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, uint32_t chunk) {
-    uint32_t given = 0;
+    uint32_t released = 0;
     for (uint32_t i = chunk * SLOTS_PER_CHUNK; i < (chunk + 1) * SLOTS_PER_CHUNK; i++) {
-        given += reclaim_slot(segment, leader, i,
-                              atomic_load_explicit(&segment->slots[i].word, memory_order_acquire));
+        released +=
+            reclaim_slot(segment, leader, i,
+                         atomic_load_explicit(&segment->slots[i].word, memory_order_acquire));
     }
-    return given;
+    return released;
 }
 
 void free_owner_record(struct owner *owner) {
@@ -68,11 +69,11 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
             wake_waiters(segment, &segment->owners[i]);
         }
     }
-    uint32_t given = 0;
+    uint32_t released = 0;
     uint64_t state = atomic_load_explicit(&segment->owners[leader].state, memory_order_relaxed);
     for (uint32_t chunk = 0; chunk < chunk_count(segment); chunk++) {
         if (atomic_load_explicit(&segment->chunks[chunk], memory_order_relaxed) == state) {
-            given += reclaim_slots_in_chunk(segment, leader, chunk);
+            released += reclaim_slots_in_chunk(segment, leader, chunk);
             /* release: the next owner of the chunk sees that its records are free */
             atomic_store_explicit(&segment->chunks[chunk], 0, memory_order_release);
         }
@@ -85,11 +86,11 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
     }
     /* last: until now, a successor could start again */
     free_owner_record(&segment->owners[leader]);
-    return given;
+    return released;
 }
 
 /* @return true: it was dead */
-static bool reap_if_dead(slotshare *handle, struct pass *pass, uint32_t index) {
+static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t index) {
     const struct segment *segment = &handle->segment;
     struct owner *owner = &segment->owners[index];
     if (liveness_is_alive(segment, pass->fd, index)) {
@@ -106,7 +107,7 @@ static bool reap_if_dead(slotshare *handle, struct pass *pass, uint32_t index) {
         uint32_t held = reclaim_all_of_process(segment, index, true);
         atomic_fetch_add_explicit(&segment->header->reaps, 1, memory_order_relaxed);
         atomic_fetch_add_explicit(&segment->header->slots_reaped, held, memory_order_relaxed);
-        pass->given += held;
+        pass->released += held;
     }
     liveness_unlock(&owner->reaper);
     return dead;
@@ -122,7 +123,7 @@ enum {
  * locks of the file, so checking every lock would take quadratic time. Each pass checks the locks
  * of processes whose pid is gone, and of a part of the others: another part in each round.
  * @return false: there are more to check */
-static bool reap_dead_processes(slotshare *handle, struct pass *pass, uint32_t most) {
+static bool reap_dead_processes(slotshare *handle, struct reaping_pass *pass, uint32_t most) {
     const struct segment *segment = &handle->segment;
     const uint32_t count = owner_count(segment);
     const uint32_t parts = (count + ALL_LOCKS - 1) / ALL_LOCKS;
@@ -149,17 +150,17 @@ static bool reap_dead_processes(slotshare *handle, struct pass *pass, uint32_t m
  * record. */
 static uint32_t reap_orphaned_slots(const struct segment *segment, uint32_t me) {
     const uint32_t count = slot_count(segment);
-    uint32_t given = 0;
+    uint32_t released = 0;
     for (uint32_t i = 0; i < count; i++) {
         /* acquire: before the chunk, which has an owner before a slot of it is taken */
         uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
         if (slot_state(word) == SLOT_HELD &&
             atomic_load_explicit(&segment->chunks[i / SLOTS_PER_CHUNK], memory_order_relaxed) ==
                 0) {
-            given += reclaim_slot(segment, me, i, word);
+            released += reclaim_slot(segment, me, i, word);
         }
     }
-    return given;
+    return released;
 }
 
 /* If the files were removed, close the segment: new files in their place must not be used together
@@ -173,17 +174,17 @@ static void close_segment_if_removed(slotshare *handle) {
 }
 
 /* A process without a record, because all are in use, is a guest. There is one guest at a time. */
-static struct pass begin_reaping_pass(slotshare *handle) {
-    struct pass pass = {.fd = handle->leader ? segment_liveness_probe_fd(&handle->segment)
-                                             : segment_lock_open(&handle->segment)};
+static struct reaping_pass begin_reaping_pass(slotshare *handle) {
+    struct reaping_pass pass = {.fd = handle->leader ? segment_liveness_probe_fd(&handle->segment)
+                                                     : segment_lock_open(&handle->segment)};
     if (handle->leader == 0 && pass.fd >= 0 && lock_try_exclusive(pass.fd, LOCK_GUEST) != 0) {
         close(pass.fd);
-        pass = (struct pass){.fd = -1, .others = true};
+        pass = (struct reaping_pass){.fd = -1, .others = true};
     }
     return pass;
 }
 
-struct pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
+struct reaping_pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
     struct header *header = handle->segment.header;
     uint64_t now = clock_coarse();
     /* relaxed: only avoids duplicate work */
@@ -191,14 +192,14 @@ struct pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
     if (min_ms && ((last + min_ms > now && last <= now) ||
                    !atomic_compare_exchange_strong_explicit(
                        &header->reaped, &last, now, memory_order_relaxed, memory_order_relaxed))) {
-        return (struct pass){.fd = -1};
+        return (struct reaping_pass){.fd = -1};
     }
     if (min_ms == 0) {
         pthread_mutex_lock(&handle->mutex); /* the caller would fail without this pass */
     } else if (pthread_mutex_trylock(&handle->mutex) != 0) {
-        return (struct pass){.fd = -1};
+        return (struct reaping_pass){.fd = -1};
     }
-    struct pass pass = begin_reaping_pass(handle);
+    struct reaping_pass pass = begin_reaping_pass(handle);
     if (pass.fd >= 0 && !reap_dead_processes(handle, &pass, min_ms ? VISITS : UINT32_MAX)) {
         uint64_t mine = now; /* so that the next pass starts sooner */
         atomic_compare_exchange_strong_explicit(&header->reaped, &mine, now - min_ms * 3 / 4,
@@ -207,10 +208,10 @@ struct pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
     if (handle->leader) {
         const struct thread *self = pthread_getspecific(handle->key);
         if (now / 1024 != last / 1024) { /* once per second */
-            pass.given += self != NULL ? reap_orphaned_slots(&handle->segment, self->owner) : 0;
+            pass.released += self != NULL ? reap_orphaned_slots(&handle->segment, self->owner) : 0;
             close_segment_if_removed(handle);
         }
-        pass.given += self != NULL && recount_run_if_due(&handle->segment, self->owner);
+        pass.released += self != NULL && recount_run_if_due(&handle->segment, self->owner);
     } else {
         close_keeping_errno(pass.fd);
     }
@@ -219,12 +220,12 @@ struct pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
 }
 
 COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
-    return run_reaping_pass(handle, min_ms).given;
+    return run_reaping_pass(handle, min_ms).released;
 }
 
 uint32_t handle_reap_process_if_dead(slotshare *handle, uint32_t leader) {
     pthread_mutex_lock(&handle->mutex);
-    struct pass pass = begin_reaping_pass(handle);
+    struct reaping_pass pass = begin_reaping_pass(handle);
     if (pass.fd >= 0 && leader > 0 && leader < owner_count(&handle->segment) &&
         leader != handle->leader) {
         (void)reap_if_dead(handle, &pass, leader);
@@ -233,5 +234,5 @@ uint32_t handle_reap_process_if_dead(slotshare *handle, uint32_t leader) {
         close_keeping_errno(pass.fd);
     }
     pthread_mutex_unlock(&handle->mutex);
-    return pass.given;
+    return pass.released;
 }

@@ -12,14 +12,14 @@
 #include "shm/api/handle.h"
 
 /** The state and the result of one search for dead processes. */
-struct pass {
-    int fd;         /* for claims; -1: this process cannot claim now */
-    uint32_t given; /* released slots */
-    bool others;    /* others are reclaiming records just now */
+struct reaping_pass {
+    int fd;            /* for claims; -1: this process cannot claim now */
+    uint32_t released; /* released slots */
+    bool others;       /* others are reclaiming records just now */
 };
 
 /** Search for dead processes and reap them, unless some process did so within the last min_ms. */
-struct pass run_reaping_pass(slotshare *handle, uint64_t min_ms);
+struct reaping_pass run_reaping_pass(slotshare *handle, uint64_t min_ms);
 
 /** Reclaim everything of `leader`'s process: finish its operations (if dead), release its slots,
  * and free its records. The caller has the lock of the leader, or is the leader.

@@ -425,8 +425,8 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
         return SLOTSHARE_EINVAL;
     }
     struct ruleset rules = segment_rules(&handle->segment, NULL);
-    const char *said = ruleset_summary(&rules).changes;
-    if (conf_changes_parse(said, strnlen(said, CONF_CHANGES_TEXT), &changes) != 0) {
+    const char *stored = ruleset_summary(&rules).changes;
+    if (conf_changes_parse(stored, strnlen(stored, CONF_CHANGES_TEXT), &changes) != 0) {
         return SLOTSHARE_EDAMAGED;
     }
     if (!segment_is_clustered(&handle->segment)) {

@@ -252,8 +252,9 @@ int counter_find(const struct segment *segment, const char *name, size_t length,
 /* relaxed throughout: published by the compare-and-swap on the bucket (release) */
 static void fill_counter_entry(struct counter *counter, const struct words *name) {
     /* Values that the entry has not had before: see struct recomputation in caps.c. */
-    uint64_t life = atomic_load_explicit(&counter->generation, memory_order_relaxed);
-    atomic_store_explicit(&counter->cap, CAP_UNSET | (life / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
+    uint64_t entry_generation = atomic_load_explicit(&counter->generation, memory_order_relaxed);
+    atomic_store_explicit(&counter->cap,
+                          CAP_UNSET | (entry_generation / 2 & CAP_GEN_MASK) << CAP_GEN_SHIFT,
                           memory_order_relaxed);
     atomic_store_explicit(&counter->wait, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->yield, 0, memory_order_relaxed);
@@ -265,7 +266,7 @@ static void fill_counter_entry(struct counter *counter, const struct words *name
     atomic_store_explicit(&counter->peak, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->swept, UINT32_MAX, memory_order_relaxed);
     atomic_store_explicit(&counter->hash, name->hash, memory_order_relaxed);
-    atomic_store_explicit(&counter->ceiling, life, memory_order_relaxed);
+    atomic_store_explicit(&counter->ceiling, entry_generation, memory_order_relaxed);
     atomic_store_explicit(&counter->grant, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->throttle, 0, memory_order_relaxed);
     atomic_store_explicit(&counter->first, 0, memory_order_relaxed);

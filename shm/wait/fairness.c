@@ -6,10 +6,10 @@
 /* counter.turns: {mixed:1, marked:1, zero:4, step:10, the binding that had the last turn:16}
  * owner.wait_entry:    {one:1, zero:9, number of its bit:5, FAIRNESS_PRIORITY:1, binding:16}; 0:
  *                      none */
-enum { STEPS = 1 << 10, BITS = 32, SEAT_BIT = 2 * FAIRNESS_PRIORITY };
+enum { STEPS = 1 << 10, BITS = 32, FUTEX_BIT_UNIT = 2 * FAIRNESS_PRIORITY };
 #define MIXED (UINT32_C(1) << 31)
 #define MARKED (UINT32_C(1) << 30)
-#define SEATED (UINT32_C(1) << 31)
+#define WAIT_ENTRY_SET (UINT32_C(1) << 31)
 
 uint32_t fairness_hash_binding(const char *binding) {
     return (uint32_t)(hash_name(binding, strlen(binding)) % FAIRNESS_BINDINGS);
@@ -23,7 +23,7 @@ uint32_t fairness_add_waiter(struct counter *counter, struct owner *owner, uint3
     }
     const uint32_t number = turns & MIXED ? (uint32_t)((uintptr_t)owner / sizeof *owner % BITS)
                                           : (uint32_t)__builtin_ctz(bit);
-    atomic_store_explicit(&owner->wait_entry, SEATED | number * SEAT_BIT | binding,
+    atomic_store_explicit(&owner->wait_entry, WAIT_ENTRY_SET | number * FUTEX_BIT_UNIT | binding,
                           memory_order_relaxed);
     return UINT32_C(1) << number;
 }
@@ -48,7 +48,7 @@ uint32_t fairness_count_priority_waiters(const struct segment *segment, uint32_t
 }
 
 /* A waiter, and its place in the order. */
-struct seated {
+struct ranked_waiter {
     struct owner *owner;
     uint32_t wait_entry, distance;
     uint64_t since;
@@ -56,7 +56,7 @@ struct seated {
 
 /* Find the next waiter. @return whether there are waiters of other bindings, too */
 static bool find_next_waiter(const struct segment *segment, uint32_t index, enum priority_turn turn,
-                             uint32_t last, struct seated *next) {
+                             uint32_t last, struct ranked_waiter *next) {
     bool mixed = turn != PRIORITY_ANYBODY;
     next->owner = NULL;
     for (uint32_t i = 1; i < owner_count(segment); i++) {
@@ -65,9 +65,9 @@ static bool find_next_waiter(const struct segment *segment, uint32_t index, enum
         if (wait_entry == 0 || priority_must_yield(turn, (wait_entry & FAIRNESS_PRIORITY) != 0)) {
             continue;
         }
-        const struct seated one = {owner, wait_entry,
-                                   round_robin_distance(last, wait_entry % FAIRNESS_BINDINGS),
-                                   atomic_load_explicit(&owner->waits_since, memory_order_relaxed)};
+        const struct ranked_waiter one = {
+            owner, wait_entry, round_robin_distance(last, wait_entry % FAIRNESS_BINDINGS),
+            atomic_load_explicit(&owner->waits_since, memory_order_relaxed)};
         mixed = mixed || (next->owner != NULL && one.distance != next->distance);
         if (next->owner == NULL || one.distance < next->distance ||
             (one.distance == next->distance && one.since < next->since)) {
@@ -81,7 +81,7 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
                                 enum priority_turn turn, bool *wrapped) {
     const uint32_t turns = atomic_load_explicit(&counter->turns, memory_order_relaxed);
     const uint32_t last = turns % FAIRNESS_BINDINGS;
-    struct seated next;
+    struct ranked_waiter next;
     if (!(turns & MIXED) && turn == PRIORITY_ANYBODY) {
         return 0;
     }
@@ -102,7 +102,7 @@ uint32_t fairness_choose_waiter(const struct segment *segment, struct counter *c
     atomic_store_explicit(&counter->turns, (mixed ? MIXED : 0) | (listed ? last : binding),
                           memory_order_relaxed);
     *wrapped = binding <= last;
-    return UINT32_C(1) << next.wait_entry / SEAT_BIT % BITS;
+    return UINT32_C(1) << next.wait_entry / FUTEX_BIT_UNIT % BITS;
 }
 
 void fairness_mark_targeted_wakeup(struct counter *counter, uint32_t step) {

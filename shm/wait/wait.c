@@ -91,8 +91,8 @@ static void leave_slot_for_poller(struct counter *counter, const struct wait_tur
         return;
     }
     const uint64_t now = now_in_quarter_ms();
-    const uint32_t given_back = (value - turn->first) / STEP;
-    const uint64_t between = (now - turn->since) / (given_back != 0 ? given_back : 1);
+    const uint32_t releases = (value - turn->first) / STEP;
+    const uint64_t between = (now - turn->since) / (releases != 0 ? releases : 1);
     const int16_t left = (int16_t)(expected - (uint16_t)now);
     /* relaxed: only decides which waiter pauses */
     if (left > 0 && (uint64_t)left <= between &&

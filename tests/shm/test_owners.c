@@ -558,7 +558,7 @@ PLACE_TEST(a_living_process_that_was_reaped_begins_again, limits) {
     slotshare_slot old[2], slot[3];
     assert_int_equal(take_host(victim, "two", &old[0]), SLOTSHARE_OK);
     assert_int_equal(take_host(victim, "two", &old[1]), SLOTSHARE_OK);
-    lock_release(&victim->life);
+    lock_release(&victim->liveness_lock);
     atomic_store(&victim->segment.owners[victim->leader].process, 0); /* set on an overlay */
     assert_int_equal(handle_reap_dead_processes(other, 0), 2);
     assert_int_equal(slotshare_release(victim, old[0]), SLOTSHARE_ESTALE);

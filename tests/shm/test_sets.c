@@ -73,7 +73,7 @@ PLACE_TEST(all_are_taken_and_given_back, limits) {
         assert_int_equal(slotshare_excess(handle, slot[0], NULL), SLOTSHARE_ESTALE);
         assert_held(handle, sizes[i], 1);
         slotshare_slot forged = slot[1];
-        forged.tag ^= UINT64_C(1) << SLOT_MORE_SHIFT; /* another number of counters */
+        forged.tag ^= UINT64_C(1) << SLOT_LINKED_SHIFT; /* another number of counters */
         assert_int_equal(slotshare_release(handle, forged), SLOTSHARE_ESTALE);
         assert_int_equal(slotshare_release(handle, slot[1]), SLOTSHARE_OK);
         assert_held(handle, sizes[i], 0);

@@ -12,9 +12,9 @@ static uint64_t hash_message_and_domain(const char *message, const char *domain)
 }
 
 /* Search from the latest row back, until an empty one. @return NULL: there is none */
-static struct recipient_count *find_row(struct recipient_counts *tally, uint64_t key) {
+static struct recipient_count *find_row(struct recipient_counts *counts, uint64_t key) {
     for (uint32_t i = 1; i <= RECIPIENT_COUNTS_MAX; i++) {
-        struct recipient_count *row = &tally->row[(tally->next - i) % RECIPIENT_COUNTS_MAX];
+        struct recipient_count *row = &counts->row[(counts->next - i) % RECIPIENT_COUNTS_MAX];
         if (row->count == 0 || row->key == key) {
             return row->count != 0 ? row : NULL;
         }
@@ -22,19 +22,19 @@ static struct recipient_count *find_row(struct recipient_counts *tally, uint64_t
     return NULL;
 }
 
-void recipient_count_add(struct recipient_counts *tally, const char *message, const char *domain,
+void recipient_count_add(struct recipient_counts *counts, const char *message, const char *domain,
                          pid_t process) {
     const uint64_t key = hash_message_and_domain(message, domain);
-    struct recipient_count *row = find_row(tally, key);
+    struct recipient_count *row = find_row(counts, key);
     if (row == NULL || row->process != process) {
-        row = &tally->row[tally->next++ % RECIPIENT_COUNTS_MAX];
+        row = &counts->row[counts->next++ % RECIPIENT_COUNTS_MAX];
         *row = (struct recipient_count){.key = key, .process = process};
     }
     row->count++;
 }
 
-unsigned recipient_count_get(struct recipient_counts *tally, const char *message,
+unsigned recipient_count_get(struct recipient_counts *counts, const char *message,
                              const char *domain) {
-    const struct recipient_count *row = find_row(tally, hash_message_and_domain(message, domain));
+    const struct recipient_count *row = find_row(counts, hash_message_and_domain(message, domain));
     return row != NULL ? row->count : 0;
 }

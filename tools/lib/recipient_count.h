@@ -23,9 +23,9 @@ struct recipient_counts {
 
 /** Count one recipient. Another process means another delivery, which counts from 0 again.
  * @param message, domain NULL: "" */
-void recipient_count_add(struct recipient_counts *tally, const char *message, const char *domain,
+void recipient_count_add(struct recipient_counts *counts, const char *message, const char *domain,
                          pid_t process);
 
 /** Return the recipients of a message in a domain; 0: unknown. @return 0: not known */
-unsigned recipient_count_get(struct recipient_counts *tally, const char *message,
+unsigned recipient_count_get(struct recipient_counts *counts, const char *message,
                              const char *domain);

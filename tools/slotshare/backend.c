@@ -309,17 +309,17 @@ json_t *ask_bridge_status_quietly(const struct ask *ask) {
 }
 
 /* A change that the bridge has accepted, to be committed. */
-struct edition {
+struct accepted_change {
     const char *digest;
     int64_t version; /* version of the overrides and drains; 0: the change is a file */
     bool pushed;     /* the file was sent to all members */
 };
 
 /* @return true: the bridge loads the file later, because another one is promised. */
-static bool reload_is_postponed(const json_t *status, const struct edition *edition) {
+static bool reload_is_postponed(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
-    return edition->version == 0 && field_is_true(status, "file_later") &&
-           !field_equals(pending, "digest", edition->digest);
+    return accepted->version == 0 && field_is_true(status, "file_later") &&
+           !field_equals(pending, "digest", accepted->digest);
 }
 
 void print_what_change_waits_for(const json_t *pending) {
@@ -348,17 +348,17 @@ static bool some_member_lacks_config(const json_t *status, const char *digest) {
     return false;
 }
 
-static int print_uncommitted_change(const json_t *status, const struct edition *edition) {
+static int print_uncommitted_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *pending = json_object_get(status, "pending");
-    if (reload_is_postponed(status, edition)) {
+    if (reload_is_postponed(status, accepted)) {
         puts("later: another change is promised already, and comes first; the file is read again "
              "after it. That one is");
     }
     puts(field_number(pending, "promised") != 0 ? "promised" : "proposed");
     print_what_change_waits_for(pending);
-    if (edition->version == 0 && !edition->pushed && terminal_width(stdout) > 0 &&
+    if (accepted->version == 0 && !accepted->pushed && terminal_width(stdout) > 0 &&
         field_number(pending, "promised") == 0 &&
-        some_member_lacks_config(status, edition->digest)) {
+        some_member_lacks_config(status, accepted->digest)) {
         puts("Load the same limits on the other members, or add --all to send them this file.");
     }
     return EX_TEMPFAIL;
@@ -384,22 +384,22 @@ static bool print_if_superseded(const json_t *changes, int64_t version) {
 /* Print the state of a change if it is decided. A commit may also contain changes of other
  * operators.
  * @return the exit status; -1: not committed yet */
-static int print_final_state(const json_t *status, const struct edition *edition) {
+static int print_final_state(const json_t *status, const struct accepted_change *accepted) {
     const json_t *changes = json_object_get(status, "changes");
     const char *pending = field_text(json_object_get(status, "pending"), "digest");
-    const bool is_file = edition->version == 0;
-    if (!is_file && print_if_superseded(changes, edition->version)) {
+    const bool is_file = accepted->version == 0;
+    if (!is_file && print_if_superseded(changes, accepted->version)) {
         return EXIT_LOST;
     }
-    if (reload_is_postponed(status, edition)) {
+    if (reload_is_postponed(status, accepted)) {
         return -1;
     }
-    if (is_file ? field_equals(status, "digest", edition->digest)
-                : field_number(changes, "committed") >= edition->version) {
+    if (is_file ? field_equals(status, "digest", accepted->digest)
+                : field_number(changes, "committed") >= accepted->version) {
         printf("committed: epoch %" PRId64 "\n", field_number(status, "epoch"));
         return EX_OK;
     }
-    if (is_file && strcmp(pending, edition->digest) != 0) {
+    if (is_file && strcmp(pending, accepted->digest) != 0) {
         puts("another file has replaced it");
         return EX_TEMPFAIL;
     }
@@ -409,7 +409,7 @@ static int print_final_state(const json_t *status, const struct edition *edition
 /* Wait until the change is committed, and print the result.
  * @return EX_OK; EX_TEMPFAIL: not committed yet, or a file that was replaced; EXIT_LOST;
  * EX_UNAVAILABLE */
-static int wait_until_committed(const struct ask *ask, const struct edition *edition) {
+static int wait_until_committed(const struct ask *ask, const struct accepted_change *accepted) {
     const int64_t end = clock_ms() + ask->wait_ms;
     for (;;) {
         json_t *status = NULL;
@@ -418,9 +418,9 @@ static int wait_until_committed(const struct ask *ask, const struct edition *edi
         if (result != EX_OK) {
             return result;
         }
-        result = print_final_state(status, edition);
+        result = print_final_state(status, accepted);
         if (result < 0 && clock_ms() >= end) {
-            result = print_uncommitted_change(status, edition);
+            result = print_uncommitted_change(status, accepted);
         }
         json_decref(status);
         if (result >= 0) {
@@ -498,12 +498,12 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, 
         printf("in force: epoch %" PRId64 "\n", field_number(answer, "epoch"));
     } else {
         print_line(stdout, "%s", field_text(answer, "changes"));
-        const struct edition edition = {.digest = field_text(answer, "digest"),
-                                        .version = field_number(answer, "version")};
+        const struct accepted_change accepted = {.digest = field_text(answer, "digest"),
+                                                 .version = field_number(answer, "version")};
         if (node && new->node->listed != CONF_LISTED_WITNESS) {
             warn_of_member_change_cost(ask, new->node->name);
         }
-        status = wait_until_committed(ask, &edition);
+        status = wait_until_committed(ask, &accepted);
     }
     if (status == EX_TEMPFAIL && !node && !new->override->over) {
         print_limit_until_commit(ask, new->override, json_object_get(answer, "from"));
@@ -579,7 +579,7 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
     } else {
         print_proposed_config(answer);
         status = wait_until_committed(
-            ask, &(struct edition){.digest = field_text(answer, "digest"), .pushed = all});
+            ask, &(struct accepted_change){.digest = field_text(answer, "digest"), .pushed = all});
     }
     if (field_equals(answer, "certificates", "new")) {
         puts("certificates: new ones, for new connections");

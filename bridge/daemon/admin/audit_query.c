@@ -15,7 +15,7 @@
 
 enum { LISTED_MAX = 1000, TOGETHER_MS = 3600000, KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX };
 
-struct standing {
+struct change_status {
     const char *state;
     char note[1100];
 };
@@ -29,23 +29,26 @@ struct listing {
     bool agreed;      /* all members in contact have the same configuration */
 };
 
-/* Copy a standing. A note has a beginning, and ends with another text. */
-static struct standing make_change_status(const char *state, const char *note, const char *more) {
-    struct standing out = {.state = state};
+/* Make the status of a change. Its note is `note` followed by `more`. */
+static struct change_status make_change_status(const char *state, const char *note,
+                                               const char *more) {
+    struct change_status out = {.state = state};
     (void)snprintf(out.note, sizeof out.note, "%s%s", note, more);
     return out;
 }
 
-static struct standing status_of_uncommitted_change(const struct listing *listing, bool in_force) {
+static struct change_status status_of_uncommitted_change(const struct listing *listing,
+                                                         bool in_force) {
     return make_change_status(in_force ? CHANGE_IN_FORCE : "waiting", "not yet confirmed by ",
                               *listing->waits != '\0' ? listing->waits : "the coordinator");
 }
 
 /* ---- what has not ended ---- */
 
-static void add_change_in_force(struct listing *listing, json_t *entry, struct standing standing) {
-    (void)json_object_set_new(entry, "state", json_string(standing.state));
-    (void)json_object_set_new(entry, "note", text_json(standing.note));
+static void add_change_in_force(struct listing *listing, json_t *entry,
+                                struct change_status change_status) {
+    (void)json_object_set_new(entry, "state", json_string(change_status.state));
+    (void)json_object_set_new(entry, "note", text_json(change_status.note));
     if (field_equals(entry, "state", CHANGE_IN_FORCE)) {
         (void)json_object_set(listing->covered, field_text(entry, "of"), entry);
     }
@@ -152,7 +155,7 @@ static uint64_t comparable_limit(const json_t *entry, const char *key) {
     return json_object_get(entry, key) != NULL ? (uint64_t)field_number(entry, key) : UINT64_MAX;
 }
 
-static struct standing file_change_status(struct listing *listing, json_t *entry) {
+static struct change_status file_change_status(struct listing *listing, json_t *entry) {
     const struct daemon *daemon = listing->daemon;
     const char *node = field_text(entry, "node");
     const bool limit = !field_equals(entry, "of", "");
@@ -190,7 +193,7 @@ static struct standing file_change_status(struct listing *listing, json_t *entry
                                                      : "");
 }
 
-static struct standing status_of_override_entry(struct listing *listing, json_t *entry) {
+static struct change_status status_of_override_entry(struct listing *listing, json_t *entry) {
     const json_t *later = exchange_latest_entry_of_subject(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
@@ -206,7 +209,7 @@ static struct standing status_of_override_entry(struct listing *listing, json_t 
     return make_change_status(cover != NULL && until > time(NULL) ? "replaced" : "ended", "", "");
 }
 
-static struct standing node_change_status(struct listing *listing, json_t *entry) {
+static struct change_status node_change_status(struct listing *listing, json_t *entry) {
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
@@ -225,9 +228,9 @@ static struct standing node_change_status(struct listing *listing, json_t *entry
 }
 
 /* Call it for all entries, the newest first. */
-static struct standing status_of_audit_entry(struct listing *listing, json_t *entry) {
+static struct change_status status_of_audit_entry(struct listing *listing, json_t *entry) {
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
-    const struct standing standing =
+    const struct change_status change_status =
         field_equals(entry, "kind", "file") ? file_change_status(listing, entry)
         : field_equals(entry, "kind", "override") || field_equals(entry, "kind", "reply") ||
                 field_equals(entry, "kind", "clear")
@@ -235,7 +238,7 @@ static struct standing status_of_audit_entry(struct listing *listing, json_t *en
             : node_change_status(listing, entry);
     return live != NULL
                ? make_change_status(field_text(live, "state"), field_text(live, "note"), "")
-               : standing;
+               : change_status;
 }
 
 /* ---- the list ---- */
@@ -264,14 +267,14 @@ static json_t *describe_audit_entry(const json_t *entry) {
 }
 
 /* Make a row of the list. Copy only fields of the right type, because members wrote them. */
-static json_t *make_output_row(const json_t *entry, const struct standing *standing) {
+static json_t *make_output_row(const json_t *entry, const struct change_status *change_status) {
     static const char *const texts[] = {"of", "counter", "user", "reason", "reply", "how"};
     static const char *const numbers[] = {"from", "to", "until"};
     json_t *row = json_pack("{s:I, s:s, s:o, s:[s], s:s, s:o*}", "at",
                             (json_int_t)(field_number(entry, "at_ms") / 1000), "kind",
                             field_text(entry, "kind"), "what", describe_audit_entry(entry), "nodes",
-                            field_text(entry, "node"), "state", standing->state, "note",
-                            text_json_if_nonempty(standing->note));
+                            field_text(entry, "node"), "state", change_status->state, "note",
+                            text_json_if_nonempty(change_status->note));
     for (size_t i = 0; i < sizeof texts / sizeof *texts; i++) {
         (void)json_object_set_new(row, texts[i],
                                   text_json_if_nonempty(field_text(entry, texts[i])));
@@ -346,17 +349,17 @@ json_t *daemon_audit_query(void *daemon, int64_t since, const char *find) {
         all = collect_audit_entries(&listing, &count);
     }
     for (size_t i = 0; i < count; i++) {
-        const struct standing standing = status_of_audit_entry(&listing, all[i]);
-        const bool lasts =
-            json_object_get(listing.live, field_text(all[i], "id")) != NULL ||
-            strcmp(standing.state, "waiting") == 0 ||
-            (field_equals(all[i], "kind", "drain") && strcmp(standing.state, CHANGE_IN_FORCE) == 0);
+        const struct change_status change_status = status_of_audit_entry(&listing, all[i]);
+        const bool lasts = json_object_get(listing.live, field_text(all[i], "id")) != NULL ||
+                           strcmp(change_status.state, "waiting") == 0 ||
+                           (field_equals(all[i], "kind", "drain") &&
+                            strcmp(change_status.state, CHANGE_IN_FORCE) == 0);
         if ((!lasts && field_number(all[i], "at_ms") / 1000 < since) ||
             !entry_matches_search(all[i], find)) {
             continue;
         }
         json_t *row =
-            json_array_size(rows) < LISTED_MAX ? make_output_row(all[i], &standing) : NULL;
+            json_array_size(rows) < LISTED_MAX ? make_output_row(all[i], &change_status) : NULL;
         left_out += row == NULL;
         if (row != NULL && !merge_into_identical_row(rows, row)) {
             (void)json_array_append(rows, row);

@@ -76,10 +76,10 @@ static struct core_limit look_up_limit(const struct ruleset *rules, const char *
 }
 
 /* Define a counter in the core with its current and its pending limit.
- * @param said  limit as the sender of the name states it; used if the current rule set has none
+ * @param stated_limit  as the sender of the name states it; used if the current rule set has none
  * @return false: no limit is known, or the core refuses it. */
 static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const char *name,
-                                   uint64_t hash, int32_t said) {
+                                   uint64_t hash, int32_t stated_limit) {
     struct ruleset rules = {0};
     struct ruleset pending_rules = {0};
     if (keys->control != NULL) {
@@ -87,11 +87,13 @@ static bool define_counter_in_core(struct counter_ids *keys, uint32_t key, const
         pending_rules = control_pending_rules(keys->control);
     }
     struct core_limit now = look_up_limit(&rules, name, (struct core_limit){.slots = -1});
-    if ((now.slots < 0 || now.slots == CONF_LIMIT_MAX) && said >= 0 && said <= CONF_LIMIT_MAX) {
+    if ((now.slots < 0 || now.slots == CONF_LIMIT_MAX) && stated_limit >= 0 &&
+        stated_limit <= CONF_LIMIT_MAX) {
         /* A limit that was removed is not enforced any more, so exceeding it is no error. */
-        const bool removed = rules.size != 0 && pending_rules.size == 0 && said < CONF_LIMIT_MAX;
+        const bool removed =
+            rules.size != 0 && pending_rules.size == 0 && stated_limit < CONF_LIMIT_MAX;
         now.observed = now.observed || keys->entry[key].observed || removed;
-        now.slots = said;
+        now.slots = stated_limit;
     }
     const struct core_limit pending = look_up_limit(&pending_rules, name, now);
     now = now.slots >= 0 ? now : pending;

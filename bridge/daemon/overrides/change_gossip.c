@@ -257,17 +257,17 @@ static void undrain_last_node(struct daemon *daemon) {
 }
 
 /* Merge the changes of a member. @return NULL; or what is wrong with them. */
-static const char *merge_member_changes(struct daemon *daemon, struct conf_changes *said) {
+static const char *merge_member_changes(struct daemon *daemon, struct conf_changes *received) {
     struct changes *changes = &daemon->changes;
-    const uint64_t newest = conf_changes_highest_version(said);
+    const uint64_t newest = conf_changes_highest_version(received);
     struct conf_changes before;
-    if (newest > said->version ||
+    if (newest > received->version ||
         (newest > changes->now.version && newest - changes->now.version > leap_max)) {
         return "impossible version";
     }
-    daemon_set_override_end_times(daemon, said);
-    conf_changes_expire_tombstones(said, daemon->now + FORGOTTEN_SOON_MS);
-    const int result = merge_into_list(changes, said, &before);
+    daemon_set_override_end_times(daemon, received);
+    conf_changes_expire_tombstones(received, daemon->now + FORGOTTEN_SOON_MS);
+    const int result = merge_into_list(changes, received, &before);
     if (result < 0) {
         roll_back_change_list(changes, &before);
         return "out of memory, or too many overrides";
@@ -285,15 +285,15 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
 void daemon_changes_receive(struct daemon *daemon, const struct member *member,
                             const struct wire_changes *message) {
     struct changes *changes = &daemon->changes;
-    struct conf_changes said = {.version = 0};
+    struct conf_changes received = {.version = 0};
     const char *problem = NULL;
     size_t size = strnlen(message->text, CONF_CHANGES_TEXT);
-    if (size == CONF_CHANGES_TEXT || conf_changes_parse(message->text, size, &said) != 0) {
+    if (size == CONF_CHANGES_TEXT || conf_changes_parse(message->text, size, &received) != 0) {
         problem = "invalid; maybe from another version of slotshare-bridge";
     } else if (size > 0) {
-        problem = merge_member_changes(daemon, &said);
+        problem = merge_member_changes(daemon, &received);
     }
-    conf_changes_free(&said);
+    conf_changes_free(&received);
     daemon_audit_receive(daemon, message->journal);
     if (problem == NULL) {
         daemon->due.list = daemon->due.list || message->sum != conf_changes_checksum(&changes->now);

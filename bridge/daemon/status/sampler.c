@@ -53,7 +53,7 @@ static void take_sample(void *arg) {
     struct snapshot *snapshot = &sampler->snapshot;
     const bool due = clock_ms() >= sampler->history_due;
     if (due) {
-        sampler->history_due = clock_ms() + WEEK_SAMPLE_MS;
+        sampler->history_due = clock_ms() + HISTORY_SAMPLE_MS;
     }
     if (scan_segment(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
