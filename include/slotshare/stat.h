@@ -65,7 +65,8 @@ struct slotshare_counter_stat {
                               time; `source` has the reply */
     uint64_t would_refuse; /**< slots acquired that an enforced limit would have refused; can miss a
                               few */
-    unsigned seconds; /**< nonzero: a rate, and in_use is how many have begun within this time */
+    unsigned seconds; /**< nonzero: the window of a rate limit, and in_use is the number of events
+                         in it */
 };
 
 /** One owner: a process, or an additional thread of a process. */

@@ -84,7 +84,8 @@ static bool read_segment_stat(const char *name, const char *directory,
     return result == SLOTSHARE_OK;
 }
 
-/* Only a bridge knows after a boot what has begun before. [node] can show that one runs. */
+/* Only a bridge remembers across a boot what the host has sent. Some options of [node] imply that a
+ * bridge runs. */
 static void warn_if_quota_needs_bridge(const struct conf *conf) {
     const struct conf_limit *longest = NULL;
     struct slotshare_segment_stat stat;

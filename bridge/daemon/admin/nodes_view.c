@@ -130,7 +130,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
                         "%s has no session: it keeps to its reserve until a coordinator admits it",
                         node->status->member->name);
     }
-    /* What has begun of a rate limit cannot be ended. */
+    /* Mail that a rate limit has counted cannot be drained like a connection. */
     if (!rate && node->usage.share >= 0 && node->usage.in_use > node->usage.share) {
         add_wait_for_draining_member(daemon, node, list);
     }

@@ -51,7 +51,7 @@ void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, in
     const char *which = down > 1 ? " and others that are down" : ", which is down";
     out[0] = '\0';
     if (down > 0 && unused > 0 &&
-        seconds != 0) { /* nobody knows what it has begun before its end */
+        seconds != 0) { /* nobody knows what it sent before it went down */
         (void)snprintf(out, size, "; %s%s, may have used some of the rest", name, which);
     } else if (kept > 0) {
         (void)snprintf(out, size, "; %" PRId64 " %s kept for %s%s", kept, kept == 1 ? "is" : "are",

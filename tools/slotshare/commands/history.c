@@ -102,7 +102,7 @@ static void print_hourly_history(const json_t *counter) {
 }
 
 /* Ask for a counter by its name. If there is none, take the name for a host, a domain or a [limit],
- * first for its connections, and then for its rates. */
+ * first for its connections, and then for its rate limits. */
 static int ask_bridge_for_history(const struct command *self, const struct ask *ask, int64_t hours,
                                   const char *counter, json_t **answer) {
     static const char *const scopes[] = {"", "host:", "domain:", "limit:"};
