@@ -78,11 +78,11 @@ struct question {
     uint64_t rules; /* of the matches that are being added */
     uint32_t recipients;
     const char *binding; /* "": none */
-    bool yields;         /* the next slot of some limit is for another binding, which goes first */
+    bool yields;         /* the next slot of some limit is for a binding with priority */
     struct decisive decisive;
 };
 
-/* Is the next slot of this counter for another binding, which goes first? */
+/* Is the next slot of this counter reserved for another binding, which has priority? */
 static bool yields_to_priority(const struct segment *segment, const struct ruleset_match *match,
                                uint32_t index, const char *binding) {
     return match->seconds == 0 &&
@@ -348,7 +348,8 @@ static void finish_explanation(const struct readonly_view *view, const struct de
     }
 }
 
-/* Add that a caller that must wait goes first, or that another one does. */
+/* If the caller must wait, add to the reason that its binding has priority, or that another one
+ * has. */
 static void add_priority_note(const struct question *question, struct slotshare_explanation *out) {
     const struct ruleset rules = segment_rules(&question->view.segment, NULL);
     const struct slotshare_limit *limit = &out->counter[out->decisive];

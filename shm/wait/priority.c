@@ -5,10 +5,10 @@
 #include "shm/table/counter.h"
 #include "shm/wait/fairness.h"
 
-/* counter.first: {when it was renewed:12, listed callers served in a row:2, OTHERS:1, WAITS:1,
+/* counter.first: {when it was renewed:12, priority callers served in a row:2, OTHERS:1, WAITS:1,
  * priority_last_served_binding():16} */
 enum {
-    WAITS = FAIRNESS_BINDINGS, /* a listed caller wants a slot */
+    WAITS = FAIRNESS_BINDINGS, /* a priority caller wants a slot */
     OTHERS = 2 * WAITS,        /* another caller was refused since the last one was served */
     IN_A_ROW = 4 * WAITS,
     ROW_FULL = 3 * IN_A_ROW,

@@ -40,10 +40,10 @@ void priority_note_refused(struct counter *counter, bool listed);
  * priority_note_served() */
 void priority_withdraw_waiter(struct counter *counter, bool listed, bool more);
 
-/** Note that a caller has its slot. more: further listed callers wait */
+/** Note that a caller has its slot. more: further priority callers wait */
 void priority_note_served(struct counter *counter, bool listed, bool more);
 
-/** Return whether a listed caller was refused within the last second, and has no slot yet. */
+/** Return whether a priority caller was refused within the last second, and has no slot yet. */
 bool priority_caller_is_waiting(const struct counter *counter);
 
 /** Get or set the priority binding that was served last, for the round-robin among such
