@@ -17,13 +17,13 @@
  * clock's next tick. */
 static void batch_acquire_statistic(slotshare *handle, struct thread *self, uint32_t index,
                                     uint64_t tick) {
-    if (self->taken_from == index + 1 && self->counted_tick == tick) {
+    if (self->uncounted_counter == index + 1 && self->counted_tick == tick) {
         self->uncounted++;
         return;
     }
     handle_flush_acquire_statistic(handle, self);
     increment_statistic(&handle->segment.counters[index].takes);
-    self->taken_from = index + 1;
+    self->uncounted_counter = index + 1;
     self->counted_tick = tick;
 }
 
@@ -127,7 +127,7 @@ __attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
     }
     uint64_t deadline = timeout_ms > 0 ? clock_boot() + (uint64_t)timeout_ms : 0;
     slotshare_counters counters;
-    for (int i = 0; i < TAKE_TRIES; i++) {
+    for (int i = 0; i < ACQUIRE_TRIES; i++) {
         int result = find_counters_of_connection(handle, connection, recipients, &counters);
         if (result != SLOTSHARE_OK) {
             return result;

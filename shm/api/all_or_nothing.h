@@ -12,8 +12,8 @@
 #include "shm/table/hot.h"
 #include "shm/table/slot.h"
 
-enum { TAKE_TRIES = 1000 };   /* to find counters that do not change meanwhile */
-enum { REAP_EVERY_MS = 100 }; /* for all processes of the host together */
+enum { ACQUIRE_TRIES = 1000 }; /* to find counters that do not change meanwhile */
+enum { REAP_EVERY_MS = 100 };  /* for all processes of the host together */
 
 /** The slots that an acquire in progress holds: one of each of the first `count` counters. */
 struct acquired_slots {
@@ -119,8 +119,8 @@ uint64_t ms_until_waiter_admitted(const slotshare *handle, const struct thread *
                                   const slotshare_counters *counters, const struct waiter *waiter,
                                   uint32_t at);
 
-/** Return a reason to try again, not to take, so its reads are relaxed. No process releases the
- * slots of a rate limit. */
+/** Return whether the counter may have capacity. This only decides whether to try again, and
+ * acquires nothing, so its reads are relaxed. No process releases the slots of a rate limit. */
 bool counter_may_admit(const slotshare *handle, const struct counter *counter);
 
 /** Are there this many free slot records on the stash? Otherwise get more. If processes have all,

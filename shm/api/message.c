@@ -64,7 +64,7 @@ static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipi
     if (!read_connection_names(&handle->segment, slot, text, &connection)) {
         return SLOTSHARE_ESTALE;
     }
-    for (int i = 0; result == SLOTSHARE_ESTALE && i < TAKE_TRIES; i++) {
+    for (int i = 0; result == SLOTSHARE_ESTALE && i < ACQUIRE_TRIES; i++) {
         result = try_count_message(handle, &connection, recipients, is_new, &retry);
     }
     if (result == SLOTSHARE_FULL && retry_ms != NULL) {

@@ -145,14 +145,14 @@ static bool reap_dead_processes(slotshare *handle, struct reaping_pass *pass, ui
     return left == 0;
 }
 
-/* Reclaim slots in a chunk without an owner. A process took them just when another one considered
- * it dead. Look for them once per second, because they are rare and it means reading every slot
- * record. */
+/* Reclaim slots in a chunk without an owner. A process acquired them just when another one
+ * considered it dead. Look for them once per second, because they are rare and it means reading
+ * every slot record. */
 static uint32_t reap_orphaned_slots(const struct segment *segment, uint32_t me) {
     const uint32_t count = slot_count(segment);
     uint32_t released = 0;
     for (uint32_t i = 0; i < count; i++) {
-        /* acquire: before the chunk, which has an owner before a slot of it is taken */
+        /* acquire: before the chunk, which has an owner before a slot of it is acquired */
         uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
         if (slot_state(word) == SLOT_HELD &&
             atomic_load_explicit(&segment->chunks[i / SLOTS_PER_CHUNK], memory_order_relaxed) ==

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * slotshare_release(): give back the slots that a connection holds, one for each of its limits, and
+ * slotshare_release(): release the slots that a connection holds, one for each of its limits, and
  * wake the next waiter of each.
  */
 #include "shm/api/all_or_nothing.h"

@@ -482,7 +482,7 @@ bool control_usage_fits_pending_config(struct control *control, bool *more) {
     const uint32_t limits_gen = (uint32_t)READ(segment->header->limits_gen);
     uint32_t left = CHECKS_PER_CALL;
     *more = false;
-    /* Twice, because the second pass finds takes that were under way during the first. */
+    /* Twice, because the second pass finds acquires that were under way during the first. */
     for (int pass = 0; pass < 2; pass++) {
         list_counters_in_use(control);
         for (uint32_t i = 0; i < control->used_count; i++) {
@@ -510,8 +510,8 @@ void control_each_granted_counter(struct control *control, control_visitor visit
 }
 
 /* Workers read the exact clock once per tick (all_or_nothing.h). So some can use a session that has
- * ended until the next tick. Those that take later see the end, and those that took before are
- * counted.
+ * ended until the next tick. Those that acquire later see the end, and those that acquired before
+ * are counted.
  */
 static void await_next_clock_tick(void) {
     const struct timespec pause = {.tv_nsec = 1000000};

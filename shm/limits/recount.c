@@ -213,7 +213,7 @@ static bool find_missing_slots(struct pass *pass) {
     const struct segment *segment = pass->segment;
     for (uint32_t i = 0; i < slot_count(segment); i++) {
         const struct slot *slot = &segment->slots[i];
-        /* acquire: data that was written before the slot was taken */
+        /* acquire: data that was written before the slot was acquired */
         uint64_t word = atomic_load_explicit(&slot->word, memory_order_acquire);
         uint64_t limits_gen = atomic_load_explicit(&slot->limits_gen, memory_order_relaxed);
         if (slot_state(word) == SLOT_HELD && limits_gen != LIMITS_GEN_NONE &&

@@ -29,7 +29,7 @@ const char *packed_binding_name(const slotshare_counters *counters);
 void write_connection_names(struct slot_names *names, const slotshare_counters *counters);
 
 /**
- * Store the names of a connection. Call it before its last slot is taken, because that one
+ * Store the names of a connection. Call it before its last slot is acquired, because that one
  * identifies it. relaxed: published with the slot's word
  */
 static inline void store_connection_names_in_slot(const struct segment *segment,

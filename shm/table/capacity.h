@@ -7,8 +7,9 @@
  * domains, so there can be millions of counters. Two mechanisms keep the table from filling up:
  *
  * - Evicting. A counter is evicted if it has no slots in use, the bridge does not use it, and no
- *   slot of it was taken since the last visit (the clock algorithm: Corbato, "A paging experiment
- *   with the Multics system", 1968). One process at a time does that (a try-lock, liveness.h).
+ *   slot of it was acquired since the last visit (the clock algorithm: Corbato, "A paging
+ * experiment with the Multics system", 1968). One process at a time does that (a try-lock,
+ * liveness.h).
  * - Growing in place. Every process maps the file with the largest size of the table. The unused
  *   part is a hole that needs no memory. To grow, allocate disk space for the next part of the
  *   hole, then raise one number. So processes map nothing again, no entry moves, and a kill in

@@ -87,7 +87,7 @@ bool slot_is_available(const struct segment *segment, uint32_t index, uint32_t g
 static inline bool slot_is_held(const struct segment *segment, slotshare_slot slot) {
     const struct slot *record =
         slot.record < slot_count(segment) ? slot_at(segment, (uint32_t)slot.record) : NULL;
-    /* acquire: what was stored before the slot was taken */
+    /* acquire: what was stored before the slot was acquired */
     return record != NULL && slot_state(slot.tag) == SLOT_HELD &&
            atomic_load_explicit(&record->word, memory_order_acquire) == slot.tag;
 }
