@@ -17,7 +17,8 @@ static int64_t start_of_month(int year, int month) {
     return timegm(&(struct tm){.tm_year = year - 1900, .tm_mon = month - 1, .tm_mday = 1});
 }
 
-/* Append a step. One before the first year replaces the first step. at, east: seconds */
+/* Append a step. One before the first year replaces the first step. at and the offset are in
+ * seconds */
 static void add_transition(struct zone *zone, int64_t at, int64_t utc_offset_min) {
     if (at < start_of_month(YEAR_FIRST, 1)) {
         zone->step[0].utc_offset_min = (int32_t)(utc_offset_min / 60);
