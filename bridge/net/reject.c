@@ -47,16 +47,17 @@ const char *refusal_reason(enum refusal why) {
 }
 
 /* Find the place of this reason and address. If there is none, use that of the oldest line. */
-static struct refusal_place *find_rate_limit_entry(struct refusal_stats *book, enum refusal why,
-                                                   const char *address) {
-    struct refusal_place *oldest = book->place;
-    for (struct refusal_place *place = book->place; place < book->place + REFUSAL_PLACES; place++) {
+static struct refusal_log_entry *find_rate_limit_entry(struct refusal_stats *book, enum refusal why,
+                                                       const char *address) {
+    struct refusal_log_entry *oldest = book->place;
+    for (struct refusal_log_entry *place = book->place; place < book->place + REFUSAL_LOG_ENTRIES;
+         place++) {
         if (place->why == why && strcmp(place->address, address) == 0) {
             return place;
         }
         oldest = place->rate.next < oldest->rate.next ? place : oldest;
     }
-    *oldest = (struct refusal_place){.why = why};
+    *oldest = (struct refusal_log_entry){.why = why};
     (void)snprintf(oldest->address, sizeof oldest->address, "%s", address);
     return oldest;
 }

@@ -34,7 +34,7 @@ const char *refusal_reason(enum refusal why);
 
 enum {
     REFUSAL_EVERY_MS = 60000, /**< minimum interval of log lines with the same reason and address */
-    REFUSAL_PLACES = 64,      /**< reasons and addresses that are remembered for it */
+    REFUSAL_LOG_ENTRIES = 64, /**< reasons and addresses that are remembered for it */
     REFUSAL_NAME_MAX = 128,
 };
 
@@ -42,11 +42,11 @@ enum {
 struct refusal_stats {
     const struct log *log;
     _Atomic uint64_t count[REFUSALS]; /**< other threads read them */
-    struct refusal_place {
+    struct refusal_log_entry {
         enum refusal why;
         char address[INET6_ADDRSTRLEN];
         struct log_rate rate;
-    } place[REFUSAL_PLACES];
+    } place[REFUSAL_LOG_ENTRIES];
 };
 
 /**

@@ -42,10 +42,10 @@ void errors_add(struct errors *errors, uint32_t line, const char *format, ...) {
     errors->line[at] = line;
 }
 
-struct errors_place errors_format_location(const struct errors *errors, uint32_t other,
-                                           uint32_t line) {
-    struct errors_place here;
-    struct errors_place place;
+struct errors_location errors_format_location(const struct errors *errors, uint32_t other,
+                                              uint32_t line) {
+    struct errors_location here;
+    struct errors_location place;
     conf_format_position(errors->file, errors->files, line, here.text, sizeof here.text);
     conf_format_position(errors->file, errors->files, other, place.text, sizeof place.text);
     const char *colon = strrchr(place.text, ':');

@@ -29,11 +29,11 @@ __attribute__((format(printf, 3, 4))) void errors_add(struct errors *errors, uin
 
 /** Return the text for another line, in a message about `line`: "line 7", or "FILE:7" if it is in
  * another file. */
-struct errors_place {
+struct errors_location {
     char text[320];
 };
-struct errors_place errors_format_location(const struct errors *errors, uint32_t other,
-                                           uint32_t line);
+struct errors_location errors_format_location(const struct errors *errors, uint32_t other,
+                                              uint32_t line);
 
 /** Return whether there are errors. */
 bool errors_any(const struct errors *errors);

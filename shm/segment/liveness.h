@@ -30,9 +30,9 @@ static inline uint64_t liveness_lock_offset(const struct segment *segment, uint3
     return segment->header->liveness_offset + owner;
 }
 
-/** Return where the marks of a segment are: see lock_set_in_use_marker(). */
-static inline struct lock_place segment_marker_lock_location(const struct segment *segment) {
-    return (struct lock_place){segment->header->liveness_offset, segment->device};
+/** Return where the in-use markers of a segment are: see lock_set_in_use_marker(). */
+static inline struct lock_location segment_marker_lock_location(const struct segment *segment) {
+    return (struct lock_location){segment->header->liveness_offset, segment->device};
 }
 
 /** Return whether the process with this leader's record is alive; true also if that is unknown.

@@ -128,7 +128,7 @@ int lock_hold_by_mapping(int fd, struct lock_held *held) {
     return 0;
 }
 
-void lock_set_in_use_marker(struct lock_place place, struct lock_descriptor *timestamp) {
+void lock_set_in_use_marker(struct lock_location place, struct lock_descriptor *timestamp) {
     (void)place, (void)timestamp;
 }
 
