@@ -23,7 +23,7 @@ enum {
 
 /** Our subscription to one member. */
 struct subscriber {
-    bool used;    /**< false: this is the place of this node itself, or of no member */
+    bool used;    /**< false: this is the entry of this node itself, or of no member */
     bool leaving; /**< the member was removed, but its connection may still be there */
     struct conf_member member;
     int event_fd; /**< of the net, for callbacks */
@@ -86,7 +86,7 @@ struct net {
         char name[SLOTSHARE_BINDING_MAX + 1]; /**< "": never used, like all after it */
         bool member;                          /**< false: it was one */
     } known[NET_NAMES_MAX];
-    size_t next_known; /**< the place to use next, unless it has a member */
+    size_t next_known; /**< the entry to use next, unless it has a member */
     struct conf_join join[CONF_JOINS_MAX];
     uint32_t joins;
 };
@@ -119,7 +119,7 @@ void publisher_forget_join_request(struct net *net, const char *name);
 
 /** Free the last message that net_receive() returned. */
 void subscriber_drop_message(struct subscriber *subscriber);
-/** Close the socket, and free everything and the place. */
+/** Close the socket, and free everything and its entry. */
 void subscriber_close(struct subscriber *subscriber);
 
 /** Read certificates, and use them if they are valid. `path` may be that of those in use.

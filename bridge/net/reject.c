@@ -46,7 +46,7 @@ const char *refusal_reason(enum refusal why) {
     return text[why].reason;
 }
 
-/* Find the place of this reason and address. If there is none, use that of the oldest line. */
+/* Find the entry for this reason and address. If there is none, use that of the oldest line. */
 static struct refusal_log_entry *find_rate_limit_entry(struct refusal_stats *book, enum refusal why,
                                                        const char *address) {
     struct refusal_log_entry *oldest = book->place;

@@ -150,8 +150,8 @@ void subscriber_close(struct subscriber *subscriber) {
 
 /* ---- adding and removing members ---- */
 
-/* Reuse the place of a member that was removed and added again, if its connection is still open.
- * @return true: *index is that place; false: there is none. */
+/* Reuse the entry of a member that was removed and added again, if its connection is still open.
+ * @return true: *index is that entry; false: there is none. */
 static bool reuse_subscriber_entry(struct net *net, const struct conf_member *member,
                                    uint32_t *index) {
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {

@@ -167,9 +167,9 @@ SLOTSHARE_API int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_vi
 /** The tables of a segment that can fill. Later versions can add more. */
 enum slotshare_table {
     SLOTSHARE_TABLE_COUNTERS,
-    SLOTSHARE_TABLE_SLOTS,     /**< places that processes have set aside, one for each limit of a
+    SLOTSHARE_TABLE_SLOTS,     /**< entries that processes have set aside, one for each limit of a
                                   connection */
-    SLOTSHARE_TABLE_OWNERS,    /**< threads, without the places that are kept for the bridge */
+    SLOTSHARE_TABLE_OWNERS,    /**< threads, without the entries that are kept for the bridge */
     SLOTSHARE_TABLE_OVERRIDES, /**< of sections */
     SLOTSHARE_TABLE_THROTTLES, /**< of single counters, by replies or operators */
     SLOTSHARE_TABLE_REPLIES,   /**< recent ones that have not led to a throttle yet */

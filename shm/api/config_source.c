@@ -65,7 +65,8 @@ static int load_config_unless_truncated(const char *path, struct conf **conf,
     return SLOTSHARE_ECONFIG;
 }
 
-/* ---- only its place -------------------------------------------------------------------------- */
+/* ---- only the segment's
+ * location -------------------------------------------------------------------------- */
 
 int config_source_locate(const char *path, struct conf **place, bool *whole,
                          const struct error_text *error) {

@@ -14,7 +14,7 @@
 #include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 
-/* A process keeps its chunks until it exits, so their free places are of no use to others. */
+/* A process keeps its chunks until it exits, so their free entries are of no use to others. */
 static uint32_t count_allocated_slot_records(const struct segment *segment) {
     uint32_t chunks = 0;
     for (uint32_t i = 0; i < chunk_count(segment); i++) {

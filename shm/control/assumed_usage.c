@@ -33,8 +33,8 @@ static void track_longest_assumed_usage(struct most_assumed *most, struct most_a
     }
 }
 
-/* If both places are taken, the later part absorbs the new one. The earlier part then still ends in
- * time, so a host that boots each week does not show the sum of a year. */
+/* If both entries are in use, the later part absorbs the new one. The earlier part then still ends
+ * in time, so a host that boots each week does not show the sum of a year. */
 void assumed_usage_note(struct control *control, uint32_t index,
                         const struct control_assumption *part) {
     struct sample *sample = &control->sample[index];

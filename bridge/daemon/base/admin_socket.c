@@ -121,7 +121,7 @@ static void disconnect_client(struct client *client) {
     client->fd = -1;
 }
 
-/* Each new client takes the place of the one that came ADMIN_CLIENTS_MAX before it. */
+/* Each new client replaces the one that came ADMIN_CLIENTS_MAX before it. */
 static void accept_clients(struct admin *admin) {
     int fd;
     while ((fd = accept4(admin->listener, NULL, NULL, SOCK_NONBLOCK | SOCK_CLOEXEC)) >= 0) {
