@@ -155,7 +155,7 @@ static struct series *find_eviction_victim(struct history *history) {
 /* Make room for another series. If necessary, replace the least busy one: if the new one is busier,
  * or if it has neither held mail back nor been used in this hour.
  * @param worth  of the new one; 0: it replaces none
- * @return NULL: there is no room */
+ * @return NULL: the table is full */
 static struct series *make_series(struct history *history, uint64_t worth) {
     if (history->count < HISTORY_COUNTERS) {
         history->series[history->count] = &history->room[history->count];
@@ -191,7 +191,7 @@ static uint32_t hash_counter_name(const char *name) {
     return sum;
 }
 
-/* @return NULL: the counter was not used since the last reading, or there is no room */
+/* @return NULL: the counter was not used since the last reading, or the table is full */
 static struct series *add_series(struct history *history,
                                  const struct slotshare_counter_stat *stat) {
     const bool limited = stat->limit >= 0;

@@ -141,7 +141,7 @@ __attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
         }
         /* The counters were evicted, or the limits have changed, in between: find them again. */
     }
-    /* Either the segment stays closed without a reason, or the table has no room for all counters
+    /* Either the segment stays closed without a reason, or the table is too small for all counters
      * of this connection, so that they replace each other. */
     return limits_are_current(handle, &counters) ? SLOTSHARE_ECOUNTERS : SLOTSHARE_EDAMAGED;
 }

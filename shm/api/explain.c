@@ -23,7 +23,7 @@
 /* Longer than the interval of a bridge or a waiter, so an explanation costs no more beside them. */
 enum { RECLAIM_MS = 1000 };
 
-/* Can this process acquire a slot of this chunk? If there is no room, chunks of dead processes are
+/* Can this process acquire a slot of this chunk? If the table is full, chunks of dead processes are
  * reclaimed. */
 static bool slot_chunk_is_available(const struct segment *segment, uint32_t chunk) {
     const uint64_t state = READ(segment->chunks[chunk]);
@@ -39,7 +39,7 @@ static bool slot_chunk_is_available(const struct segment *segment, uint32_t chun
     return found;
 }
 
-/* Can the next new name have this entry? An idle counter is evicted when there is no room. */
+/* Can the next new name have this entry? An idle counter is evicted when the table is full. */
 static bool counter_entry_is_available(const struct segment *segment, uint32_t index) {
     const struct counter *counter = &segment->counters[index];
     return !counter_is_live(counter) || (counter_in_use(segment, counter) == 0 &&
@@ -64,7 +64,7 @@ static const char *find_full_table(const struct segment *segment, bool counted) 
 
 /* Why a counter decides. */
 struct decisive {
-    bool room;               /* its cap has a free slot, whether it is enforced or not */
+    bool room;               /* its cap leaves a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
     const char *full;        /* as find_full_table() */
     uint32_t count;          /* events that the message needs of a rate limit */

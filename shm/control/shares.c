@@ -161,9 +161,9 @@ static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t
 
 /* Return how many more events of a rate limit this node wants, if its callers want `more`.
  *
- * A message needs room for all its recipients at once. If several nodes ask for that, each can get
- * a part, and then none could ever send. So a node that gets too little asks only in some turns, by
- * chance, and leaves the room to the others in between. */
+ * A message needs capacity for all its recipients at once. If several nodes ask for that, each can
+ * get a part, and then none could ever send. So a node that gets too little asks only in some
+ * turns, by chance, and leaves the capacity to the others in between. */
 static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t in_use, int32_t more,
                               uint64_t now) {
     const struct segment *segment = &control->handle->segment;
@@ -172,7 +172,7 @@ static int32_t rate_demand_of(struct control *control, uint32_t index, int32_t i
     const int32_t demand = (int32_t)rate_waiting_message_size(counter);
     const int32_t claimed = (int32_t)rate_claimed_capacity(counter);
     const uint32_t share = cap_share(atomic_load_explicit(&counter->cap, memory_order_relaxed));
-    if (claimed > 1) { /* the message is overdue, so other nodes must leave its room, too */
+    if (claimed > 1) { /* the message is overdue, so other nodes must leave capacity for it, too */
         return claimed > more ? claimed : more;
     }
     if (demand <= 1 || more == 0) {

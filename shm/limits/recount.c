@@ -118,7 +118,7 @@ static bool find_required_counters(const struct segment *segment, uint32_t me, u
             (cap_reserve(caps_compute_base_cap(&setup)) == CAP_UNLIMITED && setup.ceiling == 0)) {
             continue;
         }
-        /* If the table has no room for the counter, it has no slots either. */
+        /* If the table is too full to create the counter, that counter has no slots either. */
         if (counter_insert(segment, me, match->counter, match->length, false, counter,
                            &generation) == SLOTSHARE_OK) {
             caps_revalidate(segment, *counter);

@@ -144,7 +144,7 @@ bool capacity_allocate_pages(const struct segment *segment, void *from, void *to
     if (result != 0 && errno == EINVAL) { /* Linux before 5.14 */
         result = touch_pages(start, to, page);
     }
-    /* EFAULT: the file system has no room for a page. */
+    /* EFAULT: the file system is full. */
     const int why = result == 0 ? 0 : errno == EFAULT ? ENOSPC : errno;
     /* relaxed: only displayed. Seldom written, because acquires read this cache line. */
     if (atomic_load_explicit(&segment->header->grow_errno, memory_order_relaxed) != (uint32_t)why) {
