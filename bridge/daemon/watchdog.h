@@ -42,8 +42,8 @@ void notify_wait_end(pthread_t thread);
  * suspended, gets one tick for all of that time, so it is not aborted.
  */
 
-/** Ticks that one turn of the loop may take. This is far more than it needs (2 s to reload 50,000
- * limits), and more than a failing disk takes to report an error. */
+/** Ticks that one iteration of the loop may take. This is far more than it needs (2 s to reload
+ * 50,000 limits), and more than a failing disk takes to report an error. */
 #ifndef WATCHDOG_TICKS
 #define WATCHDOG_TICKS 60
 #endif
@@ -51,7 +51,7 @@ enum { WATCHDOG_TICK_MS = 1000 };
 
 /** Initialise with zeros. */
 struct watchdog {
-    uint32_t ticks_max; /**< end the process after so many without a turn */
+    uint32_t ticks_max; /**< end the process after so many without an iteration */
     uint32_t tick_ms;
     int fd;        /**< where the last line is logged */
     timer_t timer; /**< sends SIGABRT if the last line cannot be logged in time */
@@ -64,7 +64,7 @@ struct watchdog {
     /* Used by the thread alone; `ticks` is atomic because tests read it. */
     uint64_t turns_seen;
     _Atomic uint64_t ticks; /**< since the start */
-    uint32_t quiet;         /**< ticks since the last turn was seen */
+    uint32_t quiet;         /**< ticks since the last iteration was seen */
 };
 
 /**

@@ -245,9 +245,9 @@ void daemon_continue_scan(struct daemon *daemon) {
     perform_core_actions(daemon);
 }
 
-/* Pass all counters above their reserve to the core. Many rate limits take several turns of the
- * main loop. That is safe, because the core accepts only a scan that no session has overlapped, and
- * without a session no counter rises above its reserve. */
+/* Pass all counters above their reserve to the core. Many rate limits take several iterations of
+ * the main loop. That is safe, because the core accepts only a scan that no session has overlapped,
+ * and without a session no counter rises above its reserve. */
 static void scan_counters_above_reserve(struct daemon *daemon) {
     daemon->due.scan = false;
     core_scan_begin(daemon->core, daemon->now);
