@@ -120,8 +120,8 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
     return stored;
 }
 
-/* Store a reply to a counter, and lower that if there are enough. Of a limit that is only observed,
- * store a throttle that is over, for the log. @param node  that got the reply */
+/* Store a reply to a counter, and throttle that counter if there are enough. Of a limit that is
+ * only observed, store a throttle that is over, for the log. @param node  that got the reply */
 static void record_reply_and_throttle(const struct segment *segment,
                                       const struct ruleset_match *match, uint32_t index,
                                       const char *node, struct report *note) {
@@ -220,8 +220,8 @@ static unsigned choose_limit_to_throttle(const struct ruleset *rules,
     return most;
 }
 
-/* Lower the counter that a reply is about. A rate limit of connections and one of messages can fit
- * equally well. Then lower both. @return SLOTSHARE_OK; as caps_resolve_connection() */
+/* Throttle the counter that a reply is about. A rate limit of connections and one of messages can
+ * fit equally well. Then throttle both. @return SLOTSHARE_OK; as caps_resolve_connection() */
 static int throttle_for_reply(const struct segment *segment,
                               const struct slotshare_connection *connection, bool fast,
                               const struct report *note) {

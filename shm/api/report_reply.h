@@ -36,7 +36,7 @@ typedef void (*back_off_visitor)(const struct back_off_report *report, void *arg
 void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
                                 back_off_visitor visit, void *arg);
 
-/** Add a report that a bridge has read or received, and lower its counter if there are enough.
+/** Add a report that a bridge has read or received, and throttle its counter if there are enough.
  * @param index  of its counter
  * @param node   that got the reply */
 void back_off_add_report(const struct segment *segment, uint32_t index, const char *node,

@@ -342,7 +342,7 @@ void control_forget_grant(struct control *control, uint32_t index) {
     if (counter != NULL) {
         const uint64_t cap =
             atomic_fetch_and_explicit(&counter->cap, ~CAP_GRANTED, memory_order_release);
-        if (cap_reserve(cap) == CAP_UNLIMITED) { /* it had a share only while it was lowered */
+        if (cap_reserve(cap) == CAP_UNLIMITED) { /* it had a share only while it was throttled */
             caps_invalidate(&control->handle->segment);
         }
         control_untrack_idle_counter(&control->handle->segment, index);

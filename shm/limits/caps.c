@@ -219,7 +219,7 @@ static void find_locally_lowered_limit(const struct segment *segment, const char
     }
 }
 
-/* If this counter is lowered, that is a ceiling, too. */
+/* If this counter is throttled, the throttle is a ceiling, too. */
 static void find_throttle_ceiling(const struct segment *segment, const struct ruleset_match *match,
                                   struct counter_setup *setup) {
     struct conf_override lowered;

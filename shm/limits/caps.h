@@ -178,8 +178,8 @@ struct ruleset caps_pending_rules(const struct segment *segment);
 bool caps_node_is_drained(const struct segment *segment);
 
 /** Find the limits and counters of a connection, or of a message in it, in the rule set in force,
- * and set *rules to its generation, unless it is NULL. Include the counters that only a pending or
- * lowering set limits.
+ * and set *rules to its generation, unless it is NULL. Include the counters that only the pending
+ * or the ceiling rule set limits.
  * @return SLOTSHARE_OK, SLOTSHARE_ENAME, SLOTSHARE_EDAMAGED. */
 int caps_resolve_connection(const struct segment *segment,
                             const struct slotshare_connection *connection, bool message,

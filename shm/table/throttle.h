@@ -45,7 +45,8 @@ bool throttle_exists(const struct segment *segment, uint32_t index);
  * Store a throttle, unless the counter has a later one. Then call caps_apply_throttle().
  * @param received  from another node. Otherwise it follows the one that throttle_read() has
  *                  returned with this last.version
- * @return false: it is not stored, also if LOWERINGS other counters are lowered. If so, that of an
+ * @return false: it is not stored, also if THROTTLES_MAX other counters are throttled. If so, that
+ * of an
  *         operator replaces one that a reply has made
  */
 bool throttle_store(const struct segment *segment, uint32_t index,
@@ -68,7 +69,7 @@ bool throttle_set_ceiling(const struct segment *segment, uint32_t index, uint32_
 struct throttle_entry {
     struct conf_override override;
     uint32_t index;  /**< of the counter */
-    uint64_t number; /**< another one after each change; number % LOWERINGS is its row */
+    uint64_t number; /**< another one after each change; number % THROTTLES_MAX is its row */
     bool received;
 };
 
