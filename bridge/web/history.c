@@ -75,7 +75,7 @@ struct history *history_create(void) {
     return history;
 }
 
-/* Rank what a limit did. Holding mail back weighs more than any number of connections. */
+/* Rank what a limit did. Delaying mail weighs more than any number of connections. */
 static uint64_t retention_score(uint64_t held_back, uint64_t sent) {
     return (held_back << 32) + sent;
 }
@@ -153,7 +153,7 @@ static struct series *find_eviction_victim(struct history *history) {
 }
 
 /* Make room for another series. If necessary, replace the least busy one: if the new one is busier,
- * or if it has neither held mail back nor been used in this hour.
+ * or if it has neither delayed mail nor been used in this hour.
  * @param worth  of the new one; 0: it replaces none
  * @return NULL: the table is full */
 static struct series *make_series(struct history *history, uint64_t worth) {

@@ -16,7 +16,7 @@
 
 /**
  * Return whether `next` sets no limit, although `now` has some. A limit that `next` sets to -1 is
- * removed on purpose, so then the file counts as whole. Overrides do not matter.
+ * removed on purpose, so then the file counts as complete. Overrides do not matter.
  */
 bool conf_loses_limits(const struct conf *now, const struct conf *next);
 

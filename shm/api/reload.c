@@ -449,7 +449,7 @@ int slotshare_changes(slotshare *handle, char *out, size_t size) {
 
 /* ---- another file ---------------------------------------------------------------------------- */
 
-/* Replace the configuration in force by that of a file, unless the file may not be whole. Overrides
+/* Replace the configuration in force by that of a file, unless the file may be truncated. Overrides
  * and a drained node remain. */
 static int replace_config(struct change *change) {
     struct conf *now = change->conf;

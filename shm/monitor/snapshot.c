@@ -12,9 +12,9 @@
 #include "shm/system/clock.h"
 
 enum {
-    REFUSED_S = 300, /* a limit that stays full holds mail back for so long after a refusal */
+    REFUSED_S = 300, /* a limit that stays full delays mail for so long after a refusal */
     MOVING_S = 5, /* the same, if the cluster has capacity and only this node has no share of it */
-    GAP_S = 60, /* it holds mail back since the same time, if it had capacity for less than this */
+    GAP_S = 60,   /* it delays mail since the same time, if it had capacity for less than this */
     RETRIES_MAX = 100, /* rate limits whose next free time is looked up */
 };
 
@@ -53,7 +53,7 @@ static bool mail_was_deferred_since_last_read(const struct counter_totals *befor
                : before->waiting > now->waiting + (now->takes - before->takes);
 }
 
-/* Find whether a counter holds mail back. One reading shows only processes that wait, and rate
+/* Find whether a counter delays mail. One reading shows only processes that wait, and rate
  * limits that are exhausted. */
 static void detect_waiting_mail(struct reading *reading, const struct slotshare_counter_stat *stat,
                                 bool deferred, struct counter_totals *totals,

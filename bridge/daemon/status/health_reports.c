@@ -99,7 +99,8 @@ void health_reports_update(struct daemon *daemon, struct member *self) {
 
 /* ---- gossip ---- */
 
-/* Return whether a member that hears this node needs the report of another one from here. */
+/* Return whether a member that receives from this node needs the report of another one from
+ * here. */
 static bool report_needs_relay(const struct daemon *daemon, const struct member *self,
                                const struct member *member) {
     bool missed = false;

@@ -12,7 +12,7 @@
 
 enum {
     PAUSE_MS = 1000,
-    COUNTERS_MAX = 1000, /* that hold mail back, to choose from */
+    COUNTERS_MAX = 1000, /* that delay mail, to choose from */
 };
 
 struct sampler {

@@ -136,7 +136,7 @@ const void **view_list_rows(const struct snapshot *snapshot, enum view_name name
 struct sorting {
     const struct view_column *column, *then;
     bool reverse;
-    bool held_first; /* counters that hold mail back */
+    bool held_first; /* counters that delay mail */
 };
 
 int view_compare(const struct view_column *column, const void *a, const void *b) {

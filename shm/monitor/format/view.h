@@ -119,7 +119,7 @@ const void **view_list_rows(const struct snapshot *snapshot, enum view_name name
 /**
  * Sort a list from view_list_rows().
  * @param column  to sort by, as view_compare(). Equal rows are sorted by the first column, and then
- *                keep their order. In their initial order, counters that hold mail back are first
+ *                keep their order. In their initial order, counters that delay mail are first
  * @param reverse in the opposite order
  */
 void view_sort(const struct view *view, const void **list, size_t count, size_t column,

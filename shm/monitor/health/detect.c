@@ -343,7 +343,7 @@ static void add_drained_node_note(const char *name, struct problem_list *out) {
     problem_add(out, &facts, "%s is drained", *name != '\0' ? name : "this host");
 }
 
-/* Add the members that a bridge without a status file does not hear. */
+/* Add the members from which a bridge without a status file receives nothing. */
 static void add_silent_member_problems(const struct snapshot *snapshot, struct problem_list *out) {
     for (size_t i = 0; i < snapshot->members; i++) {
         const struct slotshare_member_stat *member = &snapshot->member[i].stat;
@@ -389,7 +389,8 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     problem_list_init(out, stat->clustered ? stat->node : "");
     out->name = snapshot->name;
     out->directory = snapshot->directory;
-    /* This is first, because a display of root knows more about programs than the bridge. */
+    /* This is first, because a command that runs as root knows more about programs than the
+     * bridge. */
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
     add_published_problems(snapshot, wait_ms, out);

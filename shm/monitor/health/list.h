@@ -42,7 +42,7 @@ enum {
 
 /** An entry to add. NULL is "", except for `node`. Kind, node and `about` identify the entry. */
 struct problem_facts {
-    const char *kind; /**< a word for programs; docs/troubleshooting.md lists all */
+    const char *kind; /**< a word for programs; docs/reference/messages.md lists all */
     enum problem_level level;
     const char *node;  /**< "": the cluster; NULL: this node, and `what` begins with its name */
     const char *about; /**< a counter, a receiver, or another node */
@@ -140,7 +140,7 @@ void problem_add_if_table_is_full(struct problem_list *out, const struct problem
 /** Add the problem that this node has no session. */
 void problem_add_no_session(struct problem_list *out, int64_t since);
 
-/** Add a problem if the certificates have expired, or will within TROUBLE_RENEW_S. end: in seconds
+/** Add a problem if the certificates have expired, or will within PROBLEM_RENEW_S. end: in seconds
  * since 1970; 0: there are none */
 void problem_add_certificates(struct problem_list *out, int64_t end);
 

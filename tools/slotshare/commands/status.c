@@ -74,7 +74,8 @@ static void print_refused_connections(json_t *refused) {
     fputs(end, stdout);
 }
 
-/* Print that each connection has a slot. Otherwise it is among the trouble. */
+/* Print that each connection has a slot. Connections without one are in the list of problems
+ * instead. */
 static void print_bypass_status(const json_t *status) {
     const json_t *found = json_object_get(status, "without_slot");
     if (bypass_connection_count(found) == 0) {

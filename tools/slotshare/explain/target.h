@@ -20,7 +20,7 @@ struct target {
     int status;        /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< or this one: the text is not of a connection */
     char other[SLOTSHARE_COUNTER_MAX +
-               1]; /**< a counter that holds mail of that one back; "": none */
+               1]; /**< a counter that delays the mail of that one; "": none */
 };
 
 /**
