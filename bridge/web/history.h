@@ -53,7 +53,7 @@ void history_store(struct history *history);
  * @param hours    1 to HISTORY_HOURS, with the current one
  * @param counter  add "hours" to it: an array of the same by hour, the oldest first, with "at"; ""
  *                 or NULL: all counters, without that
- * @return a new object; NULL: out of memory, or week is NULL
+ * @return a new object; NULL: out of memory, or `history` is NULL
  */
 json_t *history_json(struct history *history, unsigned hours, const char *counter);
 
@@ -62,7 +62,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
  * "counters": {NAME: {"in_use": [...], "cluster_in_use": [...], "refused": [...]}}}. Readings start
  * with the oldest; null: none. "refused" counts since the previous one.
  * @param counter  one more to convert; "": none
- * @return a new object, without counters if week is NULL; NULL: out of memory
+ * @return a new object, without counters if `history` is NULL; NULL: out of memory
  */
 json_t *history_recent_json(struct history *history, const struct snapshot *snapshot,
                             const char *counter);

@@ -19,15 +19,13 @@ enum address_kind {
 /** Return what kind of address the host of such a URL is. */
 enum address_kind address_kind(const char *url);
 
+enum { ADDRESS_TEXT = 16 };
+
 /**
- * Find out whether the name at which members on other hosts must reach this node leads to itself
- * here: Debian's installer writes "127.0.1.1 HOST" into /etc/hosts. Not thread-safe, because of
+ * Find out whether /etc/hosts maps the name at which other hosts must reach this node to a loopback
+ * address, as Debian's installer does with "127.0.1.1 HOST". Not thread-safe, because of
  * gethostent().
  * @param address  the loopback address there; ADDRESS_TEXT bytes
  * @return false: no, or its URL has an address or "localhost", or all members are on this host
  */
-enum { ADDRESS_TEXT = 16 };
-/** Find out whether /etc/hosts maps the name at which other hosts must reach this node to a
- * loopback address, as Debian's installer does with "127.0.1.1 HOST". Not thread-safe, because of
- * gethostent(). */
 bool address_is_loopback_alias(const struct conf *conf, char *name, size_t size, char *address);

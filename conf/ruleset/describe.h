@@ -9,7 +9,7 @@ enum { DESCRIBE_CAUSE_TEXT = 256, HOURS_TEXT = 64 };
 
 /** Write "closed until Monday, 09:00 (UTC+01:00)". opens_at, utc_offset_min: as in struct
  * conf_limit
- * @param out  HOURS_TEXT bytes; "" if opens is 0 */
+ * @param out  HOURS_TEXT bytes; "" if opens_at is 0 */
 void describe_closed_until(uint32_t opens_at, int32_t utc_offset_min, char *out);
 
 /**

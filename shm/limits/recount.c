@@ -170,7 +170,7 @@ static int by_age(const void *one, const void *other) {
     return a->since != b->since ? (a->since < b->since ? -1 : 1) : a->slot < b->slot ? -1 : 1;
 }
 
-/* Add the counters where the connection has no slot. limits generation: of its slot. @return false:
+/* Add the counters where the connection has no slot. limits_gen: of its slot. @return false:
  * no memory */
 static bool add_missing_slots(struct pass *pass, uint32_t slot, uint64_t limits_gen) {
     const struct segment *segment = pass->segment;

@@ -41,7 +41,7 @@ bool capacity_add_owners(const struct segment *segment, uint32_t before);
 bool capacity_add_slot_chunks(const struct segment *segment, uint32_t before);
 
 /** Allocate disk space for a part of the mapping. @return false: there is no space or no memory;
- * header.problem and capacity_errno say which */
+ * header.grow_errno and capacity_errno say which */
 bool capacity_allocate_pages(const struct segment *segment, void *from, void *to);
 
 /** Why a table could not grow for this thread: an errno. 0: it has its largest size. Set it to 0

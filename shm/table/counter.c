@@ -69,7 +69,7 @@ static void reset_claimed_entry(const struct segment *segment, uint32_t me, stru
         atomic_store_explicit(&counter->generation, generation + 1, memory_order_relaxed);
     }
     atomic_thread_fence(memory_order_release);
-    /* A evicted entry has the count COUNT_EVICTED, a new one has 0. */
+    /* An evicted entry has the count COUNT_EVICTED, a new one has 0. */
     uint64_t word;
     do {
         word = atomic_load_explicit(&counter->word, memory_order_acquire);

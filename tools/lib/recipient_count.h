@@ -26,6 +26,6 @@ struct recipient_counts {
 void recipient_count_add(struct recipient_counts *counts, const char *message, const char *domain,
                          pid_t process);
 
-/** Return the recipients of a message in a domain; 0: unknown. @return 0: not known */
+/** Return the recipients of a message in a domain; 0: unknown. */
 unsigned recipient_count_get(struct recipient_counts *counts, const char *message,
                              const char *domain);

@@ -47,7 +47,7 @@ static bool is_smtp_reply_entry(const json_t *entry) {
 }
 
 /* Remove the oldest entry of this class if there are too many. A night of replies must not displace
- * what operators did. @return its former index; journal->count: none was removed */
+ * what operators did. @return its former index; audit_log->count: none was removed */
 static size_t drop_oldest_if_full(struct audit_log *audit_log, bool replies) {
     size_t count = 0;
     for (size_t i = 0; i < audit_log->count; i++) {

@@ -48,7 +48,7 @@ int config_version_use_defaults(struct config_version *config_version, uint32_t 
 /** @return 0; -1: out of memory. */
 int config_version_copy(struct config_version *out, const struct config_version *from);
 
-/** Free the content; *config version is empty afterwards. */
+/** Free the content; it is empty afterwards. */
 void config_version_free(struct config_version *config_version);
 
 /** Move *from to *to, and free the former content of *to. */
@@ -61,7 +61,6 @@ void config_version_membership(const struct config_version *config_version, uint
 /** Return whether two config versions have the same file, whatever their changes. */
 bool config_version_same_file(const struct config_version *one, const struct config_version *other);
 
-/** Add one line, as "PATH: text". path: NULL: only the text. errors: NULL: not wanted */
-__attribute__((format(printf, 3, 4))) void
 /** Add an error message, as "PATH: text". path NULL: only the text; errors NULL: discard it */
+__attribute__((format(printf, 3, 4))) void
 config_error_add(struct conf_errors *errors, const char *path, const char *format, ...);

@@ -45,12 +45,12 @@ struct bypass_detector;
 struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
                                               const struct conf *conf);
 
-/** Ignore connections to these networks from now on, as configured. bypass detector: NULL: do
- * nothing */
+/** Ignore connections to these networks from now on, as configured. Does nothing if the detector is
+ * NULL. */
 void bypass_detector_set_ignored_networks(struct bypass_detector *detector,
                                           const struct conf *conf);
 
-/** Return the latest result, as bypass_detect_once(). bypass detector: NULL: it is unknown */
+/** Return the latest result, as bypass_detect_once(). It is unknown if the detector is NULL. */
 json_t *bypass_detector_read(struct bypass_detector *detector);
 
 /** Return the number of connections without a slot in a result of the detector; -1: unknown. */
