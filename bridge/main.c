@@ -129,7 +129,7 @@ static int parse_arguments(int argc, char **argv, struct arguments *out) {
 }
 
 static int block_signals(void) {
-    sigset_t signals = termination_signals_plus(SIGHUP);
+    sigset_t signals = termination_signal_set_with(SIGHUP);
     sigaddset(&signals, SIGPWR); /* checkpoint_write_final() looks for it */
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGUSR1, SIG_IGN); /* scripts that rotate logs send these to daemons */
@@ -178,14 +178,14 @@ int main(int argc, char **argv) {
         return status;
     }
     arguments.log.events = event_ring_create(); /* never freed; NULL: no events are kept */
-    if (!writer_start(&arguments.writer)) {
+    if (!log_writer_start(&arguments.writer)) {
         (void)fprintf(stderr, "slotshare-bridge: too little memory, or no thread for the log: %s\n",
                       strerror(errno));
         return EXIT_START;
     }
     arguments.log.writer = &arguments.writer;
     status = run_bridge(&arguments);
-    writer_flush(&arguments.writer, FLUSH_MS);
+    log_writer_flush(&arguments.writer, FLUSH_MS);
     /* Not exit(), because threads of the network library still run. */
     _exit(status);
 }

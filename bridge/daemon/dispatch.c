@@ -34,7 +34,7 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
     switch (message->kind) {
     case WIRE_HEARTBEAT:
         core_on_heartbeat(daemon->core, daemon->now, &message->heartbeat);
-        daemon_proposals_check(daemon, &message->heartbeat);
+        daemon_check_heartbeat_for_promise(daemon, &message->heartbeat);
         break;
     case WIRE_DEAL:
         core_on_allocation(daemon->core, daemon->now, &message->allocation);

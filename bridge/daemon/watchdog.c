@@ -20,7 +20,7 @@ uint64_t notify_watchdog_ms(void) {
     return us == 0 ? 0 : us < 4000 ? 1 : us / 2000;
 }
 
-sigset_t termination_signals_plus(int more) {
+sigset_t termination_signal_set_with(int more) {
     sigset_t signals;
     sigemptyset(&signals);
     sigaddset(&signals, SIGTERM);
@@ -30,8 +30,8 @@ sigset_t termination_signals_plus(int more) {
 }
 
 /* SIGRTMIN ends this thread. */
-static void *run_wait_thread(void *arg) {
-    const sigset_t signals = termination_signals_plus(SIGRTMIN);
+static void *run_keepalive_thread(void *arg) {
+    const sigset_t signals = termination_signal_set_with(SIGRTMIN);
     const uint64_t alive_ms = notify_watchdog_ms();
     const struct timespec alive = {.tv_sec = alive_ms > 0 ? (time_t)(alive_ms / 1000) : INT32_MAX,
                                    .tv_nsec = (long)(alive_ms % 1000) * 1000000};
@@ -46,13 +46,13 @@ static void *run_wait_thread(void *arg) {
     return arg;
 }
 
-int notify_wait_start(pthread_t *thread) {
-    const sigset_t signals = termination_signals_plus(SIGRTMIN);
+int start_keepalive_thread(pthread_t *thread) {
+    const sigset_t signals = termination_signal_set_with(SIGRTMIN);
     (void)pthread_sigmask(SIG_BLOCK, &signals, NULL);
-    return pthread_create(thread, NULL, run_wait_thread, NULL);
+    return pthread_create(thread, NULL, run_keepalive_thread, NULL);
 }
 
-void notify_wait_end(pthread_t thread) {
+void stop_keepalive_thread(pthread_t thread) {
     (void)pthread_kill(thread, SIGRTMIN);
     (void)pthread_join(thread, NULL);
 }
@@ -62,7 +62,7 @@ void notify_wait_end(pthread_t thread) {
 enum { ABORT_DELAY_S = 2 }; /* abort after this time, even if the last line cannot be logged */
 
 /* Use a log of its own, because the other one belongs to the main loop. */
-static void log_last_line(const struct watchdog *dog, bool to_syslog) {
+static void log_before_abort(const struct watchdog *dog, bool to_syslog) {
     const struct log log = {.fd = dog->fd, .to_syslog = to_syslog, .level = LOG_LEVEL_ERROR};
     const char *step = atomic_load_explicit(&dog->step, memory_order_relaxed);
     log_event(&log, LOG_LEVEL_ERROR, "main_loop_hangs", "step", step != NULL ? step : "start",
@@ -75,9 +75,9 @@ static void log_last_line(const struct watchdog *dog, bool to_syslog) {
 static _Noreturn void abort_hung_process(const struct watchdog *dog) {
     const struct itimerspec soon = {.it_value = {.tv_sec = ABORT_DELAY_S}};
     (void)timer_settime(dog->timer, 0, &soon, NULL);
-    log_last_line(dog, false);
+    log_before_abort(dog, false);
     if (atomic_load_explicit(&dog->to_syslog, memory_order_relaxed)) {
-        log_last_line(dog, true);
+        log_before_abort(dog, true);
     }
     abort();
 }

@@ -48,8 +48,8 @@ bool log_level_parse(const char *name, enum log_level *out) {
 }
 
 /* Append text. The NUL leaves one byte for the newline. */
-__attribute__((format(printf, 2, 3))) static void append(struct line *line, const char *format,
-                                                         ...) {
+__attribute__((format(printf, 2, 3))) static void append_to_log_line(struct line *line,
+                                                                     const char *format, ...) {
     const size_t room = sizeof line->text - line->length;
     va_list values;
     va_start(values, format);
@@ -68,24 +68,25 @@ static void append_quoted_value(struct line *line, const char *value) {
         plain = plain && needs_no_quoting((unsigned char)*c);
     }
     if (plain) {
-        append(line, "%s", value);
+        append_to_log_line(line, "%s", value);
         return;
     }
-    append(line, "\"");
+    append_to_log_line(line, "\"");
     for (const char *c = value; *c != '\0'; c++) {
         const unsigned char byte = (unsigned char)*c;
         if (byte == '\n') {
-            append(line, "\\n");
+            append_to_log_line(line, "\\n");
         } else if (byte < ' ' || byte == 0x7f) {
-            append(line, "\\x%02x", byte);
+            append_to_log_line(line, "\\x%02x", byte);
         } else {
-            append(line, byte == '"' || byte == '\\' ? "\\%c" : "%c", byte);
+            append_to_log_line(line, byte == '"' || byte == '\\' ? "\\%c" : "%c", byte);
         }
     }
-    append(line, "\"");
+    append_to_log_line(line, "\"");
 }
 
-static bool is_kept_in_ring(const struct log *log, enum log_level level, const char *event) {
+static bool event_belongs_in_ring_buffer(const struct log *log, enum log_level level,
+                                         const char *event) {
     return log->events != NULL && (level <= LOG_LEVEL_INFO || strcmp(event, grant_event) == 0);
 }
 
@@ -120,7 +121,7 @@ static struct log_rate *find_log_rate_limit(struct log_limits *limits, const cha
 /* Add key=value. A value of NULL omits the pair. */
 static void append_key_value(struct line *line, const char *key, const char *value) {
     if (value != NULL) {
-        append(line, " %s=", key);
+        append_to_log_line(line, " %s=", key);
         append_quoted_value(line, value);
     }
 }
@@ -136,8 +137,8 @@ static void begin_log_line(struct line *line) {
     line->time_ms = clock_read_ms(CLOCK_REALTIME);
     (void)gmtime_r(&(time_t){line->time_ms / 1000}, &utc);
     line->length = strftime(line->text, sizeof line->text, "%Y-%m-%dT%H:%M:%S", &utc);
-    append(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000), level_name[line->level],
-           line->event);
+    append_to_log_line(line, ".%03dZ level=%s event=%s", (int)(line->time_ms % 1000),
+                       level_name[line->level], line->event);
     line->head = line->length;
     append_key_value(line, "left_out",
                      rate != NULL && rate->before > 0 ? log_uint(rate->before).text : NULL);
@@ -166,14 +167,14 @@ static void write_line(struct line *line) {
                               .priority = LOG_DAEMON | priority[line->level],
                               .length = line->length - from + !log->to_syslog};
     memcpy(out.text, line->text + from, out.length);
-    const bool taken = writer_put(log->writer, &out);
+    const bool taken = log_writer_put(log->writer, &out);
     if (log->limits != NULL) {
         log->limits->lost = taken ? 0 : lost + 1;
     }
 }
 
 static void finish_log_line(struct line *line) {
-    if (is_kept_in_ring(line->log, line->level, line->event)) {
+    if (event_belongs_in_ring_buffer(line->log, line->level, line->event)) {
         const size_t from = line->length > line->head ? line->head + 1 : line->head;
         event_ring_add(line->log->events, strcmp(line->event, grant_event) == 0, line->time_ms,
                        level_name[line->level], line->event, line->text + from,
@@ -185,7 +186,7 @@ static void finish_log_line(struct line *line) {
 }
 
 void log_event(const struct log *log, enum log_level level, const char *event, ...) {
-    if (log == NULL || (level > log->level && !is_kept_in_ring(log, level, event))) {
+    if (log == NULL || (level > log->level && !event_belongs_in_ring_buffer(log, level, event))) {
         return;
     }
     struct line line = {.log = log, .level = level, .event = event};

@@ -20,7 +20,7 @@ static void write_line(const struct writer_line *line) {
     (void)!write(line->fd, line->text, line->length);
 }
 
-static void *run_thread(void *arg) {
+static void *run_log_writer_thread(void *arg) {
     const int queue = ((const struct writer *)arg)->queue[1];
     struct writer_line line;
     while (TEMP_FAILURE_RETRY(recv(queue, &line, sizeof line, 0)) > 0) {
@@ -30,15 +30,15 @@ static void *run_thread(void *arg) {
     return NULL;
 }
 
-bool writer_start(struct writer *writer) {
+bool log_writer_start(struct writer *writer) {
     pthread_t thread;
     writer->pending = 0;
     return socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, writer->queue) == 0 &&
-           (errno = pthread_create(&thread, NULL, run_thread, writer)) == 0 &&
+           (errno = pthread_create(&thread, NULL, run_log_writer_thread, writer)) == 0 &&
            pthread_detach(thread) == 0;
 }
 
-void writer_flush(struct writer *writer, int timeout_ms) {
+void log_writer_flush(struct writer *writer, int timeout_ms) {
     struct pollfd written = {.fd = writer->queue[0], .events = POLLIN};
     char byte;
     while (writer->pending > 0 && poll(&written, 1, timeout_ms) == 1 &&
@@ -47,18 +47,18 @@ void writer_flush(struct writer *writer, int timeout_ms) {
     }
 }
 
-bool writer_put(struct writer *writer, const struct writer_line *line) {
+bool log_writer_put(struct writer *writer, const struct writer_line *line) {
     if (writer == NULL) {
         write_line(line);
         return true;
     }
-    writer_flush(writer, 0);
+    log_writer_flush(writer, 0);
     if (send(writer->queue[0], line, offsetof(struct writer_line, text) + line->length,
              MSG_DONTWAIT | MSG_NOSIGNAL) < 0) {
         return false;
     }
     if (writer->pending++ == 0) {
-        writer_flush(writer, WAIT_MS);
+        log_writer_flush(writer, WAIT_MS);
     }
     return true;
 }

@@ -23,12 +23,12 @@ struct writer {
 };
 
 /** Start the thread. It never ends, so `writer` must stay valid. @return false: errno says why */
-bool writer_start(struct writer *writer);
+bool log_writer_start(struct writer *writer);
 
 /** Write a line. Waits for that for a moment, unless earlier lines still wait.
  * @param writer  NULL: write in this thread, which can block
  * @return false: the queue is full, and the line is lost */
-bool writer_put(struct writer *writer, const struct writer_line *line);
+bool log_writer_put(struct writer *writer, const struct writer_line *line);
 
 /** Wait until all lines are written, or none was for timeout_ms. */
-void writer_flush(struct writer *writer, int timeout_ms);
+void log_writer_flush(struct writer *writer, int timeout_ms);

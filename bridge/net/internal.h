@@ -60,8 +60,9 @@ struct net {
     const struct log *log;
     int event_fd; /**< readable when a connection to a member was opened or closed */
     struct refusal_stats book;
-    struct net_tls_files files;       /**< in use now; all NULL without TLS */
-    _Atomic int64_t certificates_end; /**< tls_side_expiry(); other threads read it */
+    struct net_tls_files files; /**< in use now; all NULL without TLS */
+    _Atomic int64_t
+        certificates_end; /**< tls_context_certificate_expiry(); other threads read it */
     struct net_watch watch;
     uint64_t maintained_ms; /**< when net_maintain() was last called */
     struct subscriber subscriber[NET_MEMBERS_MAX];

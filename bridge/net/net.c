@@ -28,7 +28,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     if (net_tls_load(&files, path, error, error_size) != 0) {
         return NET_RENEWAL_BAD;
     }
-    struct tls_side *side = tls_side_open(&files, true, net->conf->node, error, error_size);
+    struct tls_side *side = tls_context_open(&files, true, net->conf->node, error, error_size);
     if (side == NULL) {
         const int why = errno;
         net_tls_free(&files);
@@ -36,13 +36,13 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
         return NET_RENEWAL_BAD;
     }
     const bool same = net_has_tls(net) && net_tls_files_are_equal(&files, &net->files);
-    net->certificates_end = tls_side_expiry(side);
+    net->certificates_end = tls_context_certificate_expiry(side);
     net_tls_free(&net->files); /* the paths may have changed */
     net->files = files;
     if (same || !value_url_uses_tls(conf_own_url(net->conf))) {
-        tls_side_close(side);
+        tls_context_close(side);
     } else {
-        tls_side_close(net->tls); /* open connections use it until they end */
+        tls_context_close(net->tls); /* open connections use it until they end */
         net->tls = side;
         publisher_refuse_revoked(net);
     }

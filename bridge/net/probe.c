@@ -35,7 +35,7 @@ struct net_probe {
 static void destroy_probe(struct net_probe *probe) {
     mbedtls_ssl_free(&probe->session);
     mbedtls_net_free(&probe->socket);
-    tls_side_close(probe->side);
+    tls_context_close(probe->side);
     if (probe->result.addresses != NULL) {
         freeaddrinfo(probe->result.addresses);
     }
@@ -189,7 +189,7 @@ static void try_addresses(struct net_probe *probe) {
     }
 }
 
-static void *run_thread(void *arg) {
+static void *run_probe_thread(void *arg) {
     struct net_probe *probe = arg;
     if (probe->member.name[0] == '\0') {
         probe->result.addresses = resolve_member_address(probe, AF_UNSPEC, 0);
@@ -204,7 +204,7 @@ static void *run_thread(void *arg) {
 
 static bool set_up_tls(struct net_probe *probe, const struct net_tls_files *files) {
     char error[512];
-    probe->side = tls_side_open(files, false, NULL, error, sizeof error);
+    probe->side = tls_context_open(files, false, NULL, error, sizeof error);
     if (probe->side == NULL) {
         return false;
     }
@@ -226,7 +226,7 @@ struct net_probe *net_probe_start(const struct conf_member *member,
     mbedtls_net_init(&probe->socket);
     mbedtls_ssl_init(&probe->session);
     if ((files != NULL && value_url_uses_tls(member->url) && !set_up_tls(probe, files)) ||
-        pthread_create(&thread, NULL, run_thread, probe) != 0) {
+        pthread_create(&thread, NULL, run_probe_thread, probe) != 0) {
         destroy_probe(probe);
         return NULL;
     }

@@ -368,7 +368,7 @@ void publisher_close(struct net *net) {
         connection_close(net->connection[--net->connections]);
     }
     net_probe_free(net->own.probe);
-    tls_side_close(net->tls);
+    tls_context_close(net->tls);
     close(net->listener);
     close(net->epoll);
     message_drop(net->greeting);

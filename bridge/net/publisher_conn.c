@@ -56,7 +56,7 @@ struct connection *connection_open(int fd, const char *address, struct tls_side 
     c->member = CONNECTION_NO_MEMBER;
     c->refusal = REFUSALS;
     (void)snprintf(c->address, sizeof c->address, "%s", address);
-    c->tls = tls != NULL ? tls_side_add_reference(tls) : NULL;
+    c->tls = tls != NULL ? tls_context_add_reference(tls) : NULL;
     return c;
 }
 
@@ -75,7 +75,7 @@ void connection_close(struct connection *c) {
     if (c->has_session) {
         mbedtls_ssl_free(&c->session);
     }
-    tls_side_close(c->tls);
+    tls_context_close(c->tls);
     close(c->socket.fd);
     for (; c->queued > 0; c->queued--) {
         message_drop(c->queue[c->first++ % CONNECTION_QUEUE]);

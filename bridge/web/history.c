@@ -118,7 +118,7 @@ void history_begin_sample(struct history *history, uint64_t now_s) {
     history->least = NULL;
 }
 
-static int by_name(const void *one, const void *other) {
+static int compare_series_by_name(const void *one, const void *other) {
     return strcmp((*(struct series *const *)one)->name, (*(struct series *const *)other)->name);
 }
 
@@ -156,7 +156,7 @@ static struct series *find_eviction_victim(struct history *history) {
  * or if it has neither delayed mail nor been used in this hour.
  * @param worth  of the new one; 0: it replaces none
  * @return NULL: the table is full */
-static struct series *make_series(struct history *history, uint64_t worth) {
+static struct series *allocate_history_series(struct history *history, uint64_t worth) {
     if (history->count < HISTORY_COUNTERS) {
         history->series[history->count] = &history->room[history->count];
         return history->series[history->count++];
@@ -177,7 +177,7 @@ static struct series *make_series(struct history *history, uint64_t worth) {
 
 /* refused: since the last reading. A share can be used up below the limit, as when a node is down.
  */
-static bool is_full(const struct slotshare_counter_stat *stat, uint32_t refused) {
+static bool counter_is_full_in_sample(const struct slotshare_counter_stat *stat, uint32_t refused) {
     return stat->waiting > 0 || (stat->limit > 0 && stat->cluster_in_use >= stat->limit) ||
            (refused > 0 && stat->in_use >= stat->share);
 }
@@ -199,10 +199,11 @@ static struct series *add_series(struct history *history,
                              (uint32_t)stat->refusals};
     struct seen *seen = &history->seen[stat->index % SEEN];
     const struct seen before = seen->name == now.name ? *seen : (struct seen){0};
-    const bool active =
-        now.takes != before.takes || now.refusals != before.refusals || is_full(stat, 0);
-    const uint64_t worth = retention_score(stat->refusals + is_full(stat, 0), stat->takes);
-    struct series *series = active ? make_series(history, limited ? worth : 0) : NULL;
+    const bool active = now.takes != before.takes || now.refusals != before.refusals ||
+                        counter_is_full_in_sample(stat, 0);
+    const uint64_t worth =
+        retention_score(stat->refusals + counter_is_full_in_sample(stat, 0), stat->takes);
+    struct series *series = active ? allocate_history_series(history, limited ? worth : 0) : NULL;
     *seen = now;
     if (series == NULL) {
         return NULL;
@@ -215,11 +216,11 @@ static struct series *add_series(struct history *history,
     /* At the first reading, it may have counted for long. */
     series->takes = stat->takes - (history->step != 0 ? now.takes - before.takes : 0);
     series->refusals = stat->refusals - (history->step != 0 ? now.refusals - before.refusals : 0);
-    qsort(history->series, history->count, sizeof(struct series *), by_name);
+    qsort(history->series, history->count, sizeof(struct series *), compare_series_by_name);
     return series;
 }
 
-static uint32_t increase_since(uint64_t now, uint64_t before) {
+static uint32_t increase_since_last_sample(uint64_t now, uint64_t before) {
     return (uint32_t)(now >= before ? now - before : now); /* a new segment counts from 0 */
 }
 
@@ -230,14 +231,14 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
         return;
     }
     struct hour *hour = &series->hour[history->now / HOUR_S % HISTORY_HOURS];
-    const uint32_t sent = increase_since(stat->takes, series->takes);
-    const uint32_t refused = increase_since(stat->refusals, series->refusals);
+    const uint32_t sent = increase_since_last_sample(stat->takes, series->takes);
+    const uint32_t refused = increase_since_last_sample(stat->refusals, series->refusals);
     const int64_t wait = stat->longest_wait_ms < UINT32_MAX ? stat->longest_wait_ms : UINT32_MAX;
     hour->sent += sent;
     hour->refused += refused;
     hour->longest_wait_ms =
         wait > (int64_t)hour->longest_wait_ms ? (uint32_t)wait : hour->longest_wait_ms;
-    const uint32_t full_s = is_full(stat, refused) ? (uint32_t)history->step : 0;
+    const uint32_t full_s = counter_is_full_in_sample(stat, refused) ? (uint32_t)history->step : 0;
     hour->full_s += full_s;
     series->worth += retention_score((uint64_t)refused + full_s, sent);
     history->least = history->least == series ? NULL : history->least;
@@ -247,8 +248,9 @@ void history_add(struct history *history, const struct slotshare_counter_stat *s
     series->refusals = stat->refusals;
     if (stat->limit >= 0) {
         series->limit = stat->limit;
-        series->used =
-            sent > 0 || refused > 0 || is_full(stat, 0) ? history->now / HOUR_S : series->used;
+        series->used = sent > 0 || refused > 0 || counter_is_full_in_sample(stat, 0)
+                           ? history->now / HOUR_S
+                           : series->used;
     }
 }
 
@@ -306,7 +308,8 @@ void history_restore(struct history *history, const char *text) {
             history->since = number[0];
             history->now = number[1];
         } else if (*text == 'c') {
-            series = rest < end && number[0] <= INT32_MAX ? make_series(history, 0) : NULL;
+            series =
+                rest < end && number[0] <= INT32_MAX ? allocate_history_series(history, 0) : NULL;
             if (series != NULL) {
                 *series = (struct series){.limit = (int)number[0],
                                           .takes = number[1],
@@ -320,7 +323,7 @@ void history_restore(struct history *history, const char *text) {
                                                     (uint32_t)number[3], (uint32_t)number[4]};
         }
     }
-    qsort(history->series, history->count, sizeof(struct series *), by_name);
+    qsort(history->series, history->count, sizeof(struct series *), compare_series_by_name);
 }
 
 void history_store(struct history *history) {
@@ -412,8 +415,8 @@ static json_t *hour_json(const struct hour *hour) {
 }
 
 /* Add up the hours from `first`. by_hour: NULL: not wanted */
-static struct hour sum_hours(const struct series *series, uint64_t first, uint64_t last,
-                             json_t *by_hour) {
+static struct hour sum_hourly_history(const struct series *series, uint64_t first, uint64_t last,
+                                      json_t *by_hour) {
     struct hour sum = {0};
     for (uint64_t i = first; i <= last; i++) {
         const struct hour *hour = &series->hour[i % HISTORY_HOURS];
@@ -464,7 +467,7 @@ json_t *history_json(struct history *history, unsigned hours, const char *counte
         if (history->series[i]->limit >= 0 &&
             (!one || strcmp(history->series[i]->name, counter) == 0)) {
             sum[count].series = history->series[i];
-            sum[count++].hour = sum_hours(history->series[i], first, last, by_hour);
+            sum[count++].hour = sum_hourly_history(history->series[i], first, last, by_hour);
         }
     }
     qsort(sum, count, sizeof *sum, compare_by_refusals);

@@ -282,7 +282,7 @@ static enum reply_meaning match_configured_rules(const struct ruleset *rules,
                                                  struct reply_rule *rule) {
     struct compiled compiled;
     uint32_t left = 0;
-    const char *line = compiled_open(rules, &compiled)
+    const char *line = compiled_rule_set_open(rules, &compiled)
                            ? compiled_get_string(&compiled, &compiled.header->replies, &left)
                            : NULL;
     const size_t former = sizeof reply_legacy_rules - 1;

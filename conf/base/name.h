@@ -38,7 +38,7 @@ static inline bool name_is_pattern(const char *name) {
 
 /** Generalise a name by one label, in place: a.b.net becomes *.b.net, and that becomes *.net.
  * @return false: there is none, and the name stays */
-bool name_to_next_wildcard(char *name);
+bool name_widen_to_parent_wildcard(char *name);
 
 /** How counters, messages and overrides refer to each option that sets a limit. */
 extern const struct name_option {

@@ -89,7 +89,7 @@ static void parse_config_line(struct parse *parse, char *text, bool whole) {
                         "a section header of more than %d characters: names are never that long",
                         HEADER_MAX);
         }
-        section_begin(parse, whole ? text : NULL);
+        parser_begin_section(parse, whole ? text : NULL);
     } else if (*text != '\0' && *text != ';' && *text != '#' && !parse->errors.quiet) {
         parse_option_line(parse, text);
     }
@@ -125,7 +125,7 @@ void read_lines(struct parse *parse, const char *text, size_t size) {
         memcpy(copy, text, copied);
         copy[copied] = '\0';
         if (copied > strlen(FILES_MARK) && memcmp(copy, FILES_MARK, strlen(FILES_MARK)) == 0) {
-            file_begin(parse, copy + strlen(FILES_MARK));
+            parser_begin_drop_in_file(parse, copy + strlen(FILES_MARK));
         }
         parse->errors.quiet =
             parse->source == SOURCE_LOCATION && !sets_segment_location(parse, copy);

@@ -8,7 +8,7 @@ int64_t wall_clock_offset(uint64_t boot_ms) {
     return clock_offset != 0 ? clock_offset : 1;
 }
 
-int64_t wall_majority_offset(const int64_t *clock_offset, uint32_t count) {
+int64_t wall_clock_offset_of_majority(const int64_t *clock_offset, uint32_t count) {
     for (uint32_t i = 0; i < count; i++) {
         uint32_t same = 0;
         for (uint32_t j = 0; clock_offset[i] != 0 && j < count; j++) {

@@ -49,4 +49,4 @@ static inline bool wall_clocks_agree(int64_t clock_offset, int64_t other) {
  * @param count number of members, including those with unknown clocks
  * @return 0: there is no majority
  */
-int64_t wall_majority_offset(const int64_t *clock_offset, uint32_t count);
+int64_t wall_clock_offset_of_majority(const int64_t *clock_offset, uint32_t count);

@@ -265,7 +265,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
                                   : result;
 }
 
-int result_for_stale_counters(const slotshare *handle, const slotshare_counters *counters) {
+int result_code_for_stale_counters(const slotshare *handle, const slotshare_counters *counters) {
     if (segment_is_closed(&handle->segment)) {
         return SLOTSHARE_EGONE;
     }

@@ -135,7 +135,7 @@ int acquire_all_counters(slotshare *handle, struct thread *self, const slotshare
                          struct waiter *waiter, slotshare_slot *out);
 
 /** Return why the limits are not current. */
-int result_for_stale_counters(const slotshare *handle, const slotshare_counters *counters);
+int result_code_for_stale_counters(const slotshare *handle, const slotshare_counters *counters);
 
 /** Undo an acquire, because the limits have changed since the check of the limits generation, and
  * other counters may count this connection now. */

@@ -89,7 +89,7 @@ static bool free_slot_is_reserved_for_other(const slotshare *handle, struct thre
 static int try_acquire_under_current_limits(slotshare *handle, struct thread *self,
                                             const slotshare_counters *counters,
                                             struct waiter *waiter, slotshare_slot *out) {
-    int result = result_for_stale_counters(handle, counters);
+    int result = result_code_for_stale_counters(handle, counters);
     if (result != SLOTSHARE_OK) {
         return result;
     }
@@ -203,9 +203,8 @@ static bool is_blocked_by_other_limit(const slotshare *handle, const struct thre
 
 /* Return a number that changes when a connection of this node is replaced in a limit that has no
  * slot for the caller. 0: there is no such limit. */
-static uint64_t count_slot_turnover_of_full_limits(const slotshare *handle,
-                                                   const struct thread *self,
-                                                   const slotshare_counters *counters) {
+static uint64_t count_acquires_at_full_limits(const slotshare *handle, const struct thread *self,
+                                              const slotshare_counters *counters) {
     uint64_t sum = 0;
     for (uint32_t i = 0; i < count_connection_limits(counters); i++) {
         const struct counter *entry = counter_entry_at(handle, counters, i);
@@ -241,7 +240,7 @@ static void track_refused_large_message(const slotshare *handle, const struct th
     }
     const uint64_t pause = ms_until_rate_admits(handle, self, counters, at, waiter->recipients);
     rate_claim_on_refusal(claim, entry, weight, pause, rate_window_ms(handle, counters, at),
-                          count_slot_turnover_of_full_limits(handle, self, counters));
+                          count_acquires_at_full_limits(handle, self, counters));
     /* Its other rate limits must have capacity at the same moment, which takes up to their window.
      */
     for (uint32_t i = count_connection_limits(counters); i < counters->count; i++) {
@@ -295,7 +294,7 @@ int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_coun
     }
     /* If limits were replaced during the try, the refusal is not valid. */
     if (result == SLOTSHARE_FULL && !limits_are_current(handle, counters)) {
-        result = result_for_stale_counters(handle, counters);
+        result = result_code_for_stale_counters(handle, counters);
     }
     if (result != SLOTSHARE_OK && result != SLOTSHARE_FULL) {
         release_acquired_slots(handle, self, &waiter->acquired, 0);

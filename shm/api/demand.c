@@ -36,9 +36,9 @@ enum shortage classify_why_counter_is_full(const slotshare *handle,
 /* Does the caller want slots of the counters before the one that has refused it? They stay idle
  * while it waits. So at a full limit of connections it wants them only if it would starve
  * otherwise: it has lost its turn before, or it only tries, and so cannot know that. */
-static bool needs_shares_of_earlier_counters(const slotshare *handle,
-                                             const slotshare_counters *counters,
-                                             const struct waiter *waiter, uint32_t at) {
+static bool caller_needs_earlier_counters_too(const slotshare *handle,
+                                              const slotshare_counters *counters,
+                                              const struct waiter *waiter, uint32_t at) {
     if (at == 0) {
         return false;
     }
@@ -53,8 +53,8 @@ static bool needs_shares_of_earlier_counters(const slotshare *handle,
 void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
                            const struct waiter *waiter, uint32_t refused) {
     uint32_t now = refused > 0 ? (uint32_t)clock_coarse() : 0;
-    for (uint32_t i = needs_shares_of_earlier_counters(handle, counters, waiter, refused) ? 0
-                                                                                          : refused;
+    for (uint32_t i =
+             caller_needs_earlier_counters_too(handle, counters, waiter, refused) ? 0 : refused;
          i <= refused; i++) {
         struct counter *entry = counter_entry_at(handle, counters, i);
         /* relaxed: constant while the rule set is the same */

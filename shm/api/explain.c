@@ -123,7 +123,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
                                     .seconds = match->seconds,
                                     .limit = caps_effective_limit(&setup)};
     memcpy(out->counter, match->counter, (size_t)match->length + 1);
-    const struct ruleset set = segment_rules_at(segment, question->rules);
+    const struct ruleset set = segment_rules_of_generation(segment, question->rules);
     ruleset_format_section_header(&set, match, out->section);
     readonly_get_limit_details(segment, match, &setup, &detail);
     describe_limit_source(&detail, out->source, sizeof out->source);
@@ -443,7 +443,7 @@ static int look_up_limit_details(const struct segment *segment, const char *coun
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    const struct ruleset set = segment_rules_at(segment, rules);
+    const struct ruleset set = segment_rules_of_generation(segment, rules);
     readonly_get_limit_details(segment, &match, &setup, out);
     if (*binding != '\0' && ruleset_binding_has_priority(&set, counter, binding)) {
         out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;

@@ -74,7 +74,7 @@ static void find_unconfirmed_members(const struct segment *segment, struct slots
 
 void readonly_get_limit_details(const struct segment *segment, const struct ruleset_match *match,
                                 const struct counter_setup *setup, struct slotshare_detail *out) {
-    const struct ruleset rules = segment_rules_at(segment, setup->rules);
+    const struct ruleset rules = segment_rules_of_generation(segment, setup->rules);
     struct ruleset_match now = *match;
     now.opens_at = setup->opens_at;
     now.utc_offset_min = setup->utc_offset_min;

@@ -12,7 +12,7 @@
 #include "shm/table/slot.h"
 #include "shm/wait/wait.h"
 
-void wake_waiters(const struct segment *segment, struct owner *owner) {
+void end_wait_of_owner_and_wake_others(const struct segment *segment, struct owner *owner) {
     uint32_t waiting = atomic_load_explicit(&owner->waiting, memory_order_relaxed);
     struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
     if (counter != NULL) {
@@ -53,7 +53,8 @@ void free_owner_record(struct owner *owner) {
     uint64_t state = atomic_load_explicit(&owner->state, memory_order_relaxed);
     atomic_store_explicit(&owner->process, 0, memory_order_relaxed);
     /* release: the next user sees the record as it is now. It continues from the same seq. */
-    atomic_store_explicit(&owner->state, owner_make(owner_generation(state) + 1, 0, OWNER_FREE),
+    atomic_store_explicit(&owner->state,
+                          pack_owner_state(owner_generation(state) + 1, 0, OWNER_FREE),
                           memory_order_release);
 }
 
@@ -66,7 +67,7 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
                 slot_recover(segment, i);
                 counter_recover_interrupted_insert(segment, i);
             }
-            wake_waiters(segment, &segment->owners[i]);
+            end_wait_of_owner_and_wake_others(segment, &segment->owners[i]);
         }
     }
     uint32_t released = 0;

@@ -30,7 +30,7 @@ uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, 
 uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, uint32_t chunk);
 
 /** End the wait of an owner, and wake the other waiters of the counter at which it waited. */
-void wake_waiters(const struct segment *segment, struct owner *owner);
+void end_wait_of_owner_and_wake_others(const struct segment *segment, struct owner *owner);
 
 /** Return whether this owner record is in use by the process whose first record is `leader`. */
 bool owner_belongs_to_process(const struct segment *segment, uint32_t index, uint32_t leader);

@@ -237,7 +237,7 @@ static int throttle_for_reply(const struct segment *segment,
         if (result != SLOTSHARE_OK) {
             return result;
         }
-        rules = segment_rules_at(segment, generation);
+        rules = segment_rules_of_generation(segment, generation);
         rank[message] =
             choose_limit_to_throttle(&rules, &matches[message], fast, &limited, &best[message]);
     }

@@ -221,8 +221,8 @@ struct plain_visitor {
     void *arg;
 };
 
-static int visit_without_detail(const struct slotshare_counter_stat *counter,
-                                const struct slotshare_detail *detail, void *arg) {
+static int call_visitor_without_limit_details(const struct slotshare_counter_stat *counter,
+                                              const struct slotshare_detail *detail, void *arg) {
     const struct plain_visitor *plain = arg;
     (void)detail;
     return plain->visit(counter, plain->arg);
@@ -230,8 +230,9 @@ static int visit_without_detail(const struct slotshare_counter_stat *counter,
 
 int slotshare_stat_counters(slotshare *handle, slotshare_counter_visitor visit, void *arg) {
     struct plain_visitor plain = {visit, arg};
-    return visit != NULL ? slotshare_stat_details(handle, visit_without_detail, &plain)
-                         : SLOTSHARE_EINVAL;
+    return visit != NULL
+               ? slotshare_stat_details(handle, call_visitor_without_limit_details, &plain)
+               : SLOTSHARE_EINVAL;
 }
 
 static void fill_owner_stat(const struct segment *segment, uint32_t index, uint64_t state, int fd,

@@ -35,7 +35,7 @@ static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
     const uint64_t now = (uint64_t)time(NULL);
     struct compiled compiled;
     uint32_t used = 0;
-    if (!compiled_open(&rules, &compiled)) {
+    if (!compiled_rule_set_open(&rules, &compiled)) {
         return 0;
     }
     for (uint32_t i = 0; i < compiled.rules; i++) {

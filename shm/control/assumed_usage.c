@@ -196,7 +196,7 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
     }
     const bool pinned = atomic_load_explicit(&control->handle->segment.counters[rate->index].pinned,
                                              memory_order_relaxed) != 0; /* by this thread */
-    if (!control_pin(control, rate->index, rate->name)) {
+    if (!control_pin_counter(control, rate->index, rate->name)) {
         return false;
     }
     for (uint32_t i = 0; i < theirs->crashes; i++) {
@@ -212,7 +212,7 @@ bool control_rate_inherit_crashes(struct control *control, const struct control_
         }
     }
     if (!pinned) {
-        control_unpin(control, rate->index);
+        control_unpin_counter(control, rate->index);
     }
     return added;
 }
@@ -224,8 +224,8 @@ void control_set_assumed_usage(struct control *control, const struct control_ass
 /* Return the base share that this host can have had when it lost its state. It grows with the
  * limit of the file, which may have been that high before. But it does not change with the members,
  * or because an operator raises the limit to make up for the loss. */
-static uint32_t base_share_at_loss(const struct control_assumed *assumed,
-                                   const struct counter_setup *setup) {
+static uint32_t base_share_when_state_was_lost(const struct control_assumed *assumed,
+                                               const struct counter_setup *setup) {
     if (assumed->holders.count == 0) {
         return (uint32_t)setup->now.base_share;
     }
@@ -241,7 +241,7 @@ void control_apply_assumed_usage(struct control *control, uint32_t index,
         return;
     }
     if (assumed->base_shares && !setup->node) {
-        raise_usage_to_at_least(control, index, base_share_at_loss(assumed, setup),
+        raise_usage_to_at_least(control, index, base_share_when_state_was_lost(assumed, setup),
                                 assumed->base_shares_since, CONTROL_CAUSE_STATE);
     }
     apply_usage_assumed_for_crashes(control, index, setup);

@@ -37,7 +37,7 @@ static void set_local_throttle_ceiling(const struct segment *segment, uint32_t i
     }
 }
 
-void control_ceiling_set_to_usable(struct control *control, uint32_t index) {
+void control_ceiling_set_to_current_share(struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     struct throttled found;
     if (read_throttled_counter(segment, index, &found)) {
@@ -96,7 +96,7 @@ void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_o
     }
 }
 
-bool control_ceiling_is_idle(const struct control *control, uint32_t index) {
+bool control_throttled_counter_is_idle(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     const struct counter *counter = &segment->counters[index];
     struct throttled found;
@@ -105,7 +105,7 @@ bool control_ceiling_is_idle(const struct control *control, uint32_t index) {
            readonly_cluster_in_use(counter, counter_in_use(segment, counter)) == 0;
 }
 
-bool control_ceiling_is_reset(const struct control *control, uint32_t index) {
+bool control_commit_would_reset_share(const struct control *control, uint32_t index) {
     const struct segment *segment = &control->handle->segment;
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct counter_setup setup;

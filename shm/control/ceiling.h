@@ -18,7 +18,7 @@
 #include "shm/control/control.h"
 
 /** Set the ceiling of a throttled counter to what this node can use of it now. */
-void control_ceiling_set_to_usable(struct control *control, uint32_t index);
+void control_ceiling_set_to_current_share(struct control *control, uint32_t index);
 
 /** Set the ceiling to this node's reserve of the throttle, because the node is partitioned. */
 void control_ceiling_set_to_reserve(struct control *control, uint32_t index);
@@ -38,7 +38,7 @@ uint64_t control_ceiling_window_ms(const struct control *control, uint32_t index
 void control_ceiling_raise(struct control *control, uint32_t index, int64_t of_others);
 
 /** Return whether the commit of the pending limits resets the share. */
-bool control_ceiling_is_reset(const struct control *control, uint32_t index);
+bool control_commit_would_reset_share(const struct control *control, uint32_t index);
 
 /** Return whether this node has its part of the throttle, and no node has a connection open. */
-bool control_ceiling_is_idle(const struct control *control, uint32_t index);
+bool control_throttled_counter_is_idle(const struct control *control, uint32_t index);

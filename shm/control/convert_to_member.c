@@ -71,7 +71,7 @@ static int convert_to_member(slotshare *handle, const struct conf *conf,
      * workers reload. Until the second store, they take no more than they could before. */
     atomic_store(&header->clustered, 1);
     atomic_store(&header->session_end, 0);
-    caps_restore_active(segment, true);
+    caps_restore_to_active_rules(segment, true);
     wait_wake_all_of_segment(segment);
     return SLOTSHARE_OK;
 }

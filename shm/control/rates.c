@@ -174,7 +174,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
     if (result == SLOTSHARE_OK) {
         const bool pinned = atomic_load_explicit(&segment->counters[*index].pinned,
                                                  memory_order_relaxed) != 0; /* by this thread */
-        if (!control_pin(control, *index, name)) {
+        if (!control_pin_counter(control, *index, name)) {
             return SLOTSHARE_ESTALE;
         }
         (void)caps_get_counter_setup(segment, name, &setup);
@@ -190,7 +190,7 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
         }
         control->sample[*index].inherited = (uint32_t)hand_over;
         if (!pinned) {
-            control_unpin(control, *index);
+            control_unpin_counter(control, *index);
         }
     }
     return result;

@@ -87,7 +87,7 @@ void control_untrack_idle_counter(const struct segment *segment, uint32_t index)
     }
 }
 
-bool control_pin(struct control *control, uint32_t index, const char *name) {
+bool control_pin_counter(struct control *control, uint32_t index, const char *name) {
     const struct segment *segment = &control->handle->segment;
     struct counter *counter = counter_at(segment, index);
     if (counter == NULL) {
@@ -100,13 +100,13 @@ bool control_pin(struct control *control, uint32_t index, const char *name) {
     if (slot_invalidate_acquires(segment, control->me, counter) == COUNT_EVICTED ||
         !counter_is_live(counter) || counter_name(segment, index, control->name) < 0 ||
         strcmp(control->name, name) != 0) {
-        control_unpin(control, index);
+        control_unpin_counter(control, index);
         return false;
     }
     return true;
 }
 
-void control_unpin(struct control *control, uint32_t index) {
+void control_unpin_counter(struct control *control, uint32_t index) {
     struct counter *counter = counter_at(&control->handle->segment, index);
     if (counter != NULL) {
         atomic_store_explicit(&counter->pinned, 0, memory_order_release);
@@ -251,7 +251,8 @@ static int32_t priority_demand_of(struct control *control, uint32_t index, int32
 
 /* If more is in use than the share, other nodes may wait for it. So ask for a wake-up at the next
  * release. Slots of a rate limit are never released. */
-static int32_t in_use_now(const struct segment *segment, struct counter *counter, uint64_t cap) {
+static int32_t read_usage_and_watch_excess(const struct segment *segment, struct counter *counter,
+                                           uint64_t cap) {
     int32_t in_use = counter_in_use(segment, counter);
     if (in_use > 0 && (uint32_t)in_use > counter_enforced_share(counter, cap) &&
         !counter_is_rate(segment, counter)) {
@@ -277,7 +278,7 @@ int control_counter_read(struct control *control, uint32_t index, struct control
         return SLOTSHARE_EINVAL;
     }
     const bool record = (cap & CAP_GRANTED) != 0;
-    int32_t in_use = in_use_now(segment, counter, cap);
+    int32_t in_use = read_usage_and_watch_excess(segment, counter, cap);
     *out = (struct control_counter){
         .index = index,
         .name = control->name,
@@ -334,7 +335,7 @@ int32_t control_share_set(struct control *control, uint32_t index, int32_t share
     if (cap_share(after) > cap_share(before)) {
         wait_wake_all_of_counter(segment, counter);
     }
-    return count == COUNT_EVICTED ? 0 : in_use_now(segment, counter, after);
+    return count == COUNT_EVICTED ? 0 : read_usage_and_watch_excess(segment, counter, after);
 }
 
 void control_forget_grant(struct control *control, uint32_t index) {
@@ -521,14 +522,14 @@ static void await_next_clock_tick(void) {
     }
 }
 
-void control_each_over_reserve(struct control *control, control_visitor visit, void *arg) {
+void control_each_counter_over_reserve(struct control *control, control_visitor visit, void *arg) {
     await_next_clock_tick();
     list_counters_in_use(control);
     visit_counter_list(control, control->used, control->used_count, is_above_reserve, visit, arg);
 }
 
-uint32_t control_rates_over_reserve(struct control *control, uint32_t from, control_visitor visit,
-                                    void *arg) {
+uint32_t control_each_rate_limit_over_reserve(struct control *control, uint32_t from,
+                                              control_visitor visit, void *arg) {
     const struct segment *segment = &control->handle->segment;
     uint32_t left = CONTROL_SLICE;
     for (uint32_t i = from; (i = counter_bitmap_next(segment, segment->rated, i)) != UINT32_MAX;
@@ -543,7 +544,8 @@ uint32_t control_rates_over_reserve(struct control *control, uint32_t from, cont
     return UINT32_MAX;
 }
 
-void control_each_over_pending_share(struct control *control, control_visitor visit, void *arg) {
+void control_each_counter_over_pending_share(struct control *control, control_visitor visit,
+                                             void *arg) {
     list_counters_in_use(control);
     visit_counter_list(control, control->used, control->used_count, exceeds_pending_share, visit,
                        arg);
@@ -594,11 +596,11 @@ static void list_busy_rates(struct control *control) {
     }
 }
 
-uint32_t control_count_busy_rates(const struct control *control) {
+uint32_t control_count_rate_limits_in_use(const struct control *control) {
     return control->rates_used;
 }
 
-bool control_each_busy(struct control *control, control_visitor visit, void *arg) {
+bool control_each_busy_counter(struct control *control, control_visitor visit, void *arg) {
     enum { VISITS = 1000 };
     if (control->busy_at == control->busy_count && !control->busy_rates.listing) {
         list_busy_counters(control);

@@ -263,14 +263,14 @@ int caps_get_setup_from_match(const struct segment *segment, const struct rulese
                                     .node = conf_is_per_node(match->option),
                                     .rules = rules};
     setup->pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
-    struct ruleset set = segment_rules_at(segment, rules);
+    struct ruleset set = segment_rules_of_generation(segment, rules);
     if (compute_node_limit(segment, &set, match, &now) != SLOTSHARE_OK) {
         return SLOTSHARE_EDAMAGED;
     }
     setup->now = now.part;
     find_locally_lowered_limit(segment, match->counter, &set, setup);
     find_throttle_ceiling(segment, match, setup);
-    struct ruleset pending = segment_rules_at(segment, setup->pending);
+    struct ruleset pending = segment_rules_of_generation(segment, setup->pending);
     /* If the pending set does not have this counter, no connection will acquire its slots. Until
      * then, it stays as it is. */
     if (setup->pending == 0 ||
@@ -316,7 +316,7 @@ static uint64_t lower_cap_to_pending_limit(const struct counter_setup *setup, ui
         share = cap_min(share, cap_encode_limit(part ? grant_limit : setup->next.base_share));
         reserve = cap_min(reserve, cap_encode_limit(setup->next.reserve));
     }
-    return cap_make(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |
+    return pack_cap_word(share, reserve) | (setup->ceiling != 0 ? CAP_HAS_CEILING : 0) |
            (observed ? CAP_OBSERVE : 0) | (setup->node ? CAP_NODE : 0);
 }
 
@@ -350,8 +350,8 @@ bool caps_get_counter_setup(const struct segment *segment, const char *name,
 static uint32_t share_kept_after_change(const struct segment *segment,
                                         const struct counter_setup *setup, const char *name,
                                         uint32_t share) {
-    struct ruleset old = segment_rules_at(segment, setup->rules - 1);
-    struct ruleset new = segment_rules_at(segment, setup->rules);
+    struct ruleset old = segment_rules_of_generation(segment, setup->rules - 1);
+    struct ruleset new = segment_rules_of_generation(segment, setup->rules);
     struct ruleset_match match;
     struct computed before;
     struct computed now;
@@ -568,12 +568,12 @@ void caps_publish_pending(const struct segment *segment, uint32_t me, const void
     memcpy(segment->rules[next & 1], rules, size);
     atomic_store_explicit(&header->rules_used[next & 1], (uint32_t)size, memory_order_relaxed);
     atomic_store_explicit(&header->pending, next, memory_order_release);
-    advance_limits_gen(segment,
-                       rule_set_needs_other_counters(segment, segment_rules_at(segment, next)));
+    advance_limits_gen(segment, rule_set_needs_other_counters(
+                                    segment, segment_rules_of_generation(segment, next)));
     (void)recount_run_if_due(segment, me);
 }
 
-void caps_restore_active(const struct segment *segment, bool died) {
+void caps_restore_to_active_rules(const struct segment *segment, bool died) {
     atomic_store_explicit(&segment->header->lowers, 0, memory_order_relaxed);
     advance_limits_gen(segment, died);
 }
@@ -608,8 +608,8 @@ void caps_withdraw_pending(const struct segment *segment) {
     /* relaxed, and release: followed by the limits generation */
     atomic_store_explicit(&header->lowers, 1, memory_order_relaxed);
     atomic_store_explicit(&header->pending, 0, memory_order_release);
-    advance_limits_gen(segment,
-                       rule_set_needs_other_counters(segment, segment_rules_at(segment, pending)));
+    advance_limits_gen(segment, rule_set_needs_other_counters(
+                                    segment, segment_rules_of_generation(segment, pending)));
 }
 
 int32_t caps_pending_base_share(const struct segment *segment, uint32_t index) {
@@ -639,7 +639,7 @@ void caps_commit(const struct segment *segment) {
     /* A predecessor can have died after this store, and before it advanced the limits
      * generation. */
     bool needs = next == atomic_load_explicit(&header->rules, memory_order_relaxed) ||
-                 rule_set_needs_other_counters(segment, segment_rules_at(segment, next));
+                 rule_set_needs_other_counters(segment, segment_rules_of_generation(segment, next));
     /* This store is the commit. If a successor finds both numbers equal, it continues from here. */
     atomic_store_explicit(&header->rules, next, memory_order_seq_cst);
     advance_limits_gen(segment, needs);
@@ -649,7 +649,7 @@ void caps_commit(const struct segment *segment) {
 
 struct ruleset caps_pending_rules(const struct segment *segment) {
     uint64_t pending = atomic_load_explicit(&segment->header->pending, memory_order_acquire);
-    return pending ? segment_rules_at(segment, pending) : (struct ruleset){.size = 0};
+    return pending ? segment_rules_of_generation(segment, pending) : (struct ruleset){.size = 0};
 }
 
 bool caps_node_is_drained(const struct segment *segment) {

@@ -134,12 +134,12 @@ static inline bool counter_has_grant(const struct counter *counter) {
 }
 
 /** Withdraw the pending rule set, if there is one. Caps that it lowered stay until
- * caps_restore_active(). */
+ * caps_restore_to_active_rules(). */
 void caps_withdraw_pending(const struct segment *segment);
 
 /** After a withdrawal, return the caps to the active rule set. A counter with a grant keeps its
  * share. died: a previous bridge may have died in one of these functions */
-void caps_restore_active(const struct segment *segment, bool died);
+void caps_restore_to_active_rules(const struct segment *segment, bool died);
 
 /**
  * Publish a rule set as pending, while there is none. When this returns, acquires that either of

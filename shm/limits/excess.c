@@ -7,7 +7,7 @@
 
 enum { OVER_MS = 100 }; /* unit of counter.over, so that 32 bits last for 13 years */
 
-static uint32_t timestamp_for_excess(void) {
+static uint32_t excess_start_time_now(void) {
     uint32_t now = (uint32_t)(clock_boot() / OVER_MS);
     return now ? now : 1;
 }
@@ -16,7 +16,7 @@ void excess_on_count_raised(struct counter *counter, uint32_t before, uint32_t a
     uint32_t most =
         counter_enforced_share(counter, atomic_load_explicit(&counter->cap, memory_order_acquire));
     if (before <= most && after > most) {
-        atomic_store_explicit(&counter->over, timestamp_for_excess(), memory_order_relaxed);
+        atomic_store_explicit(&counter->over, excess_start_time_now(), memory_order_relaxed);
     }
 }
 
@@ -30,7 +30,7 @@ void excess_on_cap_lowered(const struct segment *segment, struct counter *counte
      * deadline. */
     if (!above || count <= before ||
         atomic_load_explicit(&counter->over, memory_order_relaxed) == 0) {
-        atomic_store_explicit(&counter->over, above ? timestamp_for_excess() : 0,
+        atomic_store_explicit(&counter->over, above ? excess_start_time_now() : 0,
                               memory_order_relaxed);
     }
 }

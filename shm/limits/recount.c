@@ -161,7 +161,7 @@ struct pass {
 };
 
 /* Sort by counter, oldest first, as in excess.c. */
-static int by_age(const void *one, const void *other) {
+static int compare_by_counter_then_age(const void *one, const void *other) {
     const struct miss *a = one;
     const struct miss *b = other;
     if (a->counter != b->counter) {
@@ -222,7 +222,7 @@ static bool find_missing_slots(struct pass *pass) {
         }
     }
     if (pass->misses > 0) {
-        qsort(pass->miss, pass->misses, sizeof *pass->miss, by_age);
+        qsort(pass->miss, pass->misses, sizeof *pass->miss, compare_by_counter_then_age);
     }
     return true;
 }
@@ -254,7 +254,7 @@ static bool store_carried_over_count(const struct pass *pass, uint32_t index, ui
             return false;
         }
     } while (!atomic_compare_exchange_weak_explicit(&counter->carried_over, &before,
-                                                    carried_over_make(pass->number, count),
+                                                    pack_carried_over_word(pass->number, count),
                                                     memory_order_release, memory_order_relaxed));
     if (count > carried_over_count(before)) {
         uint32_t held = slot_invalidate_acquires(pass->segment, pass->me, counter);

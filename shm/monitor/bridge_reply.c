@@ -37,7 +37,7 @@ static bool index_json_rows(const json_t *answer, const char *key, json_t ***row
     return row != NULL;
 }
 
-static int by_name(const void *a, const void *b) {
+static int compare_by_name(const void *a, const void *b) {
     return strcmp(field_text(*(json_t *const *)a, "name"), field_text(*(json_t *const *)b, "name"));
 }
 
@@ -60,7 +60,7 @@ bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool d
         }
     }
     if (snapshot->answered) {
-        qsort(snapshot->node, snapshot->nodes, sizeof(json_t *), by_name);
+        qsort(snapshot->node, snapshot->nodes, sizeof(json_t *), compare_by_name);
     }
     for (size_t i = 0; i < snapshot->events; i++) {
         if (debug || !field_equals(snapshot->event[i], "level", "debug")) {
@@ -73,7 +73,7 @@ bool snapshot_add_bridge_reply(struct snapshot *snapshot, json_t *answer, bool d
 
 /* ---- counters of another node ---- */
 
-static int by_counter_name(const void *a, const void *b) {
+static int compare_by_counter_name(const void *a, const void *b) {
     return strcmp(((const struct counter_row *)a)->stat.name,
                   ((const struct counter_row *)b)->stat.name);
 }
@@ -116,11 +116,11 @@ bool snapshot_use_remote_counters(struct snapshot *snapshot, json_t *answer, con
     size_t i;
     json_t *item;
 
-    array_sort(snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
+    array_sort(snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
     json_array_foreach(rows != NULL ? counters : NULL, i, item) {
         (void)snprintf(wanted.stat.name, sizeof wanted.stat.name, "%s", field_text(item, "name"));
         const struct counter_row *here = array_search(
-            &wanted, snapshot->counter, snapshot->counters, sizeof *rows, by_counter_name);
+            &wanted, snapshot->counter, snapshot->counters, sizeof *rows, compare_by_counter_name);
         if (only == NULL || strcmp(wanted.stat.name, only) == 0) {
             fill_remote_counter(&rows[kept++], item, here != NULL ? here : &unknown);
         }

@@ -19,7 +19,7 @@ static json_t *names_json(const char *limit, struct slotshare_connection names) 
 }
 
 /* The facts behind the texts `section`, `option` and `source`. */
-static json_t *detail_json(slotshare *handle, const struct slotshare_limit *limit) {
+static json_t *limit_detail_json(slotshare *handle, const struct slotshare_limit *limit) {
     const struct name_option *option = &name_option[find_limit_option_by_name(limit->option)];
     struct slotshare_detail detail = {0};
     char of[CONF_SECTION_TEXT + 64];
@@ -46,7 +46,7 @@ static void add_limit_json(json_t *list, slotshare *handle, const struct slotsha
         "option", limit->option, "source", text_json(limit->source), "limit", limit->limit,
         "reserve", limit->reserve, "seconds", (int)limit->seconds, "in_use", limit->cluster_in_use,
         "observed", limit->observed);
-    (void)json_object_update_new(need, detail_json(handle, limit));
+    (void)json_object_update_new(need, limit_detail_json(handle, limit));
     (void)json_array_append_new(list, need);
 }
 

@@ -38,7 +38,7 @@ static void *add_row(struct reading *reading, void *rows, size_t *count, size_t 
 
 /* @return per second, rounded up; SNAPSHOT_UNKNOWN: the first reading, or the counter began again
  */
-static int64_t per_second(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
+static int64_t events_per_second(uint64_t now, uint64_t before, uint64_t elapsed_ms) {
     return elapsed_ms == 0 || now < before
                ? SNAPSHOT_UNKNOWN
                : (int64_t)(((now - before) * 1000 + elapsed_ms - 1) / elapsed_ms);
@@ -111,9 +111,10 @@ static bool compute_rates(struct reading *reading, const struct slotshare_counte
     now.refusals = stat->refusals;
     now.would_refuse = stat->would_refuse;
     now.waiting = (uint32_t)stat->waiting;
-    row->takes_rate = per_second(now.takes, before.takes, reading->elapsed_ms);
-    row->refusals_rate = per_second(now.refusals, before.refusals, reading->elapsed_ms);
-    row->would_refuse_rate = per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
+    row->takes_rate = events_per_second(now.takes, before.takes, reading->elapsed_ms);
+    row->refusals_rate = events_per_second(now.refusals, before.refusals, reading->elapsed_ms);
+    row->would_refuse_rate =
+        events_per_second(now.would_refuse, before.would_refuse, reading->elapsed_ms);
     detect_waiting_mail(reading, stat, mail_was_deferred_since_last_read(&before, &now), &now, row);
     reading->source->before[stat->index] = now;
     return known && reading->elapsed_ms != 0 &&
@@ -129,7 +130,7 @@ int snapshot_compare_by_usage(const void *one, const void *other) {
                                       : strcmp(a->name, b->name);
 }
 
-static void keep_most_used(struct snapshot *out, size_t most) {
+static void keep_most_used_counters(struct snapshot *out, size_t most) {
     array_sort(out->counter, out->counters, sizeof *out->counter, snapshot_compare_by_usage);
     if (out->counters > most) {
         out->left_out += out->counters - most;
@@ -159,7 +160,8 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
         return 0;
     }
     if (choice->most > 0 && out->counters == 2 * choice->most) {
-        keep_most_used(out, choice->most); /* so that a million counters need little memory */
+        keep_most_used_counters(out,
+                                choice->most); /* so that a million counters need little memory */
     }
     struct counter_row *row =
         add_row(reading, &out->counter, &out->counters, &out->room_counters, sizeof *row);
@@ -235,7 +237,7 @@ static int visit_member(const struct slotshare_member_stat *stat, void *arg) {
     return 0;
 }
 
-static int visit_blocked(const struct slotshare_blocked_stat *stat, void *arg) {
+static int visit_blocking_receiver(const struct slotshare_blocked_stat *stat, void *arg) {
     struct snapshot *out = arg;
 
     if (out->blocked_count == SNAPSHOT_BLOCKED) {
@@ -438,7 +440,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     int owners = is_whole ? slotshare_stat_owners(source->handle, visit_owner, &reading) : 0;
     int counters = slotshare_stat_details(source->handle, visit_counter, &reading);
     int members = slotshare_stat_members(source->handle, visit_member, &reading);
-    (void)slotshare_stat_blocked(source->handle, visit_blocked, out);
+    (void)slotshare_stat_blocked(source->handle, visit_blocking_receiver, out);
     for (int i = 0; i < SNAPSHOT_TABLES; i++) {
         (void)slotshare_stat_table(source->handle, (enum slotshare_table)i, &out->table[i].used,
                                    &out->table[i].max);
@@ -455,7 +457,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
         filter_process_rows(out, choice->counter == NULL);
         resolve_names_in_rows(out);
     } else {
-        keep_most_used(out, choice->most);
+        keep_most_used_counters(out, choice->most);
     }
     if (reading.no_memory) {
         errno = ENOMEM;

@@ -99,7 +99,7 @@ static uint64_t inherited_lock_offset(uint64_t family) {
 
 int liveness_lock_via_inherited_fd(const struct segment *segment, int fd, struct lock_held *held) {
     return lock_try_shared(fd, inherited_lock_offset(segment->family)) == 0
-               ? lock_hold_by_mapping(fd, held)
+               ? lock_hold_via_mmap(fd, held)
                : -1;
 }
 

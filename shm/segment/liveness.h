@@ -3,7 +3,7 @@
 /**
  * Failure detection: which owners of slots are still alive? Timeouts cannot tell a dead process
  * from a slow one, so slotshare asks the kernel. Each process holds a lock on the byte of NAME.lock
- * that belongs to its owner record (lock_hold_by_mapping()). If the byte is unlocked, the process
+ * that belongs to its owner record (lock_hold_via_mmap()). If the byte is unlocked, the process
  * is dead and its connections are closed. Other processes can share the lock, to keep the slots
  * beyond its death (slotshare_keep_fd()).
  *

@@ -42,7 +42,7 @@ static void finish_counter_removal(const struct segment *segment, uint32_t index
         counter_free_name_entries(segment, index);
         next = ENTRY_FREE;
     }
-    atomic_store_explicit(&counter->use, entry_state_make(0, next), memory_order_release);
+    atomic_store_explicit(&counter->use, pack_entry_state(0, next), memory_order_release);
     atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
 }
 
@@ -160,7 +160,7 @@ static uint32_t next_table_size(uint32_t now, uint32_t max) {
 
 /* There is room up to `next`. If this fails, another process has made at least as much room. */
 static void raise_table_size(_Atomic uint32_t *now, uint32_t before, uint32_t next) {
-    /* release: see table_count() */
+    /* release: see usable_table_entries() */
     (void)atomic_compare_exchange_strong_explicit(now, &before, next, memory_order_acq_rel,
                                                   memory_order_relaxed);
 }

@@ -50,7 +50,7 @@ static uint32_t claim_free_entry(const struct segment *segment, uint32_t me, uin
          * claim */
         atomic_store_explicit(&segment->owners[me].claims[number], index + 1, memory_order_relaxed);
         if (atomic_compare_exchange_strong_explicit(&counter->use, &use,
-                                                    entry_state_make(me, ENTRY_CLAIMED),
+                                                    pack_entry_state(me, ENTRY_CLAIMED),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_add_explicit(&header->counters_used, 1, memory_order_relaxed);
             return index;
@@ -95,11 +95,11 @@ static void release_claimed_entries(const struct segment *segment, uint32_t owne
     for (uint32_t i = NAME_PARTS_MAX + 1; i-- > 0;) {
         uint32_t claim = atomic_load_explicit(&record->claims[i], memory_order_relaxed);
         struct counter *counter = claim == NONE ? NULL : counter_at(segment, claim - 1);
-        uint32_t claimed = entry_state_make(owner, ENTRY_CLAIMED);
+        uint32_t claimed = pack_entry_state(owner, ENTRY_CLAIMED);
         const enum entry_kind next = !stay ? ENTRY_FREE : i == 0 ? ENTRY_LIVE : ENTRY_PART;
         if (counter != NULL &&
             atomic_compare_exchange_strong_explicit(&counter->use, &claimed,
-                                                    entry_state_make(0, next), memory_order_acq_rel,
+                                                    pack_entry_state(0, next), memory_order_acq_rel,
                                                     memory_order_relaxed) &&
             !stay) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
@@ -354,8 +354,9 @@ int counter_insert(const struct segment *segment, uint32_t me, const char *name,
                               memory_order_relaxed);
         /* release: a search of the chain sees the whole entry */
     } while (!atomic_compare_exchange_strong_explicit(
-        hash_bucket_of(segment, words.hash), &head, bucket_make(bucket_version(head) + 1, mine + 1),
-        memory_order_acq_rel, memory_order_relaxed));
+        hash_bucket_of(segment, words.hash), &head,
+        pack_bucket_word(bucket_version(head) + 1, mine + 1), memory_order_acq_rel,
+        memory_order_relaxed));
     *index = mine;
     *generation = odd;
     publish_entry(&segment->counters[mine], generation);
@@ -484,9 +485,9 @@ bool counter_unlink(const struct segment *segment, uint32_t index) {
         }
         /* Always raise the version, even if a predecessor has unlinked the entry before it died,
          * because searches that passed the entry must notice. */
-        if (atomic_compare_exchange_strong_explicit(bucket, &head,
-                                                    bucket_make(bucket_version(head) + 1, first),
-                                                    memory_order_acq_rel, memory_order_relaxed)) {
+        if (atomic_compare_exchange_strong_explicit(
+                bucket, &head, pack_bucket_word(bucket_version(head) + 1, first),
+                memory_order_acq_rel, memory_order_relaxed)) {
             return true;
         }
     }
@@ -511,9 +512,9 @@ void counter_free_name_entries(const struct segment *segment, uint32_t index) {
                                     memory_order_relaxed);
     }
     while (count-- > 0) { /* the last one first, so that the links to it stay until it is free */
-        uint32_t use = entry_state_make(0, ENTRY_PART);
+        uint32_t use = pack_entry_state(0, ENTRY_PART);
         if (atomic_compare_exchange_strong_explicit(&segment->counters[parts[count] - 1].use, &use,
-                                                    entry_state_make(0, ENTRY_FREE),
+                                                    pack_entry_state(0, ENTRY_FREE),
                                                     memory_order_acq_rel, memory_order_relaxed)) {
             atomic_fetch_sub_explicit(&segment->header->counters_used, 1, memory_order_relaxed);
         }
@@ -529,7 +530,7 @@ void counter_recover_interrupted_insert(const struct segment *segment, uint32_t 
     }
     int found = 0; /* in its chain; -1: the chain has changed */
     if (atomic_load_explicit(&counter->use, memory_order_acquire) ==
-        entry_state_make(victim, ENTRY_CLAIMED)) {
+        pack_entry_state(victim, ENTRY_CLAIMED)) {
         uint64_t head;
         _Atomic uint32_t *previous;
         uint32_t tries = 0;

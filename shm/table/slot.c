@@ -158,10 +158,10 @@ int slot_try_acquire(const struct segment *segment, uint32_t me, uint32_t index,
         save_recovery_proof(segment, me, word, index);
         atomic_store_explicit(&record->counter, index, memory_order_relaxed);
         uint32_t seq = announce_operation(self, slot, ANNOUNCE_ACQUIRE);
-        uint64_t held = slot_make(me, seq, SLOT_HELD);
+        uint64_t held = pack_slot_word(me, seq, SLOT_HELD);
         out->before = word;
         if (LIKELY(atomic_compare_exchange_strong_explicit(
-                &counter->word, &word, counter_word_make(count + 1, me, seq), memory_order_seq_cst,
+                &counter->word, &word, pack_counter_word(count + 1, me, seq), memory_order_seq_cst,
                 memory_order_relaxed))) {
             atomic_store_explicit(&record->word, held, memory_order_release);
             mark_operation_finished(self, seq);
@@ -201,12 +201,12 @@ static int finish_release(const struct segment *segment, uint32_t me, uint32_t s
            counter_word_count(word) != COUNT_EVICTED) {
         save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
         if (LIKELY(atomic_compare_exchange_strong_explicit(
-                &counter->word, &word, counter_word_make(counter_word_count(word) - 1, me, seq),
+                &counter->word, &word, pack_counter_word(counter_word_count(word) - 1, me, seq),
                 memory_order_seq_cst, memory_order_acquire))) {
             result = SLOTSHARE_OK;
         }
     }
-    atomic_store_explicit(&record->word, slot_make(me, seq, SLOT_FREE), memory_order_release);
+    atomic_store_explicit(&record->word, pack_slot_word(me, seq, SLOT_FREE), memory_order_release);
     mark_operation_finished(&segment->owners[me], seq);
     return result;
 }
@@ -222,7 +222,7 @@ int slot_release(const struct segment *segment, uint32_t me, uint32_t slot, uint
     /* acq_rel: the winner sees the counter's index, which the acquire stored before HELD. Recovery
      * sees the announcement that this word names. */
     if (!atomic_compare_exchange_strong_explicit(&record->word, &tag,
-                                                 slot_make(me, seq, SLOT_RELEASING),
+                                                 pack_slot_word(me, seq, SLOT_RELEASING),
                                                  memory_order_acq_rel, memory_order_relaxed)) {
         mark_operation_finished(&segment->owners[me], seq);
         return SLOTSHARE_ESTALE;
@@ -235,7 +235,7 @@ uint64_t slot_compare_and_swap_count(const struct segment *segment, uint32_t me,
     /* Nothing to recover: an IDLE announcement, only a fresh tag. */
     uint32_t seq = announce_operation(&segment->owners[me], 0, ANNOUNCE_IDLE);
     save_recovery_proof(segment, me, word, (uint32_t)(counter - segment->counters));
-    const uint64_t after = counter_word_make(count, me, seq);
+    const uint64_t after = pack_counter_word(count, me, seq);
     return atomic_compare_exchange_strong_explicit(&counter->word, &word, after,
                                                    memory_order_seq_cst, memory_order_relaxed)
                ? after
@@ -254,7 +254,7 @@ uint32_t slot_invalidate_acquires(const struct segment *segment, uint32_t me,
 
 /* Does a proof or an ack show this operation? Rule 4: read the proofs before the ack. */
 static bool has_recovery_proof(const struct segment *segment, uint32_t victim, uint32_t seq) {
-    uint64_t tag = counter_word_make(0, victim, seq);
+    uint64_t tag = pack_counter_word(0, victim, seq);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         if (atomic_load_explicit(&recovery_proof_entry_for(&segment->owners[i], tag)->tag,
                                  memory_order_acquire) == tag) {
@@ -278,7 +278,7 @@ static bool operation_took_effect(const struct segment *segment, uint32_t victim
 static void recover_acquire(const struct segment *segment, uint32_t victim, uint32_t seq,
                             struct slot *record) {
     struct owner *self = &segment->owners[victim];
-    uint64_t held = slot_make(victim, seq, SLOT_HELD);
+    uint64_t held = pack_slot_word(victim, seq, SLOT_HELD);
     struct counter *counter = counter_of_slot(segment, record);
     if (atomic_load_explicit(&record->word, memory_order_acquire) != held && counter != NULL &&
         operation_took_effect(segment, victim, seq, counter)) {
@@ -301,13 +301,13 @@ static void recover_release(const struct segment *segment, uint32_t victim, uint
      * done either. */
     if (slot_seq(word) == seq && counter != NULL &&
         operation_took_effect(segment, victim, seq, counter)) {
-        atomic_store_explicit(&record->word, slot_make(victim, seq, SLOT_FREE),
+        atomic_store_explicit(&record->word, pack_slot_word(victim, seq, SLOT_FREE),
                               memory_order_release);
         mark_operation_finished(self, seq);
         return;
     }
     uint32_t next = announce_operation(self, slot, ANNOUNCE_RELEASE);
-    atomic_store_explicit(&record->word, slot_make(victim, next, SLOT_RELEASING),
+    atomic_store_explicit(&record->word, pack_slot_word(victim, next, SLOT_RELEASING),
                           memory_order_release);
     (void)finish_release(segment, victim, next, record, &counter);
 }

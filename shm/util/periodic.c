@@ -11,7 +11,7 @@ enum {
     MOST_MS = 10000,
 };
 
-_Noreturn static void *run_thread(void *arg) {
+_Noreturn static void *run_periodic_thread(void *arg) {
     const struct periodic_task *repeat = arg;
     for (;;) {
         const int64_t begin = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
@@ -26,5 +26,6 @@ bool periodic_start(struct periodic_task *repeat, void (*task)(void *arg), void 
                     int64_t pause_ms) {
     pthread_t thread;
     *repeat = (struct periodic_task){.task = task, .arg = arg, .pause_ms = pause_ms};
-    return pthread_create(&thread, NULL, run_thread, repeat) == 0 && pthread_detach(thread) == 0;
+    return pthread_create(&thread, NULL, run_periodic_thread, repeat) == 0 &&
+           pthread_detach(thread) == 0;
 }

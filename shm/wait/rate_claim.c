@@ -18,7 +18,7 @@ static bool swap_claim_word(struct counter *counter, uint32_t word, uint32_t nex
                                                    memory_order_relaxed, memory_order_relaxed);
 }
 
-static uint32_t count_in_claim_word(uint32_t word) {
+static uint32_t claimed_capacity_in_word(uint32_t word) {
     const uint32_t count = word % (1u << TIME_SHIFT);
     return word != 0 && count <= CONF_RATE_MAX &&
                    ((make_claim_word(count) - word) >> TIME_SHIFT) * TIME_MS < RATE_CLAIM_MS
@@ -27,7 +27,7 @@ static uint32_t count_in_claim_word(uint32_t word) {
 }
 
 uint32_t rate_claimed_capacity(const struct counter *counter) {
-    return count_in_claim_word(atomic_load_explicit(&counter->yield, memory_order_relaxed));
+    return claimed_capacity_in_word(atomic_load_explicit(&counter->yield, memory_order_relaxed));
 }
 
 /* Return the index of a further claim; RATE_CLAIMS_ALSO: there is none on this counter. */
@@ -52,7 +52,7 @@ uint32_t rate_capacity_claimed_by_others(struct counter *counter, const struct r
     if (also < RATE_CLAIMS_ALSO && own->also[also].word == word) {
         return 0;
     }
-    const uint32_t count = count_in_claim_word(word);
+    const uint32_t count = claimed_capacity_in_word(word);
     if (count == 0) {
         (void)swap_claim_word(counter, word, 0);
     }

@@ -38,7 +38,7 @@ static uint32_t waiter_round_number(uint32_t value) {
     return value / ROUND % ROUNDS;
 }
 
-bool wait_saw_release(uint32_t before, uint32_t now) {
+bool wait_slot_was_released_since(uint32_t before, uint32_t now) {
     return (int32_t)((now | (STEP - 1)) - (before | (STEP - 1))) > 0;
 }
 
@@ -75,7 +75,7 @@ uint32_t wait_register(struct counter *counter, uint32_t bit) {
 void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
     /* relaxed: only an order among those that wait */
     uint32_t value = atomic_load_explicit(&counter->wait, memory_order_relaxed);
-    while (!wait_saw_release(since, value) &&
+    while (!wait_slot_was_released_since(since, value) &&
            !atomic_compare_exchange_weak_explicit(&counter->wait, &value,
                                                   value & ~(uint32_t)WAIT_NEXT,
                                                   memory_order_relaxed, memory_order_relaxed)) {
@@ -84,8 +84,8 @@ void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since) {
 
 /* Leave the slot free for a caller that only tries, if it will try before the next release. The
  * expected time between releases follows from their number since the waiter arrived. */
-static void leave_slot_for_poller(struct counter *counter, const struct wait_turn *turn,
-                                  uint32_t value) {
+static void leave_slot_for_nonblocking_caller(struct counter *counter, const struct wait_turn *turn,
+                                              uint32_t value) {
     uint16_t expected = atomic_load_explicit(&counter->expected, memory_order_relaxed);
     if (expected == 0) {
         return;
@@ -124,7 +124,7 @@ bool wait_sleep(struct counter *counter, uint32_t *value, const struct wait_pass
         return false;
     }
     *value = after; /* other releases may have woken other waiters during this sleep */
-    leave_slot_for_poller(counter, turn, *value);
+    leave_slot_for_nonblocking_caller(counter, turn, *value);
     return true;
 }
 
@@ -269,7 +269,7 @@ void wait_end_and_wake_next(const struct segment *segment, struct counter *count
                             bool room) {
     /* seq_cst: after the acquire, see wait.h */
     uint32_t now = atomic_load_explicit(&counter->wait, memory_order_seq_cst);
-    if (wait_saw_release(value, now)) {
+    if (wait_slot_was_released_since(value, now)) {
         return;
     }
     if (room && now & WAIT_SLEEPERS) {

@@ -39,7 +39,7 @@ enum { WAIT_ALL = WAIT_SLEEPERS | WAIT_QUEUES | WAIT_BRIDGE };
  * Request a wake-up at the next release. Read the counter after it, and then sleep.
  * @param bit  WAIT_SLEEPERS: of this thread, by wait_sleep(); WAIT_QUEUES: of this process's queue;
  *             WAIT_BRIDGE: of the bridge; WAIT_NEXT: also claim the slot for this queue
- * @return the value for wait_sleep(), wait_saw_release() and wait_end_and_wake_next()
+ * @return the value for wait_sleep(), wait_slot_was_released_since() and wait_end_and_wake_next()
  */
 uint32_t wait_register(struct counter *counter, uint32_t bit);
 
@@ -81,7 +81,7 @@ void wait_cancel_claim_of_next_slot(struct counter *counter, uint32_t since);
 uint32_t wait_current_round(const struct counter *counter);
 
 /** Return whether a slot was released between two values of wait_register(). */
-bool wait_saw_release(uint32_t before, uint32_t now);
+bool wait_slot_was_released_since(uint32_t before, uint32_t now);
 
 /** Wake all waiters of this counter. */
 void wait_wake_all_of_counter(const struct segment *segment, struct counter *counter);

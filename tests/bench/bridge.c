@@ -88,10 +88,10 @@ static bool make_call(struct bridge *bridge, int call, const struct conf *next) 
     bool more = false;
     switch (call) {
     case BUSY:
-        more = control_each_busy(bridge->control, visit, &sum);
+        more = control_each_busy_counter(bridge->control, visit, &sum);
         break;
     case RESERVE:
-        control_each_over_reserve(bridge->control, visit, &sum);
+        control_each_counter_over_reserve(bridge->control, visit, &sum);
         break;
     case RELOAD:
         bridge->result = control_reload(bridge->control, next, bridge->error, sizeof bridge->error);

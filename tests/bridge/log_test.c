@@ -247,23 +247,23 @@ static void unread(void **state) {
     struct log_limits limits = {0};
     struct log log = {
         .fd = pipes[1], .level = LOG_LEVEL_DEBUG, .limits = &limits, .writer = &writer};
-    assert_true(writer_start(&writer));
+    assert_true(log_writer_start(&writer));
     while (write(pipes[1], "", 1) == 1) {
         ;
     }
     assert_int_equal(fcntl(pipes[1], F_SETFL, 0), 0); /* blocking, like standard error */
     overflow(&log);
     while (read(pipes[0], text, sizeof text) > 0 || writer.pending > 0) {
-        writer_flush(&writer, 1);
+        log_writer_flush(&writer, 1);
     }
     while (*written(pipes[0]) != '\0') {
         ;
     }
     log_event(&log, LOG_LEVEL_INFO, "third", NULL);
-    writer_flush(&writer, -1);
+    log_writer_flush(&writer, -1);
     assert_string_equal(written(pipes[0]) + 24, " level=info event=third lost=2\n");
     log_event(&log, LOG_LEVEL_INFO, "fourth", NULL);
-    writer_flush(&writer, -1);
+    log_writer_flush(&writer, -1);
     assert_string_equal(written(pipes[0]) + 24, " level=info event=fourth\n");
 }
 
@@ -273,13 +273,13 @@ static void syslog_hangs(void **state) {
     struct log_limits limits = {0};
     struct log log = {
         .to_syslog = true, .level = LOG_LEVEL_DEBUG, .limits = &limits, .writer = &writer};
-    assert_true(writer_start(&writer));
+    assert_true(log_writer_start(&writer));
     assert_int_equal(pthread_mutex_lock(&syslog_lock), 0);
     overflow(&log);
     assert_int_equal(pthread_mutex_unlock(&syslog_lock), 0);
-    writer_flush(&writer, -1);
+    log_writer_flush(&writer, -1);
     log_event(&log, LOG_LEVEL_INFO, "again", NULL);
-    writer_flush(&writer, -1);
+    log_writer_flush(&writer, -1);
     assert_int_equal(pthread_mutex_lock(&syslog_lock), 0);
     assert_string_equal(said, "level=info event=again lost=2");
     assert_int_equal(pthread_mutex_unlock(&syslog_lock), 0);

@@ -58,14 +58,15 @@ static void sums(void **state) {
 static void a_delay_is_not_shown_as_more_than_the_limit(void **state) {
     (void)state;
     uint64_t within = 0;
-    assert_int_equal(usage_smooth_sum(3, 2, &within, 1000), 3); /* it was never within the limit */
-    assert_int_equal(usage_smooth_sum(2, 2, &within, 2000), 2);
-    assert_int_equal(usage_smooth_sum(3, 2, &within, 3000), 2);
-    assert_int_equal(usage_smooth_sum(1, 2, &within, 4000), 1);
-    assert_int_equal(usage_smooth_sum(3, 2, &within, 8999), 2);
-    assert_int_equal(usage_smooth_sum(3, 2, &within, 9000),
+    assert_int_equal(usage_sum_without_brief_overshoot(3, 2, &within, 1000),
+                     3); /* it was never within the limit */
+    assert_int_equal(usage_sum_without_brief_overshoot(2, 2, &within, 2000), 2);
+    assert_int_equal(usage_sum_without_brief_overshoot(3, 2, &within, 3000), 2);
+    assert_int_equal(usage_sum_without_brief_overshoot(1, 2, &within, 4000), 1);
+    assert_int_equal(usage_sum_without_brief_overshoot(3, 2, &within, 8999), 2);
+    assert_int_equal(usage_sum_without_brief_overshoot(3, 2, &within, 9000),
                      3); /* it stays above, so this is no delay */
-    assert_int_equal(usage_smooth_sum(3, -1, &within, 9000), 3);
+    assert_int_equal(usage_sum_without_brief_overshoot(3, -1, &within, 9000), 3);
 }
 
 /* The figures of one member, for one name and for all. */

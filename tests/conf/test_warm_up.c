@@ -158,7 +158,8 @@ TEST(time_of_most) {
         {{WRONG, NOW, NOW, NEAR}, 4, NOW},
     };
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
-        assert_int_equal(wall_majority_offset(rows[i].clock, rows[i].count), rows[i].agreed);
+        assert_int_equal(wall_clock_offset_of_majority(rows[i].clock, rows[i].count),
+                         rows[i].agreed);
     }
     assert_int_equal(wall_time(NOW, 5999), NOW + 5);
     assert_int_equal(wall_to_boot_time(NOW, NOW + 5), 5000);

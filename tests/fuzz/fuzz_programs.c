@@ -37,15 +37,15 @@ struct event_ring *bridge_events(void) {
 }
 
 /* No thread for each input. Nothing is logged before the bridge is open. */
-bool writer_start(struct writer *writer) {
+bool log_writer_start(struct writer *writer) {
     return writer != NULL;
 }
 
-bool writer_put(struct writer *writer, const struct writer_line *line) {
+bool log_writer_put(struct writer *writer, const struct writer_line *line) {
     return writer != NULL && line != NULL;
 }
 
-void writer_flush(struct writer *writer, int timeout_ms) {
+void log_writer_flush(struct writer *writer, int timeout_ms) {
     must(writer != NULL && timeout_ms > 0, "the wait for the log");
 }
 

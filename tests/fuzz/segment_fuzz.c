@@ -232,13 +232,13 @@ static void serve(void) {
     uint32_t index;
     control_persistent_load(control, &memory);
     control_each_refused_counter(control, see_control, control);
-    control_each_busy(control, see_control, control);
+    control_each_busy_counter(control, see_control, control);
     control_each_granted_counter(control, see_control, control);
-    control_each_over_reserve(control, see_control, control);
+    control_each_counter_over_reserve(control, see_control, control);
     if (known(control_counter_find_or_create(control, "host:full.example", &index)) ==
         SLOTSHARE_OK) {
-        (void)control_pin(control, index, "host:full.example");
-        control_unpin(control, index);
+        (void)control_pin_counter(control, index, "host:full.example");
+        control_unpin_counter(control, index);
     }
     (void)control_reap_dead_owners(control);
     (void)control_evict_idle_counters(control);

@@ -49,7 +49,7 @@ static void retire_and_reuse(uint32_t me) {
     if (retired) {
         WRITE(header.cursor, 0);
         insert(me, 1);
-        WRITE(entries[0].cap, cap_make(1, 1));
+        WRITE(entries[0].cap, pack_cap_word(1, 1));
     }
 }
 
@@ -93,7 +93,7 @@ static struct control *bridge;
 
 static void pin(uint32_t me) {
     (void)me;
-    used = control_pin(bridge, 0, NAME(0));
+    used = control_pin_counter(bridge, 0, NAME(0));
 }
 
 /* A counter that the bridge has pinned is not retired. */

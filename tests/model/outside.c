@@ -123,7 +123,7 @@ int lock_try_shared(int fd, uint64_t byte) {
     return lock_try_exclusive(fd, byte);
 }
 
-int lock_hold_by_mapping(int fd, struct lock_held *held) {
+int lock_hold_via_mmap(int fd, struct lock_held *held) {
     (void)fd, (void)held;
     return 0;
 }

@@ -34,14 +34,15 @@ CHECK(wake_on_release) {
 /* Do what a pass of recount.c does when such a connection has ended. */
 static void count_fewer(uint32_t me) {
     (void)me;
-    atomic_store_explicit(&entries[0].carried_over, carried_over_make(2, 0), memory_order_release);
+    atomic_store_explicit(&entries[0].carried_over, pack_carried_over_word(2, 0),
+                          memory_order_release);
     wait_wake_all_of_counter(SEGMENT, &entries[0]);
 }
 
 /* The same if the slot was counted for a connection of earlier limits. */
 CHECK(wake_on_earlier) {
     world_create(1, 1);
-    WRITE(entries[0].carried_over, carried_over_make(1, 1));
+    WRITE(entries[0].carried_over, pack_carried_over_word(1, 1));
     run_against_waiter(count_fewer);
 }
 

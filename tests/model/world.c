@@ -62,7 +62,7 @@ void world_create(uint32_t limit, uint32_t count) {
         uint32_t index, generation;
         (void)counter_insert(SEGMENT, 1, NAME(i), sizeof names[i], false, &index, &generation);
         assert(index == i && generation == GENERATION);
-        WRITE(entries[i].cap, cap_make(limit, limit));
+        WRITE(entries[i].cap, pack_cap_word(limit, limit));
     }
 }
 
@@ -73,7 +73,7 @@ static uint32_t record_of(uint32_t me, uint32_t slot) {
 slotshare *world_attach(uint32_t me) {
     slotshare *handle = world_open(me);
     handle->leader = threads[me].owner = me;
-    handle->state = threads[me].state = owner_make(1, me, OWNER_WORKER);
+    handle->state = threads[me].state = pack_owner_state(1, me, OWNER_WORKER);
     threads[me].stash[threads[me].stashed++] = record_of(me, 0);
     WRITE(owners[me].state, handle->state);
     WRITE(SEGMENT->chunks[me - 1], handle->state);

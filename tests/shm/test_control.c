@@ -126,9 +126,9 @@ PLACE_TEST(a_lent_reserve_comes_back, clustered) {
     assert_int_equal(slotshare_explain(handle, &edge, &explanation), SLOTSHARE_OK);
     assert_non_null(
         strstr(explanation.reason, "others may still have 1 slots of its reserve of 2"));
-    control_set_regain_ms(control, 600000);
+    control_set_reserve_recovery_ms(control, 600000);
     assert_int_equal(take_all(handle, slot + 1), 0);
-    control_set_regain_ms(control, 500);
+    control_set_reserve_recovery_ms(control, 500);
     assert_int_equal(take_all(handle, slot + 1), 1);
     /* In a new session, its shares apply. */
     assert_int_equal(slotshare_release(handle, slot[1]), SLOTSHARE_OK);
@@ -306,9 +306,9 @@ PLACE_TEST(walks, clustered) {
     session_until(control, control_now() + 600000);
     assert_int_equal(take_all(handle, slot), 8);
     assert_int_equal(take_domain(handle, "unlimited.example", &slot[8]), SLOTSHARE_OK);
-    control_each_busy(control, count_visit, &used);
+    control_each_busy_counter(control, count_visit, &used);
     assert_int_equal(used, 2);
-    control_each_over_reserve(control, count_visit, &over);
+    control_each_counter_over_reserve(control, count_visit, &over);
     assert_int_equal(over, 1);
     control_each_granted_counter(control, count_visit, &records);
     assert_int_equal(records, 0);
@@ -331,7 +331,7 @@ PLACE_TEST(a_visit_after_the_session_finds_all_takes, clustered) {
         assert_int_equal(take_all(handle, slot), 8);
         assert_int_equal(slotshare_release(handle, slot[7]), SLOTSHARE_OK);
         session_until(control, control_now());
-        control_each_over_reserve(control, count_visit, &over);
+        control_each_counter_over_reserve(control, count_visit, &over);
         assert_int_equal(over, 1);
         assert_int_equal(take_all(handle, slot + 7), 0);
         for (int i = 0; i < 7; i++) {

@@ -32,9 +32,9 @@ static void serve(struct place *place, struct control *control, const struct con
     int sum = 0;
     session_until(control, control_now() + 600000);
     assert_int_equal(control_counter_find_or_create(control, "host:a", &index), SLOTSHARE_OK);
-    assert_true(control_pin(control, index, "host:a"));
+    assert_true(control_pin_counter(control, index, "host:a"));
     assert_int_equal(control_share_set(control, index, 5, 1), 2);
-    control_each_busy(control, add, &sum);
+    control_each_busy_counter(control, add, &sum);
     assert_int_equal(sum, 2);
     place->error[0] = '\0';
     if (went_well(control_reload(control, next, place->error, sizeof place->error), place->error)) {
@@ -44,7 +44,7 @@ static void serve(struct place *place, struct control *control, const struct con
     }
     (void)control_reap_dead_owners(control);
     (void)control_evict_idle_counters(control);
-    control_unpin(control, index);
+    control_unpin_counter(control, index);
 }
 
 PLACE_TEST(allocations_fail, NULL) {

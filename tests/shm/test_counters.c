@@ -280,7 +280,8 @@ PLACE_TEST(damaged_chains_end, "[node]\nname = a\ncounters = 64\ncounters_max = 
         /* every chain leads to this entry, and from there to an invalid index or back to it */
         atomic_store(&entry->next, links[i]);
         for (uint32_t bucket = 0; bucket < segment->bucket_count; bucket++) {
-            atomic_store(&segment->buckets[bucket], bucket_make(9, counter.counter[0].index + 1));
+            atomic_store(&segment->buckets[bucket],
+                         pack_bucket_word(9, counter.counter[0].index + 1));
         }
         const struct slotshare_connection other = to_domain("other.example");
         struct slotshare_explanation explanation;
@@ -289,7 +290,8 @@ PLACE_TEST(damaged_chains_end, "[node]\nname = a\ncounters = 64\ncounters_max = 
         assert_int_equal(slotshare_explain(handle, &other, &explanation), SLOTSHARE_EDAMAGED);
         assert_int_equal(slotshare_explain(handle, &known, &explanation), SLOTSHARE_OK);
         for (uint32_t bucket = 0; bucket < segment->bucket_count; bucket++) {
-            atomic_store(&segment->buckets[bucket], bucket_make(9, links[i] == 65 ? 65 : 4711));
+            atomic_store(&segment->buckets[bucket],
+                         pack_bucket_word(9, links[i] == 65 ? 65 : 4711));
         }
         assert_int_equal(slotshare_acquire(handle, &other, &none), SLOTSHARE_EDAMAGED);
     }

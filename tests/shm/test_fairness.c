@@ -113,7 +113,7 @@ PLACE_TEST(a_waiter_knows_of_releases_during_its_sleep, limits) {
         (void)wait_register(entry, WAIT_SLEEPERS);
         wait_wake_one(&handle->segment, entry);
         ended(thread[i]);
-        assert_false(wait_saw_release(waiting[i].seen, atomic_load(&entry->wait)));
+        assert_false(wait_slot_was_released_since(waiting[i].seen, atomic_load(&entry->wait)));
     }
 }
 

@@ -406,7 +406,7 @@ PLACE_TEST(pending_then_replaced, NULL) {
     struct control *control = bridge_open_with(place, eight);
     session_until(control, control_now() + 600000);
     const uint32_t index = find_counter(control, "host:one");
-    assert_true(control_pin(control, index, "host:one"));
+    assert_true(control_pin_counter(control, index, "host:one"));
     slotshare *watch = place_watch(place);
     assert_int_equal(control_pending_digest(control), 0);
     assert_true(digest_in_force(control) == conf_digest(eight));

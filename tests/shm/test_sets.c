@@ -606,13 +606,13 @@ PLACE_TEST(the_bridge_sees_no_limit_of_this_node,
     struct control_counter counter;
     assert_int_equal(control_counter_read(control, index, &counter), SLOTSHARE_EINVAL);
     static void (*const walks[])(struct control *, control_visitor, void *) = {
-        control_each_granted_counter, control_each_over_reserve, control_each_over_pending_share,
-        control_each_refused_counter};
+        control_each_granted_counter, control_each_counter_over_reserve,
+        control_each_counter_over_pending_share, control_each_refused_counter};
     unsigned seen = 0;
     for (size_t i = 0; i < sizeof walks / sizeof walks[0]; i++) {
         walks[i](control, count_names, &seen);
     }
-    assert_false(control_each_busy(control, count_names, &seen));
+    assert_false(control_each_busy_counter(control, count_names, &seen));
     assert_int_equal(seen, 1); /* host:h0: busy but not wanted, because this node cannot use more */
     /* Lower the limit below what is in use. This does not affect other nodes, and they do not
      * wait. */

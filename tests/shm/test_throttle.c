@@ -239,7 +239,7 @@ PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX 
         uint32_t next = 0;
         assert_true(control_next_throttle(control, &next, &found));
         control_set_cluster_in_use(control, found.index, sum);
-        assert_int_equal(control_review_throttle(control, &found), sum == 12);
+        assert_int_equal(control_correct_reply_throttle(control, &found), sum == 12);
         assert_lowered(handle, "host:mx=6 ");
         clock_offset += 700;
     }

@@ -11,7 +11,7 @@ static void change_count(const struct segment *segment, uint32_t index, long dif
     struct counter *counter = counter_at(segment, index);
     const uint64_t word = atomic_load(&counter->word);
     const long count = (long)counter_word_count(word) + difference;
-    atomic_store(&counter->word, counter_word_make((uint32_t)count, counter_word_owner(word),
+    atomic_store(&counter->word, pack_counter_word((uint32_t)count, counter_word_owner(word),
                                                    counter_word_seq(word)));
 }
 

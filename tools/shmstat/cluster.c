@@ -57,7 +57,7 @@ enum bridge_result cluster_fetch_from_bridge(const struct settings *settings, un
     return good || result == BRIDGE_REFUSED ? result : BRIDGE_SILENT;
 }
 
-json_t *cluster_find_without_slot(const char *name, const char *directory) {
+json_t *find_connections_without_slot(const char *name, const char *directory) {
     char path[BRIDGE_PATH_MAX];
     bridge_socket_path(path, name, directory);
     json_t *answer = access(path, F_OK) == 0

@@ -385,7 +385,7 @@ static bool print_if_superseded(const json_t *changes, int64_t version) {
 /* Print the state of a change if it is decided. A commit may also contain changes of other
  * operators.
  * @return the exit status; -1: not committed yet */
-static int print_final_state(const json_t *status, const struct accepted_change *accepted) {
+static int print_outcome_of_change(const json_t *status, const struct accepted_change *accepted) {
     const json_t *changes = json_object_get(status, "changes");
     const char *pending = field_text(json_object_get(status, "pending"), "digest");
     const bool is_file = accepted->version == 0;
@@ -419,7 +419,7 @@ static int wait_until_committed(const struct ask *ask, const struct accepted_cha
         if (result != EX_OK) {
             return result;
         }
-        result = print_final_state(status, accepted);
+        result = print_outcome_of_change(status, accepted);
         if (result < 0 && clock_ms() >= end) {
             result = print_uncommitted_change(status, accepted);
         }

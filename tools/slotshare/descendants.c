@@ -24,14 +24,14 @@ struct walk {
     enum descendants found;
 };
 
-static void keep_most_active_state(struct walk *walk, enum descendants state) {
+static void record_most_active_descendant_state(struct walk *walk, enum descendants state) {
     walk->found = state > walk->found ? state : walk->found;
 }
 
 /* A process that has just ended needs nothing. After any other error, assume a connection. */
 static void record_error_unless_exited(struct walk *walk) {
-    keep_most_active_state(walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE
-                                                                   : DESCENDANTS_CONNECTED);
+    record_most_active_descendant_state(
+        walk, errno == ENOENT || errno == ESRCH ? DESCENDANTS_ACTIVE : DESCENDANTS_CONNECTED);
 }
 
 static bool clear_inode_if_found(const struct inet_diag_msg *found, void *arg) {
@@ -53,10 +53,10 @@ static void inspect_socket(struct walk *walk, const char *path, uint32_t inode, 
         record_error_unless_exited(walk);
     } else if (strstr(protocol, "TCP") != NULL) { /* also TCPv6 and MPTCP */
         const uint8_t family = strstr(protocol, "v6") != NULL ? AF_INET6 : AF_INET;
-        keep_most_active_state(walk, is_listening_socket(inode, family) ? DESCENDANTS_IDLE
-                                                                        : DESCENDANTS_CONNECTED);
+        record_most_active_descendant_state(
+            walk, is_listening_socket(inode, family) ? DESCENDANTS_IDLE : DESCENDANTS_CONNECTED);
     } else if (!is_stdio) {
-        keep_most_active_state(walk, DESCENDANTS_ACTIVE);
+        record_most_active_descendant_state(walk, DESCENDANTS_ACTIVE);
     }
 }
 
@@ -92,7 +92,7 @@ static bool add_children_of(struct walk *walk, pid_t pid, const char *thread) {
     }
     while (fscanf(list, "%15s", word) == 1) {
         if (walk->count == PROCESSES_MAX) {
-            keep_most_active_state(walk, DESCENDANTS_CONNECTED);
+            record_most_active_descendant_state(walk, DESCENDANTS_CONNECTED);
             break;
         }
         walk->pid[walk->count++] = (pid_t)strtol(word, NULL, 10);
@@ -133,7 +133,7 @@ enum descendants descendants_inspect(uint32_t ignored) {
     for (size_t i = 0; i < walk.count && walk.found != DESCENDANTS_CONNECTED; i++) {
         const int state = read_process_state(walk.pid[i]);
         if (state == 'R' || state == 'D') {
-            keep_most_active_state(&walk, DESCENDANTS_ACTIVE);
+            record_most_active_descendant_state(&walk, DESCENDANTS_ACTIVE);
         }
         if (state != 'Z') {
             inspect_descriptors(&walk, walk.pid[i]);

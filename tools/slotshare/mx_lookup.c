@@ -129,7 +129,7 @@ static bool read_mx_record(struct lookup *lookup, int index, struct mx_host *out
     return name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
 }
 
-static int by_preference(const void *one, const void *other) {
+static int compare_by_mx_preference(const void *one, const void *other) {
     const struct mx_host *a = one;
     const struct mx_host *b = other;
     if (a->preference != b->preference) {
@@ -181,7 +181,7 @@ static int find_mx_hosts(struct lookup *lookup, struct mx_list *out) {
     if (out->count == 0) {
         return fail_no_mail(lookup, "accepts no mail: its MX record names no host");
     }
-    qsort(out->host, out->count, sizeof *out->host, by_preference);
+    qsort(out->host, out->count, sizeof *out->host, compare_by_mx_preference);
     return EX_OK;
 }
 

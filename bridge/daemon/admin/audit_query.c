@@ -127,7 +127,7 @@ static void find_live_changes(struct listing *listing) {
     if (!daemon->conf->clustered) {
         return;
     }
-    daemon_describe_waits(daemon, listing->waits, sizeof listing->waits);
+    daemon_describe_awaited_members(daemon, listing->waits, sizeof listing->waits);
     add_live_overrides(listing, daemon->configs.committed.conf);
     listing->agreed = true;
     daemon_each_member(daemon, member) {
@@ -141,8 +141,8 @@ static void find_live_changes(struct listing *listing) {
 /* ---- one entry ---- */
 
 /* Return the entry that came after this one about the same subject, and take its place. */
-static const json_t *exchange_latest_entry_of_subject(struct listing *listing, json_t *entry,
-                                                      const char *subject, const char *node) {
+static const json_t *swap_with_next_audit_entry_of_subject(struct listing *listing, json_t *entry,
+                                                           const char *subject, const char *node) {
     char key[KEY_MAX];
     (void)snprintf(key, sizeof key, "%s %s %s", subject, node, field_text(entry, "of"));
     const json_t *later = json_object_get(listing->later, key); /* others have references, too */
@@ -151,7 +151,7 @@ static const json_t *exchange_latest_entry_of_subject(struct listing *listing, j
 }
 
 /* Return the limit after or before a change, so that no limit is the highest. */
-static uint64_t comparable_limit(const json_t *entry, const char *key) {
+static uint64_t audit_limit_as_ordered_number(const json_t *entry, const char *key) {
     return json_object_get(entry, key) != NULL ? (uint64_t)field_number(entry, key) : UINT64_MAX;
 }
 
@@ -164,11 +164,12 @@ static struct change_status file_change_status(struct listing *listing, json_t *
     uint64_t digest = 0;
     const bool contact = daemon_member_digest(daemon, member, &digest);
     const bool committed = (uint64_t)field_number(entry, "epoch") <= daemon->configs.epoch;
-    const json_t *here = exchange_latest_entry_of_subject(listing, entry, "file", node);
+    const json_t *here = swap_with_next_audit_entry_of_subject(listing, entry, "file", node);
     const json_t *anywhere =
-        shared && committed ? exchange_latest_entry_of_subject(listing, entry, "commit", "") : NULL;
-    if (here != NULL ||
-        (anywhere != NULL && comparable_limit(anywhere, "to") != comparable_limit(entry, "to"))) {
+        shared && committed ? swap_with_next_audit_entry_of_subject(listing, entry, "commit", "")
+                            : NULL;
+    if (here != NULL || (anywhere != NULL && audit_limit_as_ordered_number(anywhere, "to") !=
+                                                 audit_limit_as_ordered_number(entry, "to"))) {
         return make_change_status("replaced",
                                   limit ? "" : "by a later file, which may keep some of it", "");
     }
@@ -183,9 +184,10 @@ static struct change_status file_change_status(struct listing *listing, json_t *
                                       known ? "not all nodes have this file" : "no contact with ",
                                       known ? "" : node);
         }
-        return status_of_uncommitted_change(listing, core_uses_pending_higher_limit(daemon->core) ||
-                                                         comparable_limit(entry, "to") <
-                                                             comparable_limit(entry, "from"));
+        return status_of_uncommitted_change(listing,
+                                            core_uses_pending_higher_limit(daemon->core) ||
+                                                audit_limit_as_ordered_number(entry, "to") <
+                                                    audit_limit_as_ordered_number(entry, "from"));
     }
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     return make_change_status(CHANGE_IN_FORCE, cover != NULL && limit ? "but now it is " : "",
@@ -194,7 +196,7 @@ static struct change_status file_change_status(struct listing *listing, json_t *
 }
 
 static struct change_status status_of_override_entry(struct listing *listing, json_t *entry) {
-    const json_t *later = exchange_latest_entry_of_subject(listing, entry, "override", "");
+    const json_t *later = swap_with_next_audit_entry_of_subject(listing, entry, "override", "");
     const json_t *cover = json_object_get(listing->covered, field_text(entry, "of"));
     const int64_t until = field_number(entry, "until");
     if (field_equals(entry, "kind", "clear")) {
@@ -213,7 +215,8 @@ static struct change_status node_change_status(struct listing *listing, json_t *
     const struct conf *committed = listing->daemon->configs.committed.conf;
     const struct conf_member *member = conf_member_find(committed, field_text(entry, "of"));
     const bool lists = field_equals(entry, "kind", "add") || field_equals(entry, "kind", "remove");
-    if (exchange_latest_entry_of_subject(listing, entry, lists ? "member" : "drain", "") != NULL) {
+    if (swap_with_next_audit_entry_of_subject(listing, entry, lists ? "member" : "drain", "") !=
+        NULL) {
         return make_change_status("replaced", "", "");
     }
     if (committed != NULL && field_equals(entry, "kind", "drain")) {

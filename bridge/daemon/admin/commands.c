@@ -29,10 +29,10 @@ static void add_config_paths(const struct daemon *daemon, bool pushed, json_t *r
 }
 
 /* Say what this node's file would undo, and refuse to send such a file. @return false: refused */
-static bool check_push_reverts_nothing(struct daemon *daemon, const json_t *request,
-                                       json_t *reply) {
+static bool check_pushed_file_undoes_no_change(struct daemon *daemon, const json_t *request,
+                                               json_t *reply) {
     char reverts[1000];
-    if (!daemon_push_describe_reverts(daemon, reverts, sizeof reverts)) {
+    if (!daemon_describe_changes_file_would_undo(daemon, reverts, sizeof reverts)) {
         return true;
     }
     set_field(reply, "reverts", text_json(reverts));
@@ -48,7 +48,7 @@ static bool check_push_reverts_nothing(struct daemon *daemon, const json_t *requ
 static void answer_status(struct daemon *daemon, const json_t *request, json_t *reply) {
     add_config_paths(daemon, daemon->push.used, reply);
     if (field_is_true(request, "reverts")) { /* only on request, because it parses three files */
-        (void)check_push_reverts_nothing(daemon, NULL, reply);
+        (void)check_pushed_file_undoes_no_change(daemon, NULL, reply);
     }
     admin_add_status(daemon, reply);
 }
@@ -111,7 +111,7 @@ static void add_warnings(struct daemon *daemon, json_t *reply) {
 static void answer_reload(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
     const bool all = field_is_true(request, "all");
-    if (!check_push_reverts_nothing(daemon, request, reply)) {
+    if (!check_pushed_file_undoes_no_change(daemon, request, reply)) {
         return;
     }
     daemon_reload(daemon,
@@ -129,9 +129,9 @@ static void answer_reload(struct daemon *daemon, const json_t *request, json_t *
     add_reload_outcome(daemon, &outcome, reply);
 }
 
-static void answer_reload_dry(struct daemon *daemon, const json_t *request, json_t *reply) {
+static void answer_reload_dry_run(struct daemon *daemon, const json_t *request, json_t *reply) {
     struct reload_outcome outcome;
-    if (!check_push_reverts_nothing(daemon, request, reply)) {
+    if (!check_pushed_file_undoes_no_change(daemon, request, reply)) {
         return;
     }
     daemon_reload_dry_run(daemon, field_is_true(request, "no_limits"), &outcome);
@@ -211,7 +211,7 @@ static const struct {
 } commands[] = {
     {"status", answer_status, false},
     {"reload", answer_reload, false},
-    {"reload-dry-run", answer_reload_dry, false},
+    {"reload-dry-run", answer_reload_dry_run, false},
     {"change", answer_change_request, false},
     {"member-dead", answer_declare_dead, false},
     {"nodes", admin_answer_nodes, true},

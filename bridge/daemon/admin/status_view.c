@@ -23,7 +23,7 @@ static json_t *pending_config_json(struct daemon *daemon, const struct core_conf
                                   sizeof changes);
     }
     if (daemon->serving && !state->fits) {
-        control_each_over_pending_share(daemon->control, add_draining_counter, drains);
+        control_each_counter_over_pending_share(daemon->control, add_draining_counter, drains);
     }
     return json_pack("{s:o, s:I, s:b, s:b, s:o, s:o, s:o}", "digest",
                      hex_json(state->pending_digest), "promised", (json_int_t)state->promised,

@@ -326,7 +326,7 @@ static void audit_changed_limits(struct daemon *daemon, struct loaded *loaded, s
 }
 
 /* Give each limit the number that the file has for it, whatever its hours and warm_up allow now. */
-static void use_limits_as_written(struct conf *conf) {
+static void reset_limits_to_values_in_file(struct conf *conf) {
     for (size_t i = 0; i < conf->limits; i++) {
         struct conf_limit *limit = &conf->limit[i];
         limit->limit = conf_has_warm_up(&limit->warm_up) ? (int32_t)limit->warm_up.last
@@ -348,8 +348,8 @@ static void record_config_difference(struct daemon *daemon, json_t *fields, stru
                                      struct conf *new) {
     struct loaded loaded = {.fields = fields, .left = FILE_LIMITS};
     char rest[1000];
-    use_limits_as_written(old);
-    use_limits_as_written(new);
+    reset_limits_to_values_in_file(old);
+    reset_limits_to_values_in_file(new);
     apply_member_changes(daemon, old);
     apply_member_changes(daemon, new);
     audit_changed_limits(daemon, &loaded, old, new);
@@ -529,7 +529,7 @@ static void record_segment_changes(struct daemon *daemon, const struct attributi
 
 /* Audit a rule set once it has not changed for one tick. By then, the command that made the change
  * has told the bridge its user. */
-static void audit_segment_if_stable(struct daemon *daemon) {
+static void audit_segment_changes_once_stable(struct daemon *daemon) {
     struct auditor *auditor = daemon->auditor;
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&daemon->own, &stat) != SLOTSHARE_OK) {
@@ -592,7 +592,7 @@ void daemon_audit_tick(struct daemon *daemon) {
         if (daemon->conf->clustered) {
             send_audit_log(daemon);
         } else {
-            audit_segment_if_stable(daemon);
+            audit_segment_changes_once_stable(daemon);
         }
     }
     if (auditor->audit_log.unstored &&

@@ -96,8 +96,9 @@ const char *daemon_describe_config_difference(const struct daemon *daemon, struc
 }
 
 /* Compare the file that daemon_describe_config_difference() has requested. */
-static void compare_for_status(const struct daemon *daemon, struct member *member,
-                               const struct wire_file *file) {
+static void describe_difference_of_received_config(const struct daemon *daemon,
+                                                   struct member *member,
+                                                   const struct wire_file *file) {
     const struct conf *ours = daemon_latest_config(daemon)->conf;
     struct comparison *comparison = &member->comparison;
     struct config_version theirs;
@@ -120,7 +121,7 @@ void daemon_receive_config_file(struct daemon *daemon, struct member *member,
     for (uint32_t i = 0; i < file->wanted; i++) {
         files->requested = files->requested || file->wanted_of[i] == daemon->self;
     }
-    compare_for_status(daemon, member, file);
+    describe_difference_of_received_config(daemon, member, file);
     if (files->promised != 0 && file->digest == files->promised && file->text[0] != '\0') {
         files->promised = 0; /* one attempt per request */
         if (daemon_parse_member_config(daemon, member, file, &theirs)) {

@@ -156,11 +156,12 @@ int config_version_restore(struct config_version *out, struct state_saved *saved
     *out = (struct config_version){.size = saved->size};
     int result = parse_stored_config(out, saved, path, file->node, &errors);
     if (result != 0 && *saved->version != '\0' && errors.count > 0) {
-        state_fail_version(saved, path, errors.line[0], error, error_size);
+        state_report_version_mismatch(saved, path, errors.line[0], error, error_size);
     } else if (result != 0) {
         (void)snprintf(error, error_size, "%s", errors.count > 0 ? errors.line[0] : path);
     } else if (out->digest != saved->digest) {
-        state_fail_version(saved, path, "it means something else here", error, error_size);
+        state_report_version_mismatch(saved, path, "it means something else here", error,
+                                      error_size);
         result = -1;
     }
     if (result == 0) {

@@ -169,7 +169,7 @@ bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t 
             SLOTSHARE_OK) {
             return false;
         }
-        entry->bound = control_pin(keys->control, entry->index, entry->name);
+        entry->bound = control_pin_counter(keys->control, entry->index, entry->name);
     }
     *index = entry->index;
     return entry->bound;
@@ -189,7 +189,7 @@ static void free_counter_key(struct counter_ids *keys, uint32_t key) {
     struct key *entry = &keys->entry[key];
     counter_ids_publish_contended(keys, key, false);
     if (entry->bound) {
-        control_unpin(keys->control, entry->index);
+        control_unpin_counter(keys->control, entry->index);
     }
     (void)tdelete(entry, &keys->tree, compare_by_hash);
     free(entry->name);
@@ -212,13 +212,13 @@ static void end_counter_if_limit_removed(struct counter_ids *keys, uint64_t now,
     }
 }
 
-void counter_ids_end_removed(struct counter_ids *keys, uint64_t now) {
+void counter_ids_end_those_without_limit(struct counter_ids *keys, uint64_t now) {
     for (uint32_t key = 0; keys->control != NULL && key < keys->fresh; key++) {
         end_counter_if_limit_removed(keys, now, key);
     }
 }
 
-void counter_ids_redefine(struct counter_ids *keys) {
+void counter_ids_redefine_all_in_core(struct counter_ids *keys) {
     for (uint32_t key = 0; key < keys->fresh; key++) {
         const struct key *entry = &keys->entry[key];
         if (entry->name != NULL) {
@@ -227,7 +227,7 @@ void counter_ids_redefine(struct counter_ids *keys) {
     }
 }
 
-void counter_ids_sweep(struct counter_ids *keys, uint64_t now) {
+void counter_ids_free_unused(struct counter_ids *keys, uint64_t now) {
     uint32_t left = keys->fresh < SWEEP_KEYS ? keys->fresh : SWEEP_KEYS;
     for (; left > 0; left--) {
         uint32_t key = keys->hand;

@@ -35,7 +35,7 @@ bool counter_ids_has(const struct counter_ids *keys, const char *name);
 /** Return the number of keys in use. */
 uint32_t counter_ids_count(const struct counter_ids *keys);
 
-/** @return the name, valid until counter_ids_sweep(); NULL: no such key. */
+/** @return the name, valid until counter_ids_free_unused(); NULL: no such key. */
 const char *counter_ids_name(const struct counter_ids *keys, uint32_t key);
 
 /** Find the counter's index in the segment, or create the counter. The index is valid as long as
@@ -46,12 +46,12 @@ bool counter_ids_segment_index(struct counter_ids *keys, uint32_t key, uint32_t 
 void counter_ids_publish_contended(struct counter_ids *keys, uint32_t key, bool contended);
 
 /** Define every key in the core again, because rule sets of the segment have changed. */
-void counter_ids_redefine(struct counter_ids *keys);
+void counter_ids_redefine_all_in_core(struct counter_ids *keys);
 
 /** Free keys that were unused in the last seconds. Each call checks a part of them. Then
  * perform the core's actions. */
-void counter_ids_sweep(struct counter_ids *keys, uint64_t now);
+void counter_ids_free_unused(struct counter_ids *keys, uint64_t now);
 
 /** After a commit, tell the core which counters no rule counts any more. Then perform its actions.
  */
-void counter_ids_end_removed(struct counter_ids *keys, uint64_t now);
+void counter_ids_end_those_without_limit(struct counter_ids *keys, uint64_t now);

@@ -12,7 +12,7 @@
 
 /* Stamps of a file that was truncated after it was read would hide that. So take them first, and
  * adopt them only if the file still has the loaded text afterwards. */
-uint64_t daemon_last_good_poll(struct daemon *daemon) {
+uint64_t daemon_hash_present_config_file(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
     struct file_stamps stamps = {0};
     file_stamps_read(&stamps, daemon->config_path);
@@ -26,24 +26,24 @@ uint64_t daemon_last_good_poll(struct daemon *daemon) {
     return hash;
 }
 
-void daemon_last_good_confirm(struct daemon *daemon) {
+void daemon_note_file_is_last_good_config(struct daemon *daemon) {
     struct last_good *own = &daemon->last_good;
     daemon->due.ceiling = daemon->due.ceiling || own->partial.conf != NULL;
     config_version_free(&own->partial);
 }
 
-void daemon_last_good_keep(struct daemon *daemon, char *text) {
+void daemon_keep_last_good_config(struct daemon *daemon, char *text) {
     struct last_good *own = &daemon->last_good;
     const uint64_t hash = text != NULL ? name_hash_text(text) : 0;
     free(own->text);
     own->text = text;
     own->stamps.known = own->stamps.known && hash == own->hash;
     own->hash = hash;
-    (void)daemon_last_good_poll(daemon);
-    daemon_last_good_confirm(daemon);
+    (void)daemon_hash_present_config_file(daemon);
+    daemon_note_file_is_last_good_config(daemon);
 }
 
-void daemon_last_good_store(struct daemon *daemon) {
+void daemon_store_last_good_config(struct daemon *daemon) {
     const struct last_good *own = &daemon->last_good;
     struct state_saved saved;
     if (own->text == NULL || daemon->configs.committed.conf == NULL) {
@@ -107,7 +107,8 @@ static int read_node_location(const char *path, struct config_version *out) {
     return config_version_parse(out, path, place, strlen(place));
 }
 
-bool daemon_last_good_restore(const struct daemon_options *options, struct config_version *out) {
+bool daemon_restore_last_good_config(const struct daemon_options *options,
+                                     struct config_version *out) {
     struct config_version place = {0};
     struct state *state = NULL;
     /* A path that does not exist is a mistake in the command. */

@@ -4,13 +4,13 @@
 #include "bridge/daemon/internal.h"
 
 /** Keep the text of the file that was just loaded. Takes ownership. */
-void daemon_last_good_keep(struct daemon *daemon, char *text);
+void daemon_keep_last_good_config(struct daemon *daemon, char *text);
 /** Return the hash of the file's present text. If that is the kept one, renew the stamps. */
-uint64_t daemon_last_good_poll(struct daemon *daemon);
+uint64_t daemon_hash_present_config_file(struct daemon *daemon);
 /** Note that the file has that text now, which ends the ceiling of a partial edit. */
-void daemon_last_good_confirm(struct daemon *daemon);
-/** Store that text for daemon_last_good_restore(), if this node belongs to a cluster. */
-void daemon_last_good_store(struct daemon *daemon);
+void daemon_note_file_is_last_good_config(struct daemon *daemon);
+/** Store that text for daemon_restore_last_good_config(), if this node belongs to a cluster. */
+void daemon_store_last_good_config(struct daemon *daemon);
 /** Log why the file was not loaded, and report it as a problem. Without errors, clear the
  * problem. */
 void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *errors);
@@ -18,7 +18,8 @@ void daemon_warn_file_refused(struct daemon *daemon, const struct conf_errors *e
  * @param out  must be empty
  * @return false: there is none, because the node is new or a single host, or [node] does not say
  * where its state is */
-bool daemon_last_good_restore(const struct daemon_options *options, struct config_version *out);
+bool daemon_restore_last_good_config(const struct daemon_options *options,
+                                     struct config_version *out);
 /** Return whether this is a single host, and the limits of its file are in force. Commands load the
  * file there without the bridge. */
 bool daemon_file_is_in_force(const struct daemon *daemon);

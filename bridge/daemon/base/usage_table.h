@@ -121,4 +121,5 @@ void usage_visit_cluster_sums(struct usage_table *totals, struct usage_table_ran
  * the limit is shown only after 5 s.
  * @param within  when the sum was last within the limit; 0: never
  */
-int32_t usage_smooth_sum(int32_t in_use, int32_t limit, uint64_t *within, uint64_t now);
+int32_t usage_sum_without_brief_overshoot(int32_t in_use, int32_t limit, uint64_t *within,
+                                          uint64_t now);

@@ -30,13 +30,13 @@ void daemon_follow_tick(struct daemon *daemon) {
         return;
     }
     follow->next = daemon->now + POLL_MS;
-    const uint64_t now = daemon_last_good_poll(daemon);
+    const uint64_t now = daemon_hash_present_config_file(daemon);
     const bool settled = now == follow->seen;
     follow->tried = follow->tried && settled;
     follow->seen = now;
     if (now == own->hash && now != 0) {
         own->refused[0] = '\0';
-        daemon_last_good_confirm(daemon);
+        daemon_note_file_is_last_good_config(daemon);
     } else if ((own->follow && settled && !follow->tried) ||
                (refused && daemon_file_is_in_force(daemon))) {
         follow->tried = true;

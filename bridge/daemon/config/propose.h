@@ -56,7 +56,7 @@ enum reload_result daemon_propose_config(struct daemon *daemon,
  * (due.ceiling). */
 void daemon_apply_ceiling(struct daemon *daemon);
 /** Close all hours in a segment that was just created, until the members agree on the time. */
-void daemon_close_hours(struct daemon *daemon);
+void daemon_close_all_limits_with_hours(struct daemon *daemon);
 /** Load the file that a member has sent. After a commit, connect to its members, and load the file
  * that has waited for it. */
 void daemon_configs_reconcile(struct daemon *daemon);
@@ -67,6 +67,7 @@ void daemon_proposals_tick(struct daemon *daemon);
 void daemon_configs_tick(struct daemon *daemon);
 /** List the members that a new node or a pending configuration waits for, each with the reason; ""
  * if none. */
-void daemon_describe_waits(struct daemon *daemon, char *out, size_t size);
+void daemon_describe_awaited_members(struct daemon *daemon, char *out, size_t size);
 /** Note whether a heartbeat may make this node propose an earlier configuration again. */
-void daemon_proposals_check(struct daemon *daemon, const struct core_heartbeat *heartbeat);
+void daemon_check_heartbeat_for_promise(struct daemon *daemon,
+                                        const struct core_heartbeat *heartbeat);

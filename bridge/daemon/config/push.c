@@ -96,7 +96,8 @@ static int store_pushed_file(struct daemon *daemon, const struct config_version 
         return text_error(error, size, "out of memory");
     }
     const char *own = daemon->last_good.text;
-    if (own != NULL) { /* without it, only the check of daemon_push_describe_reverts() is lost */
+    if (own != NULL) { /* without it, only the check of daemon_describe_changes_file_would_undo() is
+                          lost */
         (void)state_store(daemon->state, STATE_REPLACED, 1, 1, own, strlen(own), NULL, 0);
     }
     const int result =
@@ -131,7 +132,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
     daemon->due.pushed = daemon->due.pushed || stored;
 }
 
-bool daemon_push_substitute(struct daemon *daemon, struct config_version *file) {
+bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_version *file) {
     struct state_saved saved;
     struct config_version pushed;
     char error[1024];
@@ -160,7 +161,7 @@ void daemon_push_forget_if_edited(struct daemon *daemon) {
 
 /* ---- an outdated file ---- */
 
-bool daemon_push_is_current(const struct daemon *daemon) {
+bool daemon_own_file_is_committed(const struct daemon *daemon) {
     const struct configs *configs = &daemon->configs;
     return !daemon->push.used && configs->committed.conf != NULL && configs->pending.conf == NULL &&
            configs->queued.conf == NULL;
@@ -177,7 +178,7 @@ static bool parse_with_member_changes(const struct daemon *daemon,
     return config_version_with_changes(out, file, &members) == 0;
 }
 
-bool daemon_push_describe_reverts(struct daemon *daemon, char *out, size_t size) {
+bool daemon_describe_changes_file_would_undo(struct daemon *daemon, char *out, size_t size) {
     const char *path = daemon->config_path;
     const struct config_version *sent =
         daemon->push.used ? daemon_latest_config(daemon) : &daemon->configs.committed;
@@ -188,7 +189,7 @@ bool daemon_push_describe_reverts(struct daemon *daemon, char *out, size_t size)
     struct config_version current = {0};
     struct config_version edited = {0};
     const bool reverts =
-        sent->conf != NULL && !daemon_push_is_current(daemon) &&
+        sent->conf != NULL && !daemon_own_file_is_committed(daemon) &&
         state_load(daemon->state, STATE_REPLACED, &saved, NULL, 0) == 1 &&
         config_version_parse(&replaced, path, saved.text, saved.size) == 0 &&
         config_version_read(&own, path, NULL) == 0 &&

@@ -22,12 +22,12 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
                          const struct wire_file *file);
 /** Replace this node's file, which was just read, by the one that a member has sent for it. @return
  * false: there is none */
-bool daemon_push_substitute(struct daemon *daemon, struct config_version *file);
+bool daemon_replace_file_by_pushed_one(struct daemon *daemon, struct config_version *file);
 /** Discard the pushed file if this node's own file has changed since, and is being loaded now. */
 void daemon_push_forget_if_edited(struct daemon *daemon);
 
 /** Describe the changes of other members that this node's file would undo. @return false: none */
-bool daemon_push_describe_reverts(struct daemon *daemon, char *out, size_t size);
+bool daemon_describe_changes_file_would_undo(struct daemon *daemon, char *out, size_t size);
 
 /** Return whether the committed configuration is this node's own file, as it was last loaded. */
-bool daemon_push_is_current(const struct daemon *daemon);
+bool daemon_own_file_is_committed(const struct daemon *daemon);

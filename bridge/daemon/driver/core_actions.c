@@ -233,10 +233,10 @@ static int pass_scanned_counter(const struct control_counter *counter, void *arg
 }
 
 void daemon_continue_scan(struct daemon *daemon) {
-    daemon->scan_next = daemon->serving
-                            ? control_rates_over_reserve(daemon->control, daemon->scan_next,
-                                                         pass_scanned_counter, daemon)
-                            : UINT32_MAX;
+    daemon->scan_next =
+        daemon->serving ? control_each_rate_limit_over_reserve(daemon->control, daemon->scan_next,
+                                                               pass_scanned_counter, daemon)
+                        : UINT32_MAX;
     daemon->due.scanning = daemon->scan_next != UINT32_MAX;
     if (!daemon->due.scanning) {
         core_scan_done(daemon->core, daemon->now, daemon->scanned,
@@ -256,7 +256,7 @@ static void scan_counters_above_reserve(struct daemon *daemon) {
     daemon->scan_next = 0;
     daemon->scan_list = (struct quota_list){.omits = CORE_OMITS_NOTHING};
     if (daemon->serving) {
-        control_each_over_reserve(daemon->control, pass_scanned_counter, daemon);
+        control_each_counter_over_reserve(daemon->control, pass_scanned_counter, daemon);
     }
     daemon_continue_scan(daemon);
 }

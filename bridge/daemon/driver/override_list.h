@@ -13,7 +13,8 @@ void daemon_set_override_end_times(const struct daemon *daemon, struct conf_chan
 /** Update the runtime changes after a commit. */
 void daemon_changes_committed(struct daemon *daemon);
 /** Return the minute as of which this node proposes the hours of a file. */
-uint32_t daemon_hours_minute(const struct daemon *daemon, const struct conf *conf);
+uint32_t daemon_time_for_proposed_opening_hours(const struct daemon *daemon,
+                                                const struct conf *conf);
 /** Add the current changes to a file. @return 0; -1: out of memory. */
 int daemon_copy_config_with_changes(const struct daemon *daemon, const struct config_version *from,
                                     struct config_version *out);

@@ -10,13 +10,13 @@ enum {
     OTHERS_PART = 8, /* that quotas leave to the other limits */
 };
 
-static bool ids_are_left_for_quotas(const struct daemon *daemon) {
+static bool id_table_has_space_for_quotas(const struct daemon *daemon) {
     return counter_ids_count(daemon->keys) < daemon->keys_max - daemon->keys_max / OTHERS_PART;
 }
 
 bool quota_exceeds_id_table(const struct daemon *daemon, const struct control_counter *counter) {
     return counter->quota && core_may_omit_quotas(daemon->core) &&
-           !ids_are_left_for_quotas(daemon) && !counter_ids_has(daemon->keys, counter->name);
+           !id_table_has_space_for_quotas(daemon) && !counter_ids_has(daemon->keys, counter->name);
 }
 
 bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
@@ -33,7 +33,8 @@ bool quota_list_admits_counter(struct quota_list *list, struct daemon *daemon,
     const uint32_t part = daemon->keys_max / (holders.count > 0 ? holders.count : 1);
     const bool fits =
         above ? list->above++ < part / ABOVE_PART : list->within++ < part / WITHIN_PART;
-    if (counter_ids_has(daemon->keys, counter->name) || (fits && ids_are_left_for_quotas(daemon))) {
+    if (counter_ids_has(daemon->keys, counter->name) ||
+        (fits && id_table_has_space_for_quotas(daemon))) {
         return true;
     }
     const enum core_omits omits = above ? CORE_OMITS_ANY : CORE_OMITS_WITHIN_BASE_SHARE;

@@ -19,7 +19,7 @@ static uint64_t time_until_drained_ms(const struct daemon *daemon) {
 
 /* Is the usage of all members known, or have the silent ones had the time to drain? Until then, a
  * new coordinator may be dividing the part of a member that has not joined. */
-static bool knows_all_usage(const struct daemon *daemon) {
+static bool usage_of_all_members_is_known(const struct daemon *daemon) {
     bool heard = daemon->now >= daemon->throttles.held_at + USAGE_MS;
     daemon_each_member(daemon, member) {
         const struct usage_member_state state = usage_member_state(daemon->totals, member->place);
@@ -30,7 +30,7 @@ static bool knows_all_usage(const struct daemon *daemon) {
 }
 
 static void cap_counter_at_current_share(struct daemon *daemon, uint32_t index) {
-    control_ceiling_set_to_usable(daemon->control, index);
+    control_ceiling_set_to_current_share(daemon->control, index);
     daemon->throttles.held_at = daemon->now;
 }
 
@@ -38,7 +38,7 @@ void daemon_update_ceiling_for_new_share(struct daemon *daemon, uint32_t index, 
     if (!has_session_with_coordinator(daemon)) {
         cap_counter_at_current_share(daemon, index);
     } else if (share >= 0 && daemon->now >= daemon->throttles.held_at + daemon->timers.session &&
-               knows_all_usage(daemon)) {
+               usage_of_all_members_is_known(daemon)) {
         control_ceiling_lift_on_grant(daemon->control, index, share);
     }
 }
@@ -47,7 +47,7 @@ void daemon_set_ceilings_before_commit(struct daemon *daemon) {
     struct throttle_entry found;
     for (uint32_t next = 0;
          daemon->serving && control_next_throttle(daemon->control, &next, &found);) {
-        if (control_ceiling_is_reset(daemon->control, found.index)) {
+        if (control_commit_would_reset_share(daemon->control, found.index)) {
             cap_counter_at_current_share(daemon, found.index);
         }
     }
@@ -77,10 +77,10 @@ void daemon_review_throttle_ceiling(struct daemon *daemon, const struct throttle
     }
     if (has_session_with_coordinator(daemon)) {
         const uint64_t window = control_ceiling_window_ms(daemon->control, index);
-        const bool knows_usage = knows_all_usage(daemon);
+        const bool knows_usage = usage_of_all_members_is_known(daemon);
         state->admitted_at = daemon->now;
         if (daemon->now >= state->held_at + drained + window ||
-            (knows_usage && control_ceiling_is_idle(daemon->control, index))) {
+            (knows_usage && control_throttled_counter_is_idle(daemon->control, index))) {
             control_ceiling_lift(daemon->control, index);
         } else if (knows_usage) {
             control_ceiling_raise(daemon->control, index,

@@ -70,7 +70,7 @@ static bool all_members_in_contact(const struct daemon *daemon) {
 
 /* ---- a new node ---- */
 
-void daemon_joins_start(struct daemon *daemon, const struct conf *file) {
+void daemon_auto_join_start(struct daemon *daemon, const struct conf *file) {
     struct conf_changes *now = &daemon->changes.now;
     char url[CONF_URL_MAX + 1];
     if (daemon->configs.committed.conf != NULL || file->self != CONF_SELF_NONE ||
@@ -85,7 +85,7 @@ void daemon_joins_start(struct daemon *daemon, const struct conf *file) {
 
 /* The others may have in their lists that this node has left, or could not join. A new node must
  * not propose that. */
-static void rejoin_members(struct daemon *daemon) {
+static void request_own_membership_again(struct daemon *daemon) {
     const struct conf_node *entry = conf_node_find(&daemon->changes.now, daemon->conf->node);
     const bool in_file = daemon->conf->self != CONF_SELF_NONE;
     char url[CONF_URL_MAX + 1];
@@ -134,11 +134,11 @@ static bool should_add_node(struct daemon *daemon, const char *name) {
            (entry->listed != CONF_LISTED_REMOVED && change_age_seconds(daemon, entry) >= AGAIN_S);
 }
 
-void daemon_joins_tick(struct daemon *daemon) {
+void daemon_auto_join_tick(struct daemon *daemon) {
     char name[SLOTSHARE_BINDING_MAX + 1];
     char url[CONF_URL_MAX + 1];
     if (daemon->configs.epoch == 0) {
-        rejoin_members(daemon);
+        request_own_membership_again(daemon);
         return;
     }
     if (daemon->now < daemon->joins.next) {

@@ -4,9 +4,9 @@
 #include "bridge/daemon/internal.h"
 
 /** Add this node to the members if it is new, and its file lets it join by itself. */
-void daemon_joins_start(struct daemon *daemon, const struct conf *file);
+void daemon_auto_join_start(struct daemon *daemon, const struct conf *file);
 /** If this node is the coordinator, add nodes that have connected and may join. */
-void daemon_joins_tick(struct daemon *daemon);
+void daemon_auto_join_tick(struct daemon *daemon);
 /** Begin to leave the cluster, because this bridge ends.
  * @return false: this node stays a member */
 bool daemon_leave_begin(struct daemon *daemon);

@@ -35,8 +35,8 @@ static bool track_change_stamp(const struct conf_stamp **stamp, const struct con
 
 /* Find the note of the only change that is new since a configuration. Leave it empty if there are
  * several, or if an override has ended, because one user has not done all of that. */
-static struct conf_note find_note_of_sole_change(const struct conf_changes *now,
-                                                 const struct conf_changes *was) {
+static struct conf_note find_author_if_only_one_new_change(const struct conf_changes *now,
+                                                           const struct conf_changes *was) {
     const struct conf_stamp *stamp = NULL;
     struct conf_note note = {.user = ""};
     bool only = now->day_version == was->day_version;
@@ -73,7 +73,7 @@ static void propose_config_with_changes(struct daemon *daemon, struct reload_out
     outcome->digest = whole.digest;
     outcome->differences = conf_describe_differences(from->conf, whole.conf, outcome->difference,
                                                      sizeof outcome->difference);
-    outcome->note = find_note_of_sole_change(&whole.conf->changes, &from->conf->changes);
+    outcome->note = find_author_if_only_one_new_change(&whole.conf->changes, &from->conf->changes);
     outcome->result = daemon_propose_config(daemon, &whole, &outcome->errors);
     config_version_free(&whole);
 }
@@ -111,8 +111,8 @@ static void try_load_changes(struct daemon *daemon, const char *why) {
 /* Replace the list by one with these changes, too.
  * @param before  gets the former list, for roll_back_change_list() or log_results_of_merge()
  * @return as conf_changes_merge() */
-static int merge_into_list(struct changes *changes, const struct conf_changes *more,
-                           struct conf_changes *before) {
+static int merge_into_runtime_changes(struct changes *changes, const struct conf_changes *more,
+                                      struct conf_changes *before) {
     *before = changes->now;
     return conf_changes_copy(&changes->now, before) == 0 ? conf_changes_merge(&changes->now, more)
                                                          : -1;
@@ -192,7 +192,7 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
     const int32_t from =
         new->overrides > 0 ? daemon_committed_limit(daemon, new->override) : LIMIT_UNKNOWN;
     *outcome = (struct reload_outcome){.result = RELOAD_REFUSED};
-    if (merge_into_list(changes, new, &before) < 0 ||
+    if (merge_into_runtime_changes(changes, new, &before) < 0 ||
         (new->nodes > 0 && conf_node_find(&changes->now, new->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
                          "out of memory, or too many overrides or changed nodes");
@@ -267,7 +267,7 @@ static const char *merge_member_changes(struct daemon *daemon, struct conf_chang
     }
     daemon_set_override_end_times(daemon, received);
     conf_changes_expire_tombstones(received, daemon->now + FORGOTTEN_SOON_MS);
-    const int result = merge_into_list(changes, received, &before);
+    const int result = merge_into_runtime_changes(changes, received, &before);
     if (result < 0) {
         roll_back_change_list(changes, &before);
         return "out of memory, or too many overrides";
@@ -390,7 +390,7 @@ static void advance_warm_up_day(struct daemon *daemon) {
 
 /* Follow the time for `hours`. Another member can be a little ahead; much more was a mistake.
  * @return true: the proposal must have other hours open */
-static bool advance_hours_minute(struct daemon *daemon) {
+static bool advance_clock_for_opening_hours(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     const struct conf *conf = daemon_latest_config(daemon)->conf;
     const uint32_t minute = (uint32_t)(wall_time(changes->clock_offset, daemon->now) / 60);
@@ -409,7 +409,7 @@ static bool advance_hours_minute(struct daemon *daemon) {
          hours_differ_between_minutes(conf, changes->closed_at, changes->now.minute))) {
         daemon->due.ceiling = true;
     }
-    const uint32_t wanted = daemon_hours_minute(daemon, conf);
+    const uint32_t wanted = daemon_time_for_proposed_opening_hours(daemon, conf);
     return !daemon->due.changes &&
            (conf->changes.minute == 0
                 ? wanted != 0
@@ -419,7 +419,7 @@ static bool advance_hours_minute(struct daemon *daemon) {
 void daemon_changes_tick(struct daemon *daemon) {
     struct changes *changes = &daemon->changes;
     advance_warm_up_day(daemon);
-    if (advance_hours_minute(daemon)) {
+    if (advance_clock_for_opening_hours(daemon)) {
         changes->now.version += changes->now.version == 0 ? 1 : 0;
         daemon->due.list = daemon->due.ceiling = true;
         changes->send_next = daemon->now;
@@ -483,7 +483,8 @@ static const char *validate_member_removal(const struct daemon *daemon, const ch
 
 /* Complete a new entry: an operator either drains or resumes the node, or adds it to the members or
  * removes it. @return NULL; or why it is refused */
-static const char *complete_node_change(const struct daemon *daemon, struct conf_node *node) {
+static const char *fill_in_drain_or_member_change(const struct daemon *daemon,
+                                                  struct conf_node *node) {
     const struct conf_node *found = conf_node_find(&daemon->changes.now, node->name);
     const struct conf_node before = found != NULL ? *found : (struct conf_node){0};
     if (node->listed == CONF_LISTED_IN_FILE) {
@@ -515,8 +516,8 @@ static void expand_clear_all_request(const struct daemon *daemon, struct conf_ch
 }
 
 /* Check new entries, and complete them. @return false: refused */
-static bool check_and_complete_entries(const struct daemon *daemon, struct conf_changes *new,
-                                       json_t *reply) {
+static bool check_and_fill_in_requested_changes(const struct daemon *daemon,
+                                                struct conf_changes *new, json_t *reply) {
     const struct conf_stamp stamp = daemon_changes_stamp(daemon);
     const char *problem = NULL;
     const char *node = "";
@@ -529,7 +530,7 @@ static bool check_and_complete_entries(const struct daemon *daemon, struct conf_
         new->override[i].keep = new->override[i].ms + CHANGES_REMEMBER_MS;
     }
     for (uint32_t i = 0; problem == NULL && i < new->nodes; i++) {
-        problem = complete_node_change(daemon, &new->node[i]);
+        problem = fill_in_drain_or_member_change(daemon, &new->node[i]);
         new->node[i].last = stamp;
         node = new->node[i].name;
     }
@@ -574,7 +575,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     } else if (ended) {
         new.overrides = 0; /* only a throttle had these names */
     }
-    good = good && check_and_complete_entries(daemon, &new, reply);
+    good = good && check_and_fill_in_requested_changes(daemon, &new, reply);
     if (good) {
         const int32_t from =
             apply_local_changes(daemon, &new, "requested by an operator on this node", outcome);

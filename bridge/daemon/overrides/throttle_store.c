@@ -45,7 +45,7 @@ void daemon_throttles_store(struct daemon *daemon) {
 }
 
 /* Take the steps that a throttle would have taken in this time. @return false: it has ended */
-static bool apply_elapsed_steps(struct conf_override *throttle, uint64_t ms) {
+static bool apply_elapsed_throttle_recovery_steps(struct conf_override *throttle, uint64_t ms) {
     while (throttle->ms <= ms) {
         if (throttle->over || !back_off_recover_step(throttle)) {
             return false;
@@ -69,7 +69,7 @@ void daemon_throttles_restore(struct daemon *daemon) {
     const uint64_t passed_ms = clock > saved.epoch ? 1000 * (clock - saved.epoch) : 0;
     for (uint32_t i = 0; i < list.overrides; i++) {
         struct conf_override *throttle = &list.override[i];
-        if (throttle->limit >= 0 && apply_elapsed_steps(throttle, passed_ms)) {
+        if (throttle->limit >= 0 && apply_elapsed_throttle_recovery_steps(throttle, passed_ms)) {
             throttle->ms += daemon->now;
             control_restore_throttle(daemon->control, throttle);
         }

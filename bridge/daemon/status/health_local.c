@@ -23,8 +23,8 @@ static uint64_t config_digest_of_member(const struct daemon *daemon, const struc
 /* Return whether it is this member that has another file, and not this node. The file of more
  * members is the right one, then the committed one. An earlier version does not report this node.
  */
-static bool member_is_the_outlier(const struct daemon *daemon, const struct member *member,
-                                  uint64_t theirs) {
+static bool member_has_the_deviating_config(const struct daemon *daemon,
+                                            const struct member *member, uint64_t theirs) {
     const uint64_t ours = daemon_latest_config(daemon)->digest;
     const uint64_t committed = daemon->configs.committed.digest;
     int more = 0;
@@ -63,7 +63,7 @@ static void add_config_mismatch_problems(struct daemon *daemon, struct problem_l
         const bool differs = theirs != 0 && theirs != daemon_latest_config(daemon)->digest;
         if (daemon_condition_has_lasted(daemon, differs, &member->differs_since,
                                         2 * daemon->timers.session) &&
-            member_is_the_outlier(daemon, member, theirs)) {
+            member_has_the_deviating_config(daemon, member, theirs)) {
             add_config_mismatch_problem(daemon, member, theirs, out);
         }
     }

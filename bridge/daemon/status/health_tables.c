@@ -28,7 +28,7 @@ static void add_full_table_problems(const struct daemon *daemon, struct problem_
                                      USAGE_COUNTERS_MAX);
     }
     if (daemon->conf->clustered && daemon->control != NULL) {
-        const uint32_t used = control_count_busy_rates(daemon->control);
+        const uint32_t used = control_count_rate_limits_in_use(daemon->control);
         problem_add_if_table_is_full(
             out, &rates, used < CONTROL_BUSY_RATES ? used : CONTROL_BUSY_RATES, CONTROL_BUSY_RATES);
     }

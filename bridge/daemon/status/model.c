@@ -33,7 +33,8 @@ static void fill_member_status(const struct daemon *daemon, struct member *membe
 /* ---- members, as the cluster sees them ---- */
 
 /* Return whether this node receives from a member, or knows of a node that does. */
-static bool any_node_hears_member(const struct status *status, const struct member *member) {
+static bool any_node_receives_from_member(const struct status *status,
+                                          const struct member *member) {
     bool reachable = member->self;
     status_each_member(status, other) {
         reachable = reachable || (other->member != member && other->member->report != NULL &&
@@ -61,7 +62,7 @@ static struct silence shortest_reported_silence(const struct status *status,
 static void classify_member_health(const struct daemon *daemon, struct member_status *out) {
     const struct member *member = out->member;
     struct reported_usage usage = {out->session, out->usage.in_use, out->usage.wants};
-    if (!any_node_hears_member(&daemon->status, member)) {
+    if (!any_node_receives_from_member(&daemon->status, member)) {
         out->condition = CONDITION_DOWN;
         out->silence = shortest_reported_silence(&daemon->status, member);
         out->connections = out->wants = -1;
@@ -157,5 +158,5 @@ void status_refresh(struct daemon *daemon) {
     }
     status->raises =
         daemon->configs.pending.conf != NULL && core_uses_pending_higher_limit(daemon->core);
-    daemon_describe_waits(daemon, status->waits_for, sizeof status->waits_for);
+    daemon_describe_awaited_members(daemon, status->waits_for, sizeof status->waits_for);
 }

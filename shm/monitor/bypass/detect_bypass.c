@@ -164,7 +164,7 @@ static bool compare_socket_and_slot_totals(struct bypass_detector *detector, str
         if (!connections_read(&detector->later, detector->reason, sizeof detector->reason)) {
             return false;
         }
-        connections_keep_common(&detector->connections, &detector->later);
+        connections_intersect(&detector->connections, &detector->later);
     }
     return true;
 }
@@ -183,7 +183,8 @@ static bool holder_pid_is_known(const json_t *holders) {
 
 /* Compare each process. A short connection may end before its process is found, so keep an earlier
  * result that is better. @return the number of connections without a slot */
-static uint32_t compare_per_process(struct bypass_detector *detector, struct holders *owners) {
+static uint32_t compare_sockets_with_slots_per_process(struct bypass_detector *detector,
+                                                       struct holders *owners) {
     const struct holders_found found =
         match_connections_to_slot_holders(owners, &detector->connections);
     /* Connections that are not in the list can have slots, too. */
@@ -223,7 +224,8 @@ static json_t *compare_sockets_with_slots(struct bypass_detector *detector) {
     const size_t connections = detector->connections.count;
     const uint32_t slots = detector->slots;
     const uint32_t by_sums = connections > slots ? (uint32_t)connections - slots : 0;
-    const uint32_t by_process = each ? compare_per_process(detector, &owners) : 0;
+    const uint32_t by_process =
+        each ? compare_sockets_with_slots_per_process(detector, &owners) : 0;
     free(owners.row);
     detector->found[detector->samples++ % SAMPLES] = by_process > by_sums ? by_process : by_sums;
     const uint32_t count = bypass_count_seen_in_most_samples(detector);

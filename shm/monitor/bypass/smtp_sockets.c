@@ -85,16 +85,16 @@ static bool read_sockets_of_family(struct connections *out, uint8_t family) {
     return sock_diag_query_smtp(&wanted, out->further, add_smtp_socket, out);
 }
 
-static int by_cookie(const void *one, const void *other) {
+static int compare_by_socket_cookie(const void *one, const void *other) {
     const struct connection_row *a = one, *b = other;
     return a->cookie < b->cookie ? -1 : a->cookie > b->cookie;
 }
 
 /* Sort the rows, and remove those that lead to this host itself or to ignored networks. The kernel
  * can send a connection twice if others begin or end meanwhile. */
-static void sort_and_filter(struct connections *out, const struct ifaddrs *own) {
+static void sort_and_filter_connections(struct connections *out, const struct ifaddrs *own) {
     size_t kept = 0;
-    array_sort(out->row, out->count, sizeof *out->row, by_cookie);
+    array_sort(out->row, out->count, sizeof *out->row, compare_by_socket_cookie);
     for (size_t i = 0; i < out->count; i++) {
         const struct connection_row *row = &out->row[i];
         if (i > 0 && row->cookie == row[-1].cookie) {
@@ -125,7 +125,7 @@ bool connections_read(struct connections *connections, char *error, size_t size)
     const bool good = getifaddrs(&own) == 0 && read_sockets_of_family(connections, AF_INET) &&
                       read_sockets_of_family(connections, AF_INET6);
     if (good) {
-        sort_and_filter(connections, own);
+        sort_and_filter_connections(connections, own);
     } else {
         const int code = errno;
         (void)snprintf(error, size, "the kernel does not list the connections: %s%s",
@@ -136,10 +136,10 @@ bool connections_read(struct connections *connections, char *error, size_t size)
     return good;
 }
 
-void connections_keep_common(struct connections *connections, const struct connections *other) {
+void connections_intersect(struct connections *connections, const struct connections *other) {
     size_t kept = 0;
     for (size_t a = 0, b = 0; a < connections->count && b < other->count;) {
-        const int order = by_cookie(&connections->row[a], &other->row[b]);
+        const int order = compare_by_socket_cookie(&connections->row[a], &other->row[b]);
         if (order == 0) {
             connections->row[kept++] = connections->row[a];
         }

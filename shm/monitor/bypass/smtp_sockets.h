@@ -45,6 +45,6 @@ struct connections {
 bool connections_read(struct connections *connections, char *error, size_t size);
 
 /** Remove the rows that are not in `other`. */
-void connections_keep_common(struct connections *connections, const struct connections *other);
+void connections_intersect(struct connections *connections, const struct connections *other);
 
 void connections_free(struct connections *connections);

@@ -103,7 +103,7 @@ void slot_holders_read(struct holders *holders, slotshare *handle) {
 
 /* ---- which process has a socket ---- */
 
-static int by_inode(const void *one, const void *other) {
+static int compare_by_inode(const void *one, const void *other) {
     const struct connection_row *a = one, *b = other;
     return (a->inode > b->inode) - (a->inode < b->inode);
 }
@@ -111,14 +111,14 @@ static int by_inode(const void *one, const void *other) {
 /* Set the processes that have the connections open. Only root may look at all processes. */
 static void find_processes_of_sockets(struct connections *connections) {
     glob_t files = {0};
-    qsort(connections->row, connections->count, sizeof *connections->row, by_inode);
+    qsort(connections->row, connections->count, sizeof *connections->row, compare_by_inode);
     (void)glob("/proc/[0-9]*/fd/*", GLOB_NOSORT, NULL, &files);
     for (size_t i = 0; i < files.gl_pathc; i++) {
         const pid_t pid = (pid_t)strtol(files.gl_pathv[i] + strlen("/proc/"), NULL, 10);
         const struct connection_row wanted = {
             .inode = read_socket_inode_link(AT_FDCWD, files.gl_pathv[i])};
         struct connection_row *found =
-            bsearch(&wanted, connections->row, connections->count, sizeof wanted, by_inode);
+            bsearch(&wanted, connections->row, connections->count, sizeof wanted, compare_by_inode);
         if (wanted.inode != 0 && found != NULL && (found->pid == 0 || pid < found->pid)) {
             found->pid = pid;
         }
@@ -135,7 +135,7 @@ struct holder {
 };
 
 /* Compare processes, or the users of unknown ones. */
-static int by_holder(const void *one, const void *other) {
+static int compare_by_process_or_user(const void *one, const void *other) {
     const struct connection_row *a = one, *b = other;
     const int64_t order = a->pid != b->pid ? a->pid - (int64_t)b->pid
                           : a->pid == 0    ? a->user - (int64_t)b->user
@@ -148,7 +148,7 @@ static int compare_by_missing_slots(const void *one, const void *other) {
     return (a->without_slot < b->without_slot) - (a->without_slot > b->without_slot);
 }
 
-static int by_age(const void *one, const void *other) {
+static int compare_by_age(const void *one, const void *other) {
     const struct owner_slots *a = one, *b = other;
     return (a->oldest_ms < b->oldest_ms) - (a->oldest_ms > b->oldest_ms);
 }
@@ -269,12 +269,13 @@ struct holders_found match_connections_to_slot_holders(struct holders *holders,
     }
     if (connections->count > 0) {
         find_processes_of_sockets(connections);
-        qsort(connections->row, connections->count, sizeof *connections->row, by_holder);
+        qsort(connections->row, connections->count, sizeof *connections->row,
+              compare_by_process_or_user);
     }
-    array_sort(holders->row, holders->count, sizeof *holders->row, by_age);
+    array_sort(holders->row, holders->count, sizeof *holders->row, compare_by_age);
     for (size_t i = 0; i < connections->count; i++) {
         const struct connection_row *row = &connections->row[i];
-        if (i == 0 || by_holder(row - 1, row) != 0) {
+        if (i == 0 || compare_by_process_or_user(row - 1, row) != 0) {
             holder[count++].row = row;
         }
         holder[count - 1].without_slot = ++holder[count - 1].count;

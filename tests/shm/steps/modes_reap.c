@@ -172,7 +172,7 @@ static void leave_only(struct world *world, uint32_t record) {
         uint64_t state = world->segment->owners[i].state;
         if (i != record && owner_kind(state) == OWNER_FREE) {
             world->segment->owners[i].state =
-                owner_make(owner_generation(state) + 1, world->me, OWNER_WORKER);
+                pack_owner_state(owner_generation(state) + 1, world->me, OWNER_WORKER);
         }
     }
 }

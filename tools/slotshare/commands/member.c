@@ -72,14 +72,14 @@ static int validate_config_text(struct edit *edit) {
     return result == 0 ? EX_OK : EX_CONFIG;
 }
 
-static void edit_close(struct edit *edit) {
+static void config_edit_close(struct edit *edit) {
     conf_free(edit->conf);
     free(edit->path);
     free(edit->text);
     *edit = (struct edit){0};
 }
 
-static int edit_open(struct edit *edit, const char *program, const char *path) {
+static int config_edit_open(struct edit *edit, const char *program, const char *path) {
     *edit = (struct edit){.path = realpath(path, NULL)};
     if (edit->path != NULL) {
         edit->text = read_config_text(edit->path);
@@ -92,7 +92,7 @@ static int edit_open(struct edit *edit, const char *program, const char *path) {
         status = EX_CONFIG;
     }
     if (status != EX_OK) {
-        edit_close(edit);
+        config_edit_close(edit);
     }
     return status;
 }
@@ -107,7 +107,8 @@ static const char *find_line(const char *text, uint32_t line) {
 }
 
 /* Put a text in place of the lines from `from` to before `to`. @return the exit status */
-static int edit_replace_lines(struct edit *edit, uint32_t from, uint32_t to, const char *by) {
+static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t to,
+                                     const char *by) {
     const char *at = find_line(edit->text, from);
     const bool open = at > edit->text && at[-1] != '\n'; /* the last line has no newline */
     char *text = NULL;
@@ -129,7 +130,7 @@ static bool write_config_text(const struct edit *edit, int fd) {
            fsync(fd) == 0;
 }
 
-static int edit_save(const struct edit *edit, const char *program) {
+static int config_edit_save(const struct edit *edit, const char *program) {
     char *temporary = NULL;
     int status = EX_OK;
     const int fd =
@@ -163,7 +164,7 @@ static int add_member_line(struct edit *edit, const struct command *self,
     if (length >= (int)sizeof line || strcspn(line, "\r\n") + 1 != (size_t)length) {
         return command_usage(self, "NAME or URL is too long, or contains a newline");
     }
-    return edit_replace_lines(edit, last + 1, last + 1, line);
+    return config_edit_replace_lines(edit, last + 1, last + 1, line);
 }
 
 static int remove_member_line(struct edit *edit, const struct command *self, const char *name) {
@@ -172,7 +173,7 @@ static int remove_member_line(struct edit *edit, const struct command *self, con
         fprintf(stderr, "%s: %s: has no member %s\n", self->program, edit->path, name);
         return EX_CONFIG;
     }
-    return edit_replace_lines(edit, member->line, member->line + 1, "");
+    return config_edit_replace_lines(edit, member->line, member->line + 1, "");
 }
 
 static void print_next_steps(const struct settings *settings, char **operand, bool adding) {
@@ -216,13 +217,13 @@ static int change_cluster_membership(const struct settings *settings, char **ope
 }
 
 /* Members remember the change, but a person reads the file. So change it, too, if it can be. */
-static void save_if_possible(const struct edit *edit, const char *program) {
+static void save_config_file_if_writable(const struct edit *edit, const char *program) {
     char directory[4096];
     (void)snprintf(directory, sizeof directory, "%.*s",
                    (int)(strrchr(edit->path, '/') - edit->path + 1), edit->path);
     if (access(directory, W_OK) != 0) {
         printf("%s: not changed (%s), and need not be\n", edit->path, strerror(errno));
-    } else if (edit_save(edit, program) == EX_OK) {
+    } else if (config_edit_save(edit, program) == EX_OK) {
         printf("%s: changed, too\n", edit->path);
     }
 }
@@ -238,7 +239,7 @@ static int change_members(const struct command *self, const struct settings *set
         path = field_text(answer, "file");
     }
     if (status == EX_OK) {
-        status = edit_open(&edit, self->program, path);
+        status = config_edit_open(&edit, self->program, path);
     }
     json_decref(answer);
     if (status != EX_OK) {
@@ -260,7 +261,7 @@ static int change_members(const struct command *self, const struct settings *set
         status = declare_member_dead(&settings->ask, operand[1]);
     }
     if (status == EX_OK && settings->config != NULL) {
-        status = edit_save(&edit, self->program);
+        status = config_edit_save(&edit, self->program);
         if (status == EX_OK) {
             printf("%s: changed\n", edit.path);
         }
@@ -270,13 +271,13 @@ static int change_members(const struct command *self, const struct settings *set
             printf("%s: has %s member, so the file needs no change\n", edit.path,
                    adding ? "this" : "no such");
         } else if (status == EX_OK || status == EX_TEMPFAIL) {
-            save_if_possible(&edit, self->program);
+            save_config_file_if_writable(&edit, self->program);
         }
     }
     if (status == EX_OK || status == EX_TEMPFAIL) {
         print_next_steps(settings, operand, adding);
     }
-    edit_close(&edit);
+    config_edit_close(&edit);
     return status;
 }
 
