@@ -80,7 +80,7 @@ struct net {
     uint16_t port;
     char address[INET6_ADDRSTRLEN];
     struct message *greeting; /**< sent to all connections */
-    struct tls_side *tls;     /**< for new connections; NULL: plain TCP */
+    struct tls_context *tls;  /**< for new connections; NULL: plain TCP */
     struct connection *connection[NET_CONNECTIONS_MAX];
     size_t connections;
     struct known {

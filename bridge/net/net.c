@@ -28,7 +28,7 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
     if (net_tls_load(&files, path, error, error_size) != 0) {
         return NET_RENEWAL_BAD;
     }
-    struct tls_side *side = tls_context_open(&files, true, net->conf->node, error, error_size);
+    struct tls_context *side = tls_context_open(&files, true, net->conf->node, error, error_size);
     if (side == NULL) {
         const int why = errno;
         net_tls_free(&files);

@@ -26,7 +26,7 @@ struct net_probe {
     atomic_int state;
     struct conf_member member; /* without a name: only find its addresses */
     mbedtls_net_context socket;
-    struct tls_side *side; /* NULL: no TLS */
+    struct tls_context *side; /* NULL: no TLS */
     mbedtls_ssl_context session;
     char name[REFUSAL_NAME_MAX + 1]; /* the first one in its certificate */
     struct net_probe_result result;  /* the owner reads it when the state is FINISHED */

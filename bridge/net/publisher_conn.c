@@ -44,7 +44,7 @@ void message_drop(struct message *message) {
 
 /* ---- opening and closing ---- */
 
-struct connection *connection_open(int fd, const char *address, struct tls_side *tls,
+struct connection *connection_open(int fd, const char *address, struct tls_context *tls,
                                    uint64_t now) {
     struct connection *c = calloc(1, sizeof *c);
     if (c == NULL) {

@@ -44,7 +44,7 @@ struct connection {
     uint64_t since_ms;              /**< when it was accepted; later: when it was admitted */
     char address[INET6_ADDRSTRLEN]; /**< of the other side */
 
-    struct tls_side *tls; /**< NULL: plain TCP */
+    struct tls_context *tls; /**< NULL: plain TCP */
     bool has_session;
     mbedtls_ssl_context session;
     char name[REFUSAL_NAME_MAX + 1]; /**< the first name in its certificate */
@@ -65,7 +65,8 @@ struct connection {
 /** Take over fd, which must not block, and share `tls`. @return NULL: out of memory, and fd is
  * closed
  */
-struct connection *connection_open(int fd, const char *address, struct tls_side *tls, uint64_t now);
+struct connection *connection_open(int fd, const char *address, struct tls_context *tls,
+                                   uint64_t now);
 void connection_close(struct connection *connection);
 
 /** End a connection for a reason that is counted and logged. */

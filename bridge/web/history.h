@@ -33,8 +33,7 @@ struct history_storage {
 struct history *history_open(struct history_storage storage);
 
 /** Add a sample: begin it, pass each counter of the segment, and end it. Readers wait meanwhile.
- * @param cluster  the problems of all nodes, which say for which limits mail waits elsewhere
- * @param segment  for the limits of these; NULL: it is not open */
+ * @param cluster  the problems of all nodes, which say for which limits mail waits elsewhere */
 void history_lock_and_begin_sample(struct history *history, const struct problem_list *cluster);
 void history_sample_counter(struct history *history, const struct slotshare_counter_stat *stat);
 void history_end_sample_and_unlock(struct history *history, slotshare *segment);
