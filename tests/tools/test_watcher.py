@@ -437,6 +437,22 @@ class ShimTest(WatcherCase):
             self.assertIn("slotshare-watcher does not answer", self.smtp()("connect('127.0.0.1', 25)"))
             self.assertIsNone(self.smtp()("connect('127.0.0.1', 10024)"))
 
+    def test_a_connection_without_a_transaction_is_idle(self):
+        """Postfix caches it if its message was too large. After STARTTLS, tlsproxy has it instead."""
+        self.begin('[host "127.0.0.1"]\ncluster_max_outbound_connections = 2\n', main_cf="connection_cache_ttl_limit = 1s\n")
+        for commands, last in ((("EHLO a", "STARTTLS"), b""), (("EHLO a",), b"QUIT\r\n")):
+            smtp = self.smtp()
+            self.assertIsNone(smtp(f"connect('127.0.0.1', {self.port})"))
+            with self.server.accept()[0] as theirs:
+                theirs.settimeout(PATIENCE)
+                for command in commands:
+                    smtp(rf"say('{command}\r\n')")
+                    theirs.recv(99)
+                    theirs.sendall(b"250 ok\r\n")
+                    smtp("hear()")
+                smtp("kept['socket'].close()")
+                self.assertEqual(theirs.recv(9), last)
+
     def test_recipients_are_counted_and_content_is_not(self):
         self.begin('[host "127.0.0.1"]\ncluster_outbound_throttle_recipients = 4/1\n')
         smtp = self.smtp()

@@ -18,6 +18,11 @@ static void track_smtp_command(struct dialogue *dialogue) {
         dialogue->recipients++;
     } else if (line_starts_with(dialogue, "QUIT\r\n")) {
         dialogue->has_quit = true;
+    } else if (line_starts_with(dialogue, "EHLO ") || line_starts_with(dialogue, "HELO ") ||
+               line_starts_with(dialogue, "RSET\r\n")) {
+        dialogue->may_begin_mail = true;
+    } else if (line_starts_with(dialogue, "STARTTLS\r\n")) {
+        dialogue->may_begin_mail = false;
     }
 }
 
@@ -72,6 +77,6 @@ unsigned dialogue_recipients(const struct dialogue *dialogue) {
 }
 
 bool dialogue_is_idle(const struct dialogue *dialogue) {
-    return dialogue->has_mail && !dialogue->has_quit && !dialogue->in_data &&
-           dialogue->unanswered == 0 && dialogue->command_length == 0;
+    return (dialogue->has_mail || dialogue->may_begin_mail) && !dialogue->has_quit &&
+           !dialogue->in_data && dialogue->unanswered == 0 && dialogue->command_length == 0;
 }

@@ -13,6 +13,7 @@ enum { REPLY_BYTES = 512 };
 /** Initially zero. */
 struct dialogue {
     bool has_mail, has_quit, in_data;
+    bool may_begin_mail; /**< after EHLO, HELO or RSET, unless STARTTLS has followed */
     unsigned recipients;
     unsigned unanswered;               /**< commands */
     char command[sizeof "MAIL FROM:"]; /**< beginning of the line that is being written */
@@ -33,5 +34,6 @@ void dialogue_on_read(struct dialogue *dialogue, const char *data, size_t size,
 /** Return the recipients to count: MAIL FROM already counts for the first one. */
 unsigned dialogue_recipients(const struct dialogue *dialogue);
 
-/** Has a transaction ended, so that the receiver waits for a command? */
+/** Does the receiver wait for a transaction? Postfix also caches a connection on which it has begun
+ * none, for example because its message was too large. */
 bool dialogue_is_idle(const struct dialogue *dialogue);
