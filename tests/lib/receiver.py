@@ -79,6 +79,7 @@ class Receiver:
     message_s: float = 0.05
     idle_s: float | None = None  # close a silent session
     per_session: int = 0  # answer 421 after so many messages
+    size: int = 0  # announce this as the size of the largest message
     hangs: bool = False  # never answer RCPT, and reset the connection when the client leaves
     refuse: object = None  # refuse(recipient) returns a reply, or None to accept
 
@@ -167,7 +168,7 @@ class Dialogue:
         self.session.helo = name
         offers = {self.receiver.name: True, "PIPELINING": self.receiver.pipelining, "SMTPUTF8": True,
                   "STARTTLS": self.receiver.tls in ("starttls", "broken") and not self.session.tls,
-                  "AUTH PLAIN": self.receiver.passwords is not None}
+                  "AUTH PLAIN": self.receiver.passwords is not None, f"SIZE {self.receiver.size}": self.receiver.size > 0}
         return "".join(f"250-{offer}\r\n" for offer, offered in offers.items() if offered) + "250 8BITMIME"
 
     def smtp_starttls(self, _):
@@ -192,6 +193,8 @@ class Dialogue:
     def smtp_mail(self, argument):
         if 0 < self.receiver.per_session <= self.session.messages:
             return "421 4.7.0 no more mail in this session"
+        if (size := re.search(r" SIZE=(\d+)", argument)) and 0 < self.receiver.size < int(size[1]):
+            return "552 5.3.4 message too large"
         self.sender, self.recipients = re.search("<(.*?)>", argument)[1], []
         return "250 2.1.0 ok"
 

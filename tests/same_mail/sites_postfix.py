@@ -747,6 +747,81 @@ def lookups_while_waiting(t):
 
 
 @site(*POSTFIX)
+def oversized_mail(t):
+    """Postfix bounces mail that exceeds the receiver's SIZE without a transaction, and caches the connection. The next
+    message uses that connection, in plain text and with TLS, and need not wait until it expires."""
+    count = 15
+    for name, tls in (("one", "none"), ("two", "starttls")):
+        t.receiver(f"mx.{name}.example", f"{name}.example", size=10, tls=tls)
+        t.limit(host=f"mx.{name}.example", connections=t.options.nodes)
+    t.start(tls_reuse=True, smtp_connection_cache_destinations="static:all", smtpd_client_restrictions="static:HOLD",
+            smtp_connection_cache_time_limit="1h", connection_cache_ttl_limit="1h", notify_classes="",
+            on=["--set", "wait=600"])
+    t.send(mixed(to("one.example", count), to("two.example", count)))
+    t.each("run", "postsuper", "-H", "ALL")
+    t.each("flush")
+    t.finish()
+
+
+@site(*POSTFIX)
+def one_recipient_per_delivery(t):
+    """A mailing list has 80 recipients behind a rate, and Postfix delivers to each of them separately."""
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.backup.example", "one.example", preference=20)
+    t.receiver("mx.free.example", "free.example")
+    t.limit(host="mx.one.example", connections=2, messages=(20, 3))
+    t.start(default_destination_recipient_limit=1, default_process_limit=20, on=["--set", "wait=2"])
+    t.send([(SENDER, [f"r{n}x{i}@one.example" for i in range(40)]) for n in range(2)])
+    t.until_arrived(t.send(to("free.example", 3)), "mail without a limit has arrived")
+    t.finish()
+
+
+@site(*POSTFIX)
+def old_fashioned(t):
+    """Postfix runs oqmgr, says HELO, waits for the reply to QUIT, and uses a connection three times."""
+    t.receiver("mx.one.example", "one.example", "two.example")
+    t.receiver("mx.backup.example", "one.example", "two.example", preference=20)
+    t.limit(host="mx.one.example", connections=2, recipients=(30, 3))
+    t.start(services=["qmgr unix n - n 300 1 oqmgr"], smtp_never_send_ehlo="yes", smtp_skip_quit_response="no",
+            smtp_connection_reuse_count_limit=3, on=["--set", "wait=2"])
+    t.send([(SENDER, [f"u{n}x{i}@{domain}.example" for domain in ("one", "two") for i in range(2)]) for n in range(20)])
+    t.finish()
+
+
+@site(*POSTFIX)
+def odd_next_hops(t):
+    """Limits apply to a relay in capitals with a named port, to an address literal, to an MX record with an address, and
+    to 20 equal MX hosts."""
+    for name in ("relay", "literal", "numeric"):
+        t.receiver(f"{name}.example", message_s=0.3)
+    literal, numeric = (t.dns.addresses[f"{name}.example"][0] for name in ("literal", "numeric"))
+    t.mx(numeric, ["digits.example"])
+    hosts = [t.receiver(f"m{n}.ex", "ex", message_s=0.3).name for n in range(20)]
+    t.alike("host", *hosts)
+    t.limit(host="relay.example", connections=1)
+    t.limit(host=literal, canonical="literal.example", connections=1)
+    t.limit(domain="digits.example", connections=1)
+    t.limit(host="*.ex", scope=False, connections=2)
+    t.start(transport_maps=table({"far.example": "smtp:[Relay.Example]:smtp"}), append_dot_mydomain="no")
+    t.send(mixed(*(to(domain, 8) for domain in ("far.example", f"[{literal}]", "digits.example", "ex"))))
+    t.finish()
+
+
+@site(*POSTFIX)
+def filtered_dns(t):
+    """smtp_dns_reply_filter hides the IPv6 address of one host, and the best MX host of another domain, which is closed."""
+    t.receiver("mx.one.example", "one.example", ipv6=True, message_s=0.2)
+    t.receiver("mx1.two.example", "two.example")
+    t.receiver("mx2.two.example", "two.example", preference=20, message_s=0.2)
+    t.limit(host="mx.one.example", connections=2)
+    t.limit(host="mx1.two.example", closed=True)
+    t.limit(host="mx2.two.example", connections=2)
+    t.start(ipv6=True, smtp_dns_reply_filter="regexp:{ {/ AAAA / IGNORE}, {/ MX 10 mx1/ IGNORE} }")
+    t.send(mixed(to("one.example", 20), to("two.example", 20)))
+    t.finish()
+
+
+@site(*POSTFIX)
 def upgraded(t):
     """slotshare is upgraded as its package does it, while mail flows in plain text and in reused TLS sessions, and while
     more waits for a closed limit. --build is the version before, and --upgrade the one after."""
