@@ -199,6 +199,8 @@ class Dialogue:
         return "250 2.1.0 ok"
 
     def smtp_rcpt(self, argument):
+        if self.sender is None:
+            return "503 5.5.1 MAIL first"
         recipient = re.search("<(.*?)>", argument)[1]
         self.session.domain = recipient.rpartition("@")[2].lower()
         self.receiver.ledger.take_census()

@@ -816,7 +816,9 @@ def filtered_dns(t):
     t.limit(host="mx.one.example", connections=2)
     t.limit(host="mx1.two.example", closed=True)
     t.limit(host="mx2.two.example", connections=2)
-    t.start(ipv6=True, smtp_dns_reply_filter="regexp:{ {/ AAAA / IGNORE}, {/ MX 10 mx1/ IGNORE} }")
+    t.start(ipv6=True, smtp_dns_reply_filter="regexp:/etc/postfix/dns_filter")
+    for server in t.servers:
+        server.host.write("/etc/postfix/dns_filter", "/ AAAA / IGNORE\n/ MX 10 mx1/ IGNORE\n")
     t.send(mixed(to("one.example", 20), to("two.example", 20)))
     t.finish()
 
