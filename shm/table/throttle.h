@@ -46,8 +46,7 @@ bool throttle_exists(const struct segment *segment, uint32_t index);
  * @param received  from another node. Otherwise it follows the one that throttle_read() has
  *                  returned with this last.version
  * @return false: it is not stored, also if THROTTLES_MAX other counters are throttled. If so, that
- * of an
- *         operator replaces one that a reply has made
+ *         of an operator replaces one that a reply has made
  */
 bool throttle_store(const struct segment *segment, uint32_t index,
                     const struct conf_override *throttle, bool received);
