@@ -359,7 +359,7 @@ static int resize_previous_totals(struct segment_reader *source, uint32_t counte
         source->before_ms = 0;
     }
     return source->before != NULL ? SLOTSHARE_OK
-                                  : set_read_error(source, "no room for the counters' totals");
+                                  : set_read_error(source, "cannot copy the counters' totals");
 }
 
 static int open_handle(struct segment_reader *source) {
@@ -461,7 +461,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     }
     if (reading.no_memory) {
         errno = ENOMEM;
-        return set_read_error(source, "no room for what the segment holds");
+        return set_read_error(source, "cannot copy the contents of the segment");
     }
     return SLOTSHARE_OK;
 }

@@ -19,7 +19,7 @@ static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t resul
     if (log_rate_ok(&daemon->share_rate, daemon->now, COMPLAIN_MS)) {
         log_event(daemon->log, LOG_LEVEL_ERROR, "share_not_set", "counter",
                   counter_ids_name(daemon->keys, key), "reason",
-                  result == 0 ? "the segment has no room for the counter, or no rule makes it"
+                  result == 0 ? "the table of counters is full, or no limit has this counter"
                               : slotshare_strerror(result),
                   "suppressed", log_uint(daemon->share_rate.before).text, NULL);
     }

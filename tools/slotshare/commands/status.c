@@ -25,7 +25,7 @@ static const struct option_row option_rows[] = {
     {'j', OPTION_FLAG, "json", NULL, AT(json), 0, 0,
      "print the answer of the bridge, which is JSON"},
     {'c', OPTION_FLAG, "check", NULL, AT(check), 0, 0,
-     "for a monitoring system: the exit status is 0 without trouble,\n"
+     "for a monitoring system: the exit status is 0 if all is well,\n"
      "1 after a warning, 2 if something is critical, 3 if unknown"},
     OPTION_ROW_HELP,
 };
