@@ -119,7 +119,7 @@ class Path(Case):
         def takes_one_slot() -> bool:
             busy, before = self.greeted(), self.counter()["takes"]
             self.host.shell("nft 'table ip lost { chain c { type filter hook output priority -300; "
-                            "tcp flags syn tcp dport 25 quota over 60 bytes drop; }; }'")
+                            "tcp flags syn tcp dport 25 quota over 90 bytes drop; }; }'")
             with self.begin() as client:
                 eventually("it waits", lambda: self.counter()["waiting"])
                 end = time.monotonic() + 3  # a gate that has missed the moment keeps it
