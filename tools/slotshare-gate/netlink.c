@@ -93,19 +93,25 @@ bool netlink_dump(const struct nlmsghdr *request,
     return last == NLMSG_DONE;
 }
 
-bool netlink_read(int fd, union netlink_datagram *room,
+bool netlink_read(int fd, union netlink_datagram room[NETLINK_BATCH],
                   void (*take)(const struct nlmsghdr *message, void *arg), void *arg) {
-    int size = (int)recv(fd, room, sizeof *room, MSG_DONTWAIT);
-    if (size <= 0) {
-        return false;
+    struct iovec parts[NETLINK_BATCH];
+    struct mmsghdr batch[NETLINK_BATCH];
+    for (int i = 0; i < NETLINK_BATCH; i++) {
+        parts[i] = (struct iovec){&room[i], sizeof *room};
+        batch[i] = (struct mmsghdr){.msg_hdr = {.msg_iov = &parts[i], .msg_iovlen = 1}};
     }
-    for (const struct nlmsghdr *at = &room->head; mnl_nlmsg_ok(at, size);
-         at = mnl_nlmsg_next(at, &size)) {
-        if (at->nlmsg_type >= NLMSG_MIN_TYPE) {
-            take(at, arg);
+    const int count = recvmmsg(fd, batch, NETLINK_BATCH, MSG_DONTWAIT, NULL);
+    for (int i = 0; i < count; i++) {
+        int size = (int)batch[i].msg_len;
+        for (const struct nlmsghdr *at = &room[i].head; mnl_nlmsg_ok(at, size);
+             at = mnl_nlmsg_next(at, &size)) {
+            if (at->nlmsg_type >= NLMSG_MIN_TYPE) {
+                take(at, arg);
+            }
         }
     }
-    return true;
+    return count == NETLINK_BATCH;
 }
 
 static const struct nlattr *find_attribute_in_range(const void *first, const void *end,

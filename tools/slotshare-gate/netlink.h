@@ -44,9 +44,11 @@ int netlink_ask_with_retry(int fd, const void *requests, size_t size);
 bool netlink_dump(const struct nlmsghdr *request,
                   void (*take)(const struct nlmsghdr *answer, void *arg), void *arg);
 
-/** Read one datagram without waiting, and call take() for each message that is no error.
- * @return false: there was none */
-bool netlink_read(int fd, union netlink_datagram *room,
+enum { NETLINK_BATCH = 6 };
+
+/** Read a batch of datagrams without waiting, and call take() for each message that is no error.
+ * @return whether more may be there */
+bool netlink_read(int fd, union netlink_datagram room[NETLINK_BATCH],
                   void (*take)(const struct nlmsghdr *message, void *arg), void *arg);
 
 /** Find an attribute of a message, or a nested one. @return NULL: there is none, or no `nest` */

@@ -351,12 +351,16 @@ static void write_log_rules(FILE *out, int group) {
     (void)fprintf(out,
                   "chain watch { tcp flags & rst != 0 log group %d queue-threshold 1 accept; "
                   "tcp flags & syn != 0 log group %d accept; ct label %d accept; "
-                  "tcp flags & fin != 0 log group %d queue-threshold 1 accept; "
-                  "tcp flags & psh != 0 ct direction reply log group %d accept; "
-                  "tcp flags & psh != 0 log group %d snaplen 128; }; ",
-                  group, group, LABEL_INSPECTED, group, group, group);
+                  "tcp flags & fin != 0 log group %d queue-threshold 1 accept; }; "
+                  "chain written { ct label %d accept; ct direction reply log group %d accept; "
+                  "log group %d snaplen 128; }; ",
+                  group, group, LABEL_INSPECTED, group, LABEL_INSPECTED, group, group);
     (void)fprintf(out,
-                  "chain chosen { " SYN "log group %d queue-threshold 1 %s; "
+                  "chain chosen { tcp flags & (syn | rst | fin) != 0 goto control; "
+                  "tcp flags & psh != 0 ct label %d goto written; }; ",
+                  LABEL_ADMITTED);
+    (void)fprintf(out,
+                  "chain control { " SYN "log group %d queue-threshold 1 %s; "
                   "ct label %d goto watch; tcp flags & syn != 0 drop; }; "
                   "chain watch_in { type filter hook input priority 1999999999; "
                   "ct label %d goto chosen; }; "

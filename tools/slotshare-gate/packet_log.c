@@ -9,7 +9,6 @@
 #include "tools/slotshare-gate/netlink.h"
 
 int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
-    enum { BATCH_BYTES = 16000 };
     const struct nfulnl_msg_config_mode mode = {htonl(bytes), NFULNL_COPY_PACKET, 0};
     union netlink_request room = {.bytes = {0}};
     struct nlmsghdr *request = netlink_begin_request(&room, NFNL_SUBSYS_ULOG, NFULNL_MSG_CONFIG,
@@ -19,7 +18,6 @@ int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
     netlink_put32(request, NFULA_CFG_QTHRESH, batch);
     if (batch > 1) {
         netlink_put32(request, NFULA_CFG_TIMEOUT, 1); /* in hundredths of a second */
-        netlink_put32(request, NFULA_CFG_NLBUFSIZ, BATCH_BYTES);
     }
     const int fd = netlink_open();
     const int why = fd < 0 ? errno : netlink_ask_with_retry(fd, request, request->nlmsg_len);
@@ -47,9 +45,9 @@ static void on_log_message(const struct nlmsghdr *message, void *arg) {
 }
 
 void packet_log_read(int fd, void (*take)(uint8_t *bytes, size_t size, const char *prefix)) {
-    enum { MOST = 4096 }; /* so that a flood does not stop the other work */
-    static union netlink_datagram room;
+    enum { MOST = 16384 / NETLINK_BATCH }; /* so that a flood does not stop the other work */
+    static union netlink_datagram room[NETLINK_BATCH];
     struct reader reader = {take};
-    for (int i = 0; i < MOST && netlink_read(fd, &room, on_log_message, &reader); i++) {
+    for (int i = 0; i < MOST && netlink_read(fd, room, on_log_message, &reader); i++) {
     }
 }

@@ -372,10 +372,10 @@ static void on_queue_message(const struct nlmsghdr *message, void *arg) {
 }
 
 void packet_queue_read(void (*take)(struct queued *queued)) {
-    enum { MOST = 256 };
-    static union netlink_datagram room;
+    enum { MOST = 256 / NETLINK_BATCH };
+    static union netlink_datagram room[NETLINK_BATCH];
     struct reader reader = {take};
-    for (int i = 0; i < MOST && netlink_read(line, &room, on_queue_message, &reader); i++) {
+    for (int i = 0; i < MOST && netlink_read(line, room, on_queue_message, &reader); i++) {
     }
 }
 
