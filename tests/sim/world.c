@@ -241,7 +241,7 @@ void sim_add_absent(struct sim *sim, uint64_t absent) {
     }
     *config = config[-1];
     config->membership.digest += 1000;
-    config[-1].absent = absent;
+    config[-1].absent = absent & config->mask; /* only members can be absent */
     for (uint32_t i = 0; i < config->membership.members; i++) {
         struct core_member *member = &config[-1].membership.member[i];
         for (int node = 0; node < SIM_NODES && node < 64; node++) {
