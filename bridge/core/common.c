@@ -161,3 +161,8 @@ void schedule_heartbeat_soon(struct core *core, uint64_t now) {
 void schedule_broadcast_at(struct core *core, uint64_t at) {
     core->publish_due = core_earlier(core->publish_due, at);
 }
+
+void repeat_leaving_join(struct core *core) {
+    core->leave_sequence = 0;
+    core->left = false;
+}

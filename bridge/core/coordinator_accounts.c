@@ -234,9 +234,10 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
                : !account_may_miss_usage(core, now, counter)) {
         return false;
     }
-    /* An offline note can lack what was sent before the limit was lowered, as long as that counts.
-     * Rule 45. */
-    const bool trusts_note = !raises || offline_usage_has_expired(core, now, counter);
+    /* Without their reports, an offline note can lack what its members sent before the limit was
+     * lowered, as long as that counts. Rule 45. */
+    const bool trusts_note =
+        !raises || core->inherited.reported || offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         bool noted = trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);

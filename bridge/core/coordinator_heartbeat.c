@@ -379,6 +379,9 @@ static void process_join_request(struct core *core, uint64_t now,
         peer->lead.ended = now; /* what it omits can count for a window from now */
     }
     count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
+    if (heartbeat->all_rates && heartbeat->epoch == core->committed.epoch) {
+        note_quota_report(heartbeat, peer);
+    }
     offline_on_join(core, now, heartbeat);
     if (peer->lead.joined == CORE_JOIN_NO) {
         peer->lead.joined = heartbeat->join;

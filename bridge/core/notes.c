@@ -68,6 +68,7 @@ void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
                                .offline_complete = core->offline.complete,
                                .offline_at_base_share = core->offline.at_base_share,
                                .offline_age = offline_note_for_heartbeat(core, now).age,
+                               .offline_reported = core->offline.reported,
                                .quarantined = core->committed.quarantined};
     quarantine_get_ages(core, now, out->quarantine_age);
 }
@@ -88,7 +89,8 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
 void core_restore_offline_bounds(struct core *core, uint64_t now, const struct core_notes *notes,
                                  uint32_t count, const uint32_t *key, const uint32_t *bound) {
     const struct core_offline note = {.at_base_share = notes->offline_at_base_share,
-                                      .age = notes->offline_age};
+                                      .age = notes->offline_age,
+                                      .reported = notes->offline_reported};
     bool good = notes->offline_complete && notes->offline_id != 0;
 
     for (uint32_t i = 0; good && i < count; i++) {

@@ -46,12 +46,14 @@ static uint64_t downtime_note_id(uint64_t members) {
     return ~members;
 }
 
-/* The note has no numbers, so its members count with their reserves. */
+/* The note has no numbers, so its members count with their reserves. They have nothing to report.
+ */
 static void confirm_downtime_note(struct core *core) {
     if (core->unheard != 0) {
         core->offline = (struct offline){.id = downtime_note_id(core->unheard),
                                          .members = core->unheard,
                                          .since = (int64_t)core->created,
+                                         .reported = true,
                                          .complete = true};
         core->notes_dirty = true;
     }
@@ -102,6 +104,7 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
     }
     core->offline.complete = true;
     core->offline.at_base_share = note->at_base_share;
+    core->offline.reported = note->reported;
     core->offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
 }
 
@@ -141,7 +144,7 @@ struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t
         return (struct core_offline){.id = note->id};
     }
     return (struct core_offline){note->id, note->members, note->at_base_share,
-                                 (uint64_t)((int64_t)now - note->since)};
+                                 (uint64_t)((int64_t)now - note->since), note->reported};
 }
 
 /* ---- the next coordinator ---- */
@@ -188,7 +191,8 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
     core->inherited = (struct offline){.id = note->id,
                                        .members = note->members,
                                        .at_base_share = note->at_base_share,
-                                       .since = since};
+                                       .since = since,
+                                       .reported = note->reported};
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct core_record *record = core->account[i].joins;
         core->account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
@@ -289,10 +293,17 @@ static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
     }
 }
 
+static bool has_reported_all_usage(const struct core *core, const struct peer *peer) {
+    return member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING) &&
+           peer->lead.rates_excess == 0;
+}
+
 /* Rule 56. */
 void offline_publish_note(struct core *core, uint64_t now) {
-    struct core_offline note = {
-        .id = core->published.id, .members = offline_members(core, now), .age = UINT32_MAX};
+    struct core_offline note = {.id = core->published.id,
+                                .members = offline_members(core, now),
+                                .age = UINT32_MAX,
+                                .reported = true};
     bool holders = false;
 
     remember_unknown_at_base_share(core, now);
@@ -309,6 +320,8 @@ void offline_publish_note(struct core *core, uint64_t now) {
                 covered ? core->inherited.since : (int64_t)core_later(lead->ended, core->since);
             note.at_base_share |= base_share ? peer->bit : 0;
             note.age = core_earlier(note.age, (uint64_t)((int64_t)now - since));
+            note.reported = note.reported && (covered ? core->inherited.reported
+                                                      : has_reported_all_usage(core, peer));
             holders = true;
         }
     }
@@ -340,10 +353,11 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
             inherited = inherited && offline_note_covers_member(core, peer);
         }
     }
-    held += unknown ? account->unaccounted : 0;
+    const int32_t before = offline_usage_bound(core, now, account);
+    /* `unaccounted` is at most the limit, which can have been lowered below the reported usage. */
+    held += unknown ? core_max(account->unaccounted, core->inherited.reported ? before : 0) : 0;
     /* Soon after an election, `unaccounted` also covers members that are not in the note. */
     if (inherited && core->inherited.id == core->published.id) {
-        const int32_t before = offline_usage_bound(core, now, account);
         held = held < before ? held : before;
     }
     return account->counter->usage_stored

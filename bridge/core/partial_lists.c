@@ -17,10 +17,15 @@ bool core_may_omit_quotas(const struct core *core) {
 }
 
 /* A join in a session needs no scan, and relies on the last report. That measures by the base
- * shares after all quarantines, which can be higher than the present ones. Rule 60. */
+ * shares after all quarantines, which can be higher than the present ones. No scan finds the quotas
+ * whose names a member has lost with its state. Rules 57, 60. */
 enum core_omits omissions_in_join(const struct core *core, enum core_join join) {
     if (join == CORE_JOIN_VALID) {
         return core->rates_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
+    }
+    if (core->scan_omits == CORE_OMITS_NOTHING && core->rates_assumed &&
+        core_may_omit_quotas(core)) {
+        return CORE_OMITS_WITHIN_BASE_SHARE;
     }
     return core->scan_omits;
 }
@@ -38,6 +43,11 @@ bool member_has_unlisted_quotas(const struct core *core, const struct peer *peer
 bool account_lacks_record_of(const struct core *core, const struct account *account,
                              const struct peer *peer) {
     return account_entry(core, account, peer)->listed_in != core->committed.epoch;
+}
+
+bool member_has_reported_quotas(const struct core *core, const struct peer *peer,
+                                enum core_omits most) {
+    return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= most;
 }
 
 /* Rules 55, 60. */

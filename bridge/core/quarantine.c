@@ -91,11 +91,11 @@ static bool any_member_has_unlisted_usage(const struct core *core) {
     return any;
 }
 
-/* Return true if a holder has reported its quotas under this epoch, and has omitted at most this.
- */
-static bool member_has_reported_quotas(const struct core *core, const struct peer *peer,
-                                       enum core_omits most) {
-    return peer->lead.rates_epoch == core->committed.epoch && peer->lead.rates_omits <= most;
+/* Return true if a holder has reported all of its quotas under this epoch: to this coordinator, or
+ * to the one that made the offline note. Rules 55, 56. */
+static bool member_usage_is_known(const struct core *core, const struct peer *peer) {
+    return member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING) ||
+           (offline_note_covers_member(core, peer) && core->inherited.reported);
 }
 
 /* Return true if the member holds more than its base share only of counters with an account. While
@@ -105,8 +105,7 @@ static bool accounts_cover_usage_of_member(const struct core *core, const struct
 
     return (lead->joined != CORE_JOIN_NO || lead->at_base_share) && !lead->lost_state &&
            !member_has_unlisted_quotas(core, peer) &&
-           (core->committed.quarantined == 0 ||
-            member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING));
+           (core->committed.quarantined == 0 || member_usage_is_known(core, peer));
 }
 
 /* Rule 59. */
@@ -165,9 +164,10 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
 }
 
 /* Rule 55. */
-static bool all_holders_have_reported(const struct core *core, enum core_omits most) {
+static bool all_holders_have_reported(const struct core *core) {
     for (int i = 0; i < core->peers; i++) {
-        if (core->peer[i].holds && !member_has_reported_quotas(core, &core->peer[i], most)) {
+        if (core->peer[i].holds &&
+            !member_has_reported_quotas(core, &core->peer[i], CORE_OMITS_WITHIN_BASE_SHARE)) {
             return false;
         }
     }
@@ -178,7 +178,7 @@ static bool all_holders_have_reported(const struct core *core, enum core_omits m
 static bool account_has_all_usage(const struct core *core, const struct account *account) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && !member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING) &&
+        if (peer->holds && !member_usage_is_known(core, peer) &&
             account_lacks_record_of(core, account, peer)) {
             return false;
         }
@@ -230,9 +230,14 @@ bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
             return false;
         }
     }
-    return core->committed.quarantined == 0 ||
-           (all_holders_have_reported(core, CORE_OMITS_NOTHING) &&
-            !any_member_has_unlisted_usage(core));
+    for (int i = 0; i < core->peers && core->committed.quarantined != 0; i++) {
+        const struct peer *peer = &core->peer[i];
+        if (peer->holds &&
+            (!member_usage_is_known(core, peer) || unlisted_usage_of_member(core, peer) != 0)) {
+            return false;
+        }
+    }
+    return true;
 }
 
 /* ---- the hand-over ---- */
@@ -272,7 +277,9 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
         }
     }
     core->rates_read = true;
+    core->rates_assumed = lost_among != NULL;
     core->rates_omits = omits;
+    repeat_leaving_join(core);
     local_resend_records(core);
 }
 
@@ -306,8 +313,8 @@ uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t 
                                 uint64_t unstored) {
     const bool decides =
         core_is_coordinator(core, now) && !core->minority && all_support_quarantine_ages(core);
-    const bool counted = decides && all_holders_have_reported(core, CORE_OMITS_WITHIN_BASE_SHARE) &&
-                         !any_usage_is_uncounted(core, now, longest);
+    const bool counted =
+        decides && all_holders_have_reported(core) && !any_usage_is_uncounted(core, now, longest);
     uint64_t parts = 0;
     bool all = true;
 

@@ -589,7 +589,75 @@ def fourth_dead_reboot(site: Site) -> None:
     site.reboot(site.members[:3] * 2)
 
 
-SAME_AS = {"fourth_dead_reboot": "fourth_dead", "host_off_restart": "host_off", "host_off_both": "host_off",
+def drain_and_lose_a_host(site: Site, coordinator: bool) -> list[Node]:
+    """Return the members that still run. The quarantine of the drained part cannot end while the host is off."""
+    site.send_each(20)
+    site.drain(site.members[2:])
+    leader = wait_for("a coordinator", site.coordinator)
+    lost = leader if coordinator else next(node for node in site.members if node is not leader)
+    site.switch_off(lost)
+    time.sleep(14)
+    return [node for node in site.members if node is not lost]
+
+
+@row(CRASH)
+def drain_host_off(site: Site) -> None:
+    """a node is drained and resumed, then a host is off"""
+    drain_and_lose_a_host(site, coordinator=False)
+
+
+@row(CRASH)
+def drain_host_off_reboot(site: Site) -> None:
+    """the same, and the other hosts reboot twice"""
+    site.reboot(drain_and_lose_a_host(site, coordinator=False) * 2)
+
+
+@row(CRASH)
+def drain_coordinator_off(site: Site) -> None:
+    """a node is drained and resumed, then the coordinator's host is off"""
+    drain_and_lose_a_host(site, coordinator=True)
+
+
+@row(CRASH)
+def drain_coordinator_off_reboot(site: Site) -> None:
+    """the same, and the other hosts reboot together"""
+    site.cut_power(drain_and_lose_a_host(site, coordinator=True), signal.SIGTERM)
+
+
+@row(0.6)
+def dead_host_off_reboot(site: Site) -> None:
+    """an idle host dies and is replaced; then another one is off, and the others reboot"""
+    replace_dead(site)
+    site.reboot(lose_a_host(site, signal.SIGTERM))
+
+
+@row(0.64)
+def state_lost_host_off(site: Site) -> None:
+    """a host sends 190, loses its state, returns, and is off"""
+    site.send({site.nodes[2]: 190})
+    time.sleep(12)  # until the counter is not contended any more
+    site.reboot(site.members[2:], signal.SIGKILL, disk=False)
+    site.switch_off(site.nodes[2])
+
+
+@row(CRASH)
+def override_ends_host_off(site: Site) -> None:
+    """each host sends 100 before an override to 60; a host is off, the others reboot twice, and the override ends"""
+    limit = "--limit", "relay", "--rate", "connections"
+    site.send_each(100)
+    leader = wait_for("a coordinator", site.coordinator)
+    other, lost = (node for node in site.members if node is not leader)
+    site.operate(leader, "override", "set", "60", "--for", "1h", *limit)
+    time.sleep(3)  # until all have reported their usage
+    site.switch_off(lost)
+    time.sleep(14)
+    site.reboot([leader, other] * 2)
+    wait_for("a coordinator", lambda: leader.ask("override", "clear", *limit, "--wait", "0")[0] == 0 or leader.status()["pending"])
+    time.sleep(14)
+
+
+SAME_AS = {"drain_host_off_reboot": "drain_host_off", "drain_coordinator_off_reboot": "drain_coordinator_off",
+           "fourth_dead_reboot": "fourth_dead", "host_off_restart": "host_off", "host_off_both": "host_off",
            "host_off_reboot": "host_off", "host_dead_restart": "host_dead"}
 
 

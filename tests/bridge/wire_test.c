@@ -121,7 +121,7 @@ static void empty_messages(void **state) {
 static void quota_fields(void **state) {
     static const struct core_quarantine_age ages[2] = {{1, 2, 0}, {3, UINT64_MAX, CORE_WHOLE / 3}};
     static const uint32_t held[2] = {0, 41};
-    const struct core_offline note = {5, 6, 4, 7};
+    static const struct core_offline note = {5, 6, 4, 7, true};
     struct pair *f = *state;
     struct wire_message message;
     struct wire_message back = {0};

@@ -278,6 +278,7 @@ void driver_on_scan(struct sim *sim, const struct sim_event *event) {
     core_scan_begin(n->core, now);
     for (int key = 0; key < sim->keys; key++) {
         if (n->in_use[key] > n->reserve[n->config + 1][key] &&
+            (n->counter[key].record || !quotas_only_assumed(sim, event->node, key)) &&
             !quotas_omit(sim, event->node, key, n->base_share[n->config + 1][key], &omits)) {
             int32_t wants = node_wants(sim, event->node, key);
             core_counter_update(n->core, now, (uint32_t)key, n->in_use[key], wants);

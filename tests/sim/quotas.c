@@ -24,6 +24,13 @@ static int32_t assumed_base_share(const struct sim *sim, const struct sim_node *
     return (sim->config[n->config].limit[key] + parts - 1) / parts;
 }
 
+bool quotas_only_assumed(const struct sim *sim, int node, int key) {
+    const struct sim_node *n = &sim->node[node];
+
+    return is_quota(sim, key) && assumes(sim, n) &&
+           n->in_use[key] <= assumed_base_share(sim, n, key);
+}
+
 /* ---- the disk ---- */
 
 /* Count starts that this host has not made. They count for a whole window from now. */
@@ -133,8 +140,7 @@ static void read_rates(struct sim *sim, int node) {
             quotas_omit(sim, node, key, after_quarantines, &omits)) {
             continue;
         }
-        /* A bridge has no counter for usage that it only assumes. */
-        if (!assumes(sim, n) || n->in_use[key] > assumed_base_share(sim, n, key)) {
+        if (!quotas_only_assumed(sim, node, key)) {
             core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key],
                                 node_wants(sim, node, key));
         }

@@ -13,9 +13,9 @@
  * that. So the confirmation has a file of its own, under a name that those versions remove when
  * they start. That file also has the numbers of the note:
  *
- *     MEMBERS                        a mask
- *     bounds 1 AT_BASE_SHARE AGE     the version of the rest, a mask, and milliseconds
- *     NUMBER NAME                    for each counter
+ *     MEMBERS                              a mask
+ *     bounds 1 AT_BASE_SHARE AGE REPORTED  the version of the rest, a mask, milliseconds, and 0 or
+ * 1 NUMBER NAME                          for each counter
  */
 #include <inttypes.h>
 #include <stdlib.h>
@@ -38,8 +38,9 @@ static bool store_notes_and_usage_bounds(struct daemon *daemon, const struct cor
     if (out == NULL) {
         return false;
     }
-    (void)fprintf(out, "%" PRIu64 "\n" BOUNDS "%" PRIu64 " %" PRIu64 "\n", notes->offline_members,
-                  notes->offline_at_base_share, notes->offline_age);
+    (void)fprintf(out, "%" PRIu64 "\n" BOUNDS "%" PRIu64 " %" PRIu64 " %d\n",
+                  notes->offline_members, notes->offline_at_base_share, notes->offline_age,
+                  notes->offline_reported);
     for (uint32_t i = 0; i < count; i++) {
         const uint32_t bound = core_offline_usage_bound(daemon->core, keys[i]);
         if (bound != 0) {
@@ -160,6 +161,7 @@ void daemon_notes_restore_bounds(struct daemon *daemon) {
         uint32_t *bound = key + daemon->keys_max;
         notes.offline_at_base_share = strtoull(at + sizeof BOUNDS, &at, 10);
         notes.offline_age = strtoull(at, &at, 10);
+        notes.offline_reported = *at == ' ' && strtoull(at, &at, 10) == 1;
         const uint32_t count = parse_usage_bounds(daemon, at, key, bound);
         if (count != UINT32_MAX) {
             core_restore_offline_bounds(daemon->core, daemon->now, &notes, count, key, bound);

@@ -4,7 +4,8 @@
 #include "bridge/daemon/driver/core_actions.h"
 #include "bridge/daemon/internal.h"
 
-enum { AGAIN_MS = 600000 /* usage expires, so a list that was too long may fit later */ };
+/* Usage expires, so a list that was too long may fit later, and assumed usage ends. */
+enum { AGAIN_MS = 600000 };
 
 static int report_if_above_base_share(const struct control_rate *rate, void *arg) {
     struct daemon *daemon = arg;
@@ -30,9 +31,9 @@ static void finish_quota_scan(struct daemon *daemon) {
         daemon_perform_actions(daemon);
     }
     report->omits = report->list.omits;
-    report->again = report->omits != CORE_OMITS_NOTHING ? daemon->now + AGAIN_MS : 0;
+    const bool lost = checkpoint_assumes_base_shares(daemon);
+    report->again = report->omits != CORE_OMITS_NOTHING || lost ? daemon->now + AGAIN_MS : 0;
     if (report->epoch == daemon->configs.epoch) {
-        const bool lost = checkpoint_assumes_base_shares(daemon);
         core_report_quotas_read(daemon->core, lost ? &daemon->checkpoint.assumed.holders : NULL,
                                 report->omits);
     }

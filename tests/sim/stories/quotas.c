@@ -1,5 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* Short stories of a quota: 30 starts in any 100 seconds, which hosts store. */
+#include "bridge/core/internal.h"
 #include "tests/sim/node.h"
 #include "tests/sim/stories/stories.h"
 
@@ -665,4 +666,117 @@ void lost_late_begin(struct sim *sim, uint64_t seed) {
     step(sim, 7, SEND, A, 60);
     step(sim, 30, REINSTALL, C, 0);
     step(sim, 31, SEND, C, 60);
+}
+
+/* C has sent 9, and loses its state. It returns and leaves without ever having a counter. */
+void lost_leaves_begin(struct sim *sim, uint64_t seed) {
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    step(sim, 6, SEND, C, 9);
+    step(sim, 8, SEND, C, 0);
+    step(sim, 22, REINSTALL, C, 0);
+    step(sim, 46, STOP, C, 0);
+    step(sim, 60, SEND, A, 60);
+    step(sim, 64, SENT, A, 29);
+}
+
+/* C sends `sent`, and is drained and resumed. A inherits that, and C's part stays quarantined. */
+static void drain_and_resume(struct sim *sim, uint64_t seed, int sent) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim->witnesses = 1 << C;
+    sim_add_config(sim, 7, &limit);
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 6, SEND, C, sent);
+    step(sim, 8, SEND, C, 0);
+    step(sim, 10, LOAD, A, 1);
+    step(sim, 13, LOAD, A, 2);
+}
+
+/* Then a member leaves, which can be the coordinator, and the others reboot together. They can send
+ * all but its reserve. */
+void resumed_off_begin(struct sim *sim, uint64_t seed) {
+    const int off = (int)(seed % 3), next = (off + 1) % 3;
+
+    sim->leave_s = 3;
+    drain_and_resume(sim, seed, 8);
+    step(sim, 18, STOP, off, 0);
+    step(sim, 36, REBOOT, next, 0);
+    step(sim, 36, REBOOT, (off + 2) % 3, 0);
+    step(sim, 58, SEND, next, 60);
+    step(sim, 62, SENT, A, 25);
+}
+
+/* B begins to leave just before it learns of the second commit. */
+static double early_leave_intercept(struct sim *sim, int from, int to,
+                                    struct sim_message *message) {
+    (void)from;
+    const bool news = to == B && sim->committed == 2 && sim->node[B].config == 1;
+    if (news && message->type == CORE_SEND_ALLOCATION && !sim->node[B].core->leaving) {
+        node_bridge_leave(sim, B, 1000);
+    }
+    return news && seconds(sim) < 15 ? -1 : 0;
+}
+
+/* It stays until it has reported under that epoch. */
+void resumed_leaves_begin(struct sim *sim, uint64_t seed) {
+    sim->leave_s = 5;
+    drain_and_resume(sim, seed, 8);
+    sim->intercept = early_leave_intercept;
+    step(sim, 34, SEND, A, 60);
+    step(sim, 38, SENT, A, 25);
+}
+
+/* No report of B arrives after the first commit. */
+static double no_report_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
+    (void)sim, (void)to;
+    if (from == B && message->type == CORE_SEND_HEARTBEAT && message->heartbeat.epoch > 1) {
+        message->heartbeat.all_rates = false;
+        message->heartbeat.records = 0;
+    }
+    return 0;
+}
+
+/* B has sent its base share of 15 when C is added, which makes that base share 10. B is off before
+ * it has reported that, so the note about it has too little. */
+void offline_unreported_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 100);
+    sim->intercept = no_report_intercept;
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 8, SEND, B, 15);
+    step(sim, 10, SEND, B, 0);
+    step(sim, 22, LOAD, A, 1);
+    step(sim, 25, OFF, B, 0);
+    step(sim, 40, RESTART, A, 0);
+    step(sim, 56, SEND, A, 60);
+}
+
+/* C has sent 14 when the quota falls to 6, and is off. After two elections, the quota rises again.
+ * The note still has what C had reported. */
+void reopens_reported_begin(struct sim *sim, uint64_t seed) {
+    const int32_t low = 6, open = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 7, &low);
+    sim_add_config(sim, 7, &open);
+    step(sim, 6, SEND, C, 14);
+    step(sim, 8, SEND, C, 0);
+    step(sim, 9, LOAD, A, 1);
+    step(sim, 13, OFF, C, 0);
+    step(sim, 26, REBOOT, A, 0);
+    step(sim, 26, REBOOT, B, 0);
+    step(sim, 50, CUT, A, 0);
+    step(sim, 53, HEAL, A, 0);
+    step(sim, 70, LOAD, A, 2);
+    step(sim, 74, SEND, A, 60);
+    step(sim, 80, SENT, A, 27);
 }
