@@ -75,6 +75,7 @@ bool core_member_state(const struct core *core, uint64_t member, struct core_mem
         .pending = peer->pending,
         .gone = core->leading && (state == PEER_GONE || state == PEER_UNKNOWN_GONE),
         .vouched_dead = peer->vouched_dead,
+        .leaving = peer->last.leaving,
     };
     return true;
 }

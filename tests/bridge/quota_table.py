@@ -556,6 +556,23 @@ def host_off_reboot(site: Site) -> None:
     site.reboot(lose_a_host(site, signal.SIGTERM))
 
 
+@row(CRASH)
+def host_off_at_once(site: Site) -> None:
+    """a host is switched off, and the others reboot immediately afterwards"""
+    site.send_each(20)
+    site.switch_off(site.members[2])
+    site.reboot(site.members[:2])
+
+
+@row(CRASH)
+def coordinator_off_at_once(site: Site) -> None:
+    """the same with the coordinator's host"""
+    site.send_each(20)
+    leader = wait_for("a coordinator", site.coordinator)
+    site.switch_off(leader)
+    site.reboot(node for node in site.members if node is not leader)
+
+
 @row(0)
 def host_dead(site: Site) -> None:
     """a host has died, and stays off"""

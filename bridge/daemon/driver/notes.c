@@ -21,6 +21,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "bridge/daemon/base/members.h"
 #include "bridge/daemon/driver/notes.h"
 #include "conf/cluster/windows.h"
 
@@ -98,6 +99,22 @@ void daemon_notes_store(struct daemon *daemon) {
     if (state_store(daemon->state, STATE_NOTES, notes.epoch, 1, text, (size_t)size, NULL, 0) == 0) {
         daemon->notes = notes;
     }
+}
+
+uint64_t daemon_notes_settle_time(struct daemon *daemon) {
+    enum { SETTLE_MS = 2000 }; /* for the note, a heartbeat that confirms it, and its numbers */
+    struct core_member_state state;
+    uint64_t time = 0;
+    if (!daemon->serving || !conf_has_quota(daemon->configs.committed.conf)) {
+        return 0;
+    }
+    daemon_each_member(daemon, member) {
+        if (!member->self && core_member_state(daemon->core, member->hash, &state) &&
+            state.committed && state.leaving && state.received + SETTLE_MS > time) {
+            time = state.received + SETTLE_MS;
+        }
+    }
+    return time;
 }
 
 void daemon_notes_load(struct daemon *daemon) {

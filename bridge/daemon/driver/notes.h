@@ -8,3 +8,7 @@ void daemon_notes_store(struct daemon *daemon);
 void daemon_notes_load(struct daemon *daemon);
 /** Give a new core the stored numbers of the offline note that it confirms. */
 void daemon_notes_restore_bounds(struct daemon *daemon);
+
+/** Return the time by which the members have stored an offline note about one that has just shut
+ * down. A bridge that stopped earlier could take the majority away before that. */
+uint64_t daemon_notes_settle_time(struct daemon *daemon);
