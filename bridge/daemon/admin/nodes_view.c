@@ -97,7 +97,8 @@ static void add_wait_for_draining_member(const struct daemon *daemon, const stru
 }
 
 static void add_wait_for_silent_member(const struct daemon *daemon,
-                                       const struct member_status *status, json_t *list) {
+                                       const struct member_status *status, bool rate,
+                                       json_t *list) {
     const char *name = status->member->name;
     const uint64_t gone = status->protocol.received + daemon_member_expiry_ms(daemon);
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
@@ -107,6 +108,11 @@ static void add_wait_for_silent_member(const struct daemon *daemon,
     } else if (status->contact == CONTACT_NEVER) {
         add_wait_reason(daemon, list, 0,
                         "%s has never been connected: what it may hold is not given to others",
+                        name);
+    } else if (rate) {
+        add_wait_reason(daemon, list, 0,
+                        "%s is silent: what it may have sent counts for one window, and its "
+                        "reserve is kept for it",
                         name);
     } else if (daemon->now < gone) {
         add_wait_reason(daemon, list, gone,
@@ -122,7 +128,7 @@ static void add_node_waits(const struct daemon *daemon, const struct node *node,
                            json_t *list) {
     const struct member_status *status = node->status;
     if (status_is_silent(status) && !status->witness) {
-        add_wait_for_silent_member(daemon, status, list);
+        add_wait_for_silent_member(daemon, status, rate, list);
         return;
     }
     if (!status->session && !status->witness && (node->reported || status->member->self)) {
