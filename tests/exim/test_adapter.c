@@ -296,6 +296,38 @@ static void test_order(void **state) {
     assert_true(in_child(order));
 }
 
+static const char *connect_after_deferral(void) {
+    char text[1024];
+    (void)snprintf(text, sizeof text, "deferred %.1000s", settings);
+    return CALL(event, "tcp:connect", "bulk", "example.org", "one.example", " 0 192.0.2.1 25",
+                text);
+}
+
+static void force_deferring_host(void) {
+    MUST(strcmp(connect_after_deferral(), "") == 0);
+}
+
+static void pass_deferring_host(void) {
+    MUST(strstr(connect_after_deferral(), "retry time") != NULL);
+    MUST(strcmp(CALL(retry_ip, "one.example"), "no") == 0);
+    MUST(strcmp(connect_for("", "two.example"), "") == 0);
+}
+
+static void deferral(void) {
+    (void)CALL(begin, "");
+    MUST(in_child(force_deferring_host));
+    (void)CALL(hold, "bulk", "example.org", "two.example", settings);
+    MUST(in_child(pass_deferring_host));
+    MUST(strcmp(CALL(refused, ""), "^\\*@(?:one\\.example)(?![^/])") == 0);
+    MUST(strcmp(CALL(refused, "domains"), "^(?!)") == 0);
+}
+
+/* Mail does not wait for a host that has deferred it, and only a forced delivery asks that host. */
+static void test_deferral(void **state) {
+    (void)state;
+    assert_true(in_child(deferral));
+}
+
 static void connect_only(void) {
     MUST(strcmp(connect_event("one.example", " 0 192.0.2.1 25"), "") == 0);
 }
@@ -694,6 +726,7 @@ int main(void) {
         cmocka_unit_test_setup(test_take_and_give, fresh),
         cmocka_unit_test_setup(test_report_refusals, fresh),
         cmocka_unit_test_setup(test_refusal, fresh),
+        cmocka_unit_test_setup(test_deferral, fresh),
         cmocka_unit_test_setup(test_order, fresh),
         cmocka_unit_test_setup(test_passed_on, fresh),
         cmocka_unit_test_setup(test_returned, fresh),

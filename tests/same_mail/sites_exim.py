@@ -25,6 +25,23 @@ def refused_days_ago(t):
 
 
 @site(*EXIM)
+def burst_refused_days_ago(t):
+    """The same with a burst that the transport refuses. With SQLite, Exim drops concurrent writes to its hints databases."""
+    t.receiver("mx.one.example", "one.example", message_s=0)
+    limit = t.limit(host="mx.one.example", connections=10, closed=True)
+    t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nsmtp_accept_queue_per_connection = 0\n")
+    for count in (1, 60):
+        if count > 1:
+            t.close(limit)
+            t.each("today")
+            t.until_ready()
+        t.send(to("one.example", count))
+        time.sleep(10)
+        t.open(limit)
+        t.finish()
+
+
+@site(*EXIM)
 def greylisted_after_days(t):
     """A message has waited five days for its limit, and is greylisted at its first attempt."""
     t.receiver("mx.one.example", "one.example", refuse=greylist())
@@ -151,31 +168,72 @@ def fallback_after_expiry(t):
     beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
 
 
-def beside_deferring_host(t, preference):
+def beside_deferring_host(t, preference=20, **settings):
     """mx1.one.example defers each recipient, and mx2.one.example would accept it. The only host of later.example defers, too."""
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
-    t.receiver("mx2.one.example", "one.example", preference=preference)
+    t.receiver("mx2.one.example", *([] if settings else ["one.example"]), preference=preference)
     t.receiver("mx.later.example", "later.example", refuse=lambda _: "451 4.7.1 come back later")
     closed = t.limit(host="mx2.one.example", connections=2, closed=True)
-    t.start()
-    t.send([(SENDER, [f"u{n}@one.example", f"u{n}@later.example"]) for n in range(4)])
-    time.sleep(5)
+    t.start(macros="queue_only = true\n", **settings)  # a late immediate delivery would ignore the retry times of a queue run
+    sent = t.send([(SENDER, [f"u{n}@one.example", f"u{n}@later.example", *[f"v{n}@one.example"] * (n % 2)]) for n in range(4)])
+    if t.with_slotshare:
+        time.sleep(16)  # for a retry that still finds no slot
     t.open(closed)
-    t.until("the other host has the mail", lambda: len(t.ledger.messages) == 4)
+    t.until("the other host has the mail", lambda: t.missing(sent) == len(sent))
     time.sleep(4)  # for another queue run
     t.facts["attempts at the receiver that said later"] = sum("@later" in recipient for recipient, _ in t.ledger.refusals)
+    t.facts["recipients that a host has deferred twice"] = len(t.ledger.refusals) - len(set(t.ledger.refusals))
 
 
 @site(*EXIM)
 def primary_defers(t):
-    """The primary MX host defers a recipient, and the backup has no slot. The mail waits for the slot, not for Exim's next retry."""
-    beside_deferring_host(t, preference=20)
+    """The primary MX host defers a recipient, and the backup has no slot. The mail waits for the slot, not for Exim's next retry,
+    and the primary is not asked again."""
+    beside_deferring_host(t)
 
 
 @site(*EXIM)
 def equal_mx_defers(t):
     """The same with MX hosts of equal priority."""
     beside_deferring_host(t, preference=10)
+
+
+@site(*EXIM)
+def fallback_after_deferral(t):
+    """The same with a fallback host."""
+    beside_deferring_host(t, files={"conf.d/router/150_one": "one:\n  driver = dnslookup\n  domains = one.example\n"
+                                    "  transport = remote_smtp\n  fallback_hosts = mx2.one.example\n"})
+
+
+def beside_closed_backup(t, rules, deferrals):
+    """mx1.one.example defers so many attempts, and its backup takes no mail. Return the times of the attempts, and the message."""
+    attempts = []
+
+    def refuse(_):
+        attempts.append(time.monotonic())
+        return "450 4.2.0 greylisted" if len(attempts) <= deferrals else None
+    t.receiver("mx1.one.example", "one.example", refuse=refuse)
+    t.receiver("mx2.one.example", "one.example", preference=20, refuse=lambda _: "450 4.2.0 greylisted")
+    t.limit(host="mx2.one.example", closed=True)
+    t.start(files={"conf.d/retry/30_exim4-config": rules})
+    return attempts, t.send(to("one.example", 1))
+
+
+@site(*EXIM)
+def own_retry_rule(t):
+    """While the backup stays closed, the primary is asked at the intervals of the operator's rule for its reply."""
+    attempts, _ = beside_closed_backup(t, "one.example rcpt_450 F,10s,15s; F,4d,25s\n* * F,4d,1h\n", deferrals=2)
+    t.options.patience = max(t.options.patience, 120)
+    t.finish()
+    t.facts["the intervals are kept"] = [later - earlier > least - 1 for earlier, later, least in zip(attempts, attempts[1:], (15, 25))]
+
+
+@site(*EXIM)
+def forced_after_deferral(t):
+    """A forced delivery asks the primary at once."""
+    _, sent = beside_closed_backup(t, "* * F,4d,1h\n", deferrals=1)
+    t.until("the mail is deferred", lambda: f"{sent[0].queue_id} == " in t.servers[0].host.read("/var/log/exim4/mainlog"))
+    t.finish(flush=True)
 
 
 @site("exim-light")

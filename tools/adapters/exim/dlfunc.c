@@ -25,6 +25,7 @@ static const struct key_value_row rows[] = {
     {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
     {"immediate", KEY_VALUE_FLAG, AT(immediate), 0, 0, 1},
     {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
+    {"deferred", KEY_VALUE_FLAG, AT(deferred), 0, 0, 1},
     {"alias=", KEY_VALUE_TEXT, AT(alias), 0, TEXT_BYTES, 0},
     {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, 1000000, 1},
     {"recipients=", KEY_VALUE_NUMBER, AT(recipients), 0, INT32_MAX, 1},
@@ -125,6 +126,11 @@ static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
                                   const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
+    const bool is_forced = recipient_count_get(&looks, NULL, connection->domain) == 0;
+    if (settings->deferred && !is_forced) {
+        refused_hosts_pass_over(connection->host);
+        return "slotshare: retry time not reached for this host";
+    }
     if (!settings->equal && waits_for_other_host(connection->host, recipient)) {
         refused_hosts_add(connection->host, NULL);
         return "slotshare: mail waits for a slot of another host";

@@ -29,12 +29,15 @@
  * memory with its children.
  */
 
+enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
+
 /* dlfunc has no place for data, so this is global. */
 static struct refusals own; /* used if there is no memory to share */
 static struct refusals *shared = &own;
 static pid_t parent;
 static char message[64];    /* that the parent delivers */
 static char of_domains[64]; /* a second key for it, whose rows have domains in place of hosts */
+static char of_passed[64];  /* a third one, for the hosts that were passed over */
 static char skipped[HOST_BYTES]; /* mail of this process waits for this host; empty: none */
 
 static char first_refusal[HOST_BYTES]; /* of this process, if it is a child; empty: none */
@@ -51,6 +54,7 @@ void refused_hosts_init(void) {
     parent = getpid();
     (void)snprintf(message, sizeof message, "%d %" PRId64, parent, clock_ms());
     (void)snprintf(of_domains, sizeof of_domains, "@%.62s", message);
+    (void)snprintf(of_passed, sizeof of_passed, "!%.62s", message);
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -68,7 +72,6 @@ static const struct refusal *find_refusal(const char *key, const char *host) {
 }
 
 void refused_hosts_add(const char *host, const char *recipient) {
-    enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
     if (parent == 0) {
         refused_hosts_init();
     }
@@ -83,13 +86,18 @@ void refused_hosts_add(const char *host, const char *recipient) {
     }
 }
 
+void refused_hosts_pass_over(const char *host) {
+    refused_hosts_record(shared, of_passed, NULL, host, DAY_S);
+    refused_hosts_record(shared, message, NULL, host, DAY_S);
+}
+
 const char *first_refused_host(void) {
     return first_refusal;
 }
 
 bool host_was_refused(const char *host) {
     const bool refused = find_refusal(message, host) != NULL;
-    if (refused && skipped[0] == '\0') {
+    if (refused && skipped[0] == '\0' && find_refusal(of_passed, host) == NULL) {
         (void)snprintf(skipped, sizeof skipped, "%s", host);
     }
     return refused;
