@@ -327,6 +327,17 @@ static int call_count_message(struct call *call) {
                                  &((struct attempt_call *)call)->retry_ms);
 }
 
+/* Take the handle out of safe_call()'s cache, so that the next call opens another one. */
+static int call_keep_handle(struct call *call) {
+    call->held.handle = call->handle;
+    return SLOTSHARE_OK;
+}
+
+static int call_return_handle(struct call *call) {
+    call->held.handle = NULL;
+    return SLOTSHARE_OK;
+}
+
 struct slotshare_connection names_for_limits(const struct settings *settings,
                                              const struct slotshare_connection *connection) {
     struct attempt_call names = {.call.connection = *connection, .alias = settings->alias};
@@ -417,6 +428,12 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
     const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted;
     later = later && !is_counted && key != 0 && take->rates.can_wait;
     call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
+    /* slotshare_leave() uses up a handle. Open the one for the release now, because the next
+     * delivery would wait for that later. */
+    struct call spare = {0};
+    if (!call->why.would_admit && call->wait_ms > 0) {
+        (void)call_segment_and_log_errors(settings, &spare, call_keep_handle);
+    }
     const int64_t began = clock_ms();
     int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 &&
@@ -433,6 +450,9 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         result = call_segment_and_log_errors(settings, call, function);
     }
     waited_ms += clock_ms() - began;
+    if (spare.held.handle != NULL) {
+        (void)call_segment_and_log_errors(settings, &spare, call_return_handle);
+    }
     if (result == SLOTSHARE_OK) {
         attempt.due = later ? key : 0;
         attempt.counted = !later && key != 0 ? key : attempt.counted;
