@@ -130,6 +130,27 @@ def deleted_in_burst(t):
         t.on_queue("delete", stuck)
 
 
+@site(*EXIM)
+def locked_in_burst(t):
+    """New mail that waits for a slot is locked as in a slow delivery, but only for `burst` seconds, although slots keep turning
+    over. Then -Mf and -Mrm work, with the limit as it is."""
+    receiver = t.receiver("mx.one.example", "one.example", message_s=4)
+    t.limit(host="mx.one.example", connections=1)
+    t.start(macros="SLOTSHARE_SETTINGS = wait=0 burst=10\nSLOTSHARE_BURST_S = 10\nSLOTSHARE_WAIT_S = 0\n")
+    if not t.with_slotshare:
+        receiver.flowing.clear()
+    sent = t.send(to("one.example", 6))
+    host, last = t.servers[0].host, sent[-2:]
+    t.ignored += [one.identity for one in last]  # without slotshare, they cannot be stopped
+    t.until("the deliveries have begun", lambda: len(t.ledger.messages) >= (1 if t.with_slotshare else len(sent)))
+    t.facts["locked"] = ["is locked" in host.run("exim4", "-Mf", one.queue_id, check=False) for one in last]
+    receiver.flowing.set()
+    t.on_queue("hold", last)
+    t.require(t.missing(last) == len(last), "the mail was locked until it had left")
+    t.on_queue("delete", last)
+    t.finish()
+
+
 def beside_expired_host(t, preference=20, **settings):
     """mx1.one.example has been down for five days, which is longer than any retry rule lasts."""
     t.mx("mx1.one.example", ["one.example"])
