@@ -2,7 +2,6 @@
 """Where the time of the slots goes: by the receiver's record of its connections, and by samples of the segments."""
 
 import collections
-import statistics
 import threading
 import time
 from collections.abc import Sequence
@@ -59,7 +58,7 @@ class Use:
 
     seconds: float
     connections: int
-    handshakes: float  # the seconds of all TLS handshakes, if each took the median time
+    handshakes: float  # the seconds of all TLS handshakes
     most: int  # open at once, by the receiver's own count
     percent: dict[str, float]  # of the time of all slots, for each of PARTS; empty without samples
 
@@ -89,5 +88,5 @@ def analyse(record: str, samples: Sequence[tuple[float, int, bool]], limit: int)
         spent["wanted" if waits else "free"] += (limit - in_use) * (end - begin) / len(samples)
     spent["held"] -= connected
     return Use(end - begin, sum(phase == "open" for _, _, phase in events),
-               len(handshakes) * statistics.median(handshakes or [0]), most,
+               sum(handshakes), most,
                {part: 100 * spent[part] / (limit * (end - begin)) for part in PARTS if samples})
