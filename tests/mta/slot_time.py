@@ -58,7 +58,7 @@ class Use:
 
     seconds: float
     connections: int
-    handshakes: float  # the seconds of all TLS handshakes
+    phases: dict[str, float]  # the mean seconds that a connection spends in each
     most: int  # open at once, by the receiver's own count
     percent: dict[str, float]  # of the time of all slots, for each of PARTS; empty without samples
 
@@ -70,23 +70,21 @@ def analyse(record: str, samples: Sequence[tuple[float, int, bool]], limit: int)
     begin, end = events[0][0], max(at for at, _, phase in events if phase == "idle")
     spent: dict[str, float] = collections.defaultdict(float)
     present: dict[str, tuple[str, float]] = {}
-    most, handshakes = 0, []
+    most = 0
     for at, connection, phase in events:
         before, since = present.pop(connection, (phase, at))
         spent[before] += min(at, end) - min(since, end)
-        if before == "handshake":
-            handshakes.append(at - since)
         if phase != "closed":
             present[connection] = phase, at
         most = max(most, len(present))
     for phase, since in present.values():
         spent[phase] += end - min(since, end)
-    connected = sum(spent.values())
+    connected, connections = sum(spent.values()), sum(phase == "open" for _, _, phase in events)
+    phases = {phase: seconds / connections for phase, seconds in spent.items()}
     samples = [sample for sample in samples if begin <= sample[0] <= end]
     for _, in_use, waits in samples:
         spent["held"] += in_use * (end - begin) / len(samples)
         spent["wanted" if waits else "free"] += (limit - in_use) * (end - begin) / len(samples)
     spent["held"] -= connected
-    return Use(end - begin, sum(phase == "open" for _, _, phase in events),
-               sum(handshakes), most,
+    return Use(end - begin, connections, phases, most,
                {part: 100 * spent[part] / (limit * (end - begin)) for part in PARTS if samples})
