@@ -6,8 +6,8 @@
  */
 #include "bridge/core/internal.h"
 
-/* A holder names itself, too. Otherwise a coordinator that has just begun to hold shares could
- * grant itself a quota and lose its disk before its next heartbeat. Rule 57. */
+/* Include this member as soon as it holds shares. Otherwise a coordinator that has just begun to
+ * hold shares could grant itself a quota and lose its disk before its next heartbeat. Rule 57. */
 uint64_t members_that_held_shares(const struct core *core) {
     uint64_t served = 0;
 

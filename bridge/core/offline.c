@@ -282,7 +282,9 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
     return 2 * named < core->committed.members ? members : members & core->published.members;
 }
 
-/* A proposal to remove such a member ends what shows this, but the commit needs it. Rule 59. */
+/* Remember which members that have not joined hold at most their base shares. The commit that
+ * removes one needs that fact, but unknown_are_at_base_share() is false once the removal is
+ * proposed. Rule 59. */
 static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
         struct peer *peer = &core->peer[i];

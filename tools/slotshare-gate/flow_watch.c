@@ -1,13 +1,15 @@
 /* SPDX-License-Identifier: MIT */
 /* Follow an admitted connection, and release its slot when the receiver no longer has it.
  *
+ *   EVENT                                                 THE SLOT IS RELEASED
  *   both sides have closed, or the receiver has reset     at once
  *   the program has answered the SYN-ACK with a reset     at once
  *   it has reset later, or only the receiver has closed   after CLOSE_MS
  *   only the program has closed                           never: it may wait for a reply
  *   no answer to the SYN, and the limit is full           after CLOSE_MS; its next SYN asks again
  *
- * The last rule lets a program try its next address while a dead one has the only slot. */
+ * By the last rule, an address that does not answer yields its slot, so that the program can try
+ * its next address even under a limit of 1. */
 #include <ctype.h>
 #include <netinet/tcp.h>
 #include <stdio.h>

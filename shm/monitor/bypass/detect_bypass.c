@@ -33,8 +33,8 @@ enum {
 struct bypass_detector {
     struct segment_reader own; /* the segment that the caller named; its path tells the directory */
     struct connections connections, later;
-    struct ignored now;   /* for both */
-    struct ports further; /* the same */
+    struct ignored now;   /* shared by `connections` and `later` */
+    struct ports further; /* extra ports, also shared by them */
     uint64_t old_now;
     uint32_t found[SAMPLES];
     uint32_t samples;
