@@ -68,7 +68,7 @@ static void check_posted(void) {
         problem_add_json(&problems, json_array_get(list, i), PROBLEM_WAIT_MS);
     }
     for (size_t i = 0; i < problems.count; i++) {
-        problem_write(&problems.row[i], line);
+        problem_format(&problems.row[i], line);
         must(strpbrk(line, "\033\n\r") == NULL, "a control character");
     }
 }

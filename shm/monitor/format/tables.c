@@ -57,7 +57,7 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     char line[PROBLEM_TEXT_MAX];
     char text[PROBLEM_TEXT_MAX + 16];
     words.command[0] = '\0';
-    problem_write(&words, line);
+    problem_format(&words, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
                    problem->command[0] != '\0' ? ":" : "");
     text_wrap(out, text, columns, 0, INDENT);
@@ -73,7 +73,7 @@ void tables_show_problem(FILE *out, const struct problem_list *problems) {
     char text[PROBLEM_TEXT_MAX];
 
     for (size_t i = 0; i < problems->count; i++) {
-        problem_write(&problems->row[i], text);
+        problem_format(&problems->row[i], text);
         if (columns > 0) {
             print_word_wrapped(out, labels[problems->row[i].level], &problems->row[i], columns);
         } else {

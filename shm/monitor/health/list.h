@@ -93,7 +93,7 @@ const struct problem *problem_list_find(const struct problem_list *problems, con
 void problem_remove(struct problem_list *out, const struct problem *row);
 
 /** Write an entry as one line that is safe for a terminal. */
-void problem_write(const struct problem *problem, char out[PROBLEM_TEXT_MAX]);
+void problem_format(const struct problem *problem, char out[PROBLEM_TEXT_MAX]);
 
 /** Return a level as "note", "warning" or "critical". */
 const char *problem_level_name(enum problem_level level);
