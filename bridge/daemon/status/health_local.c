@@ -163,10 +163,17 @@ static void add_problem_if_node_was_removed(const struct daemon *daemon, struct 
     }
 }
 
+static bool node_is_witness(const struct daemon *daemon) {
+    const struct conf *committed = daemon->configs.committed.conf;
+    const struct conf_member *self =
+        committed != NULL ? conf_member_find(committed, daemon->conf->node) : NULL;
+    return self != NULL && self->witness;
+}
+
 static void add_membership_problems(struct daemon *daemon, struct problem_list *out) {
     char error[1024];
     const struct problem_facts state = {.kind = "state", .level = PROBLEM_CRITICAL, .cost = error};
-    const bool none = daemon->serving && !daemon_in_session(daemon) &&
+    const bool none = daemon->serving && !daemon_in_session(daemon) && !node_is_witness(daemon) &&
                       !conf_is_drained(&daemon->changes.now, daemon->conf->node);
     add_problem_if_node_was_removed(daemon, out);
     if (daemon_condition_has_lasted(daemon, none, &daemon->shown.no_session_since, NO_SESSION_MS)) {

@@ -36,6 +36,17 @@ int compare_counters_by_urgency(const void *one, const void *other) {
     return snapshot_compare_by_usage(one, other);
 }
 
+static bool status_file_lists_witness(const json_t *status_file, const char *name) {
+    size_t i;
+    json_t *node;
+    json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
+        if (field_equals(node, "name", name)) {
+            return field_equals(node, "role", "witness");
+        }
+    }
+    return false;
+}
+
 void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
                                        unsigned seconds, char *out, size_t size) {
     const char *name = "";
@@ -415,7 +426,9 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
         problem_add(out, &dead, "the bridge is dead");
         return; /* so nothing is known about the others */
     }
-    if (!stat->session && !stat->drained) { /* a drained node gets none */
+    /* Drained nodes and witnesses get no session. */
+    if (!stat->session && !stat->drained &&
+        !status_file_lists_witness(snapshot->status_file, stat->node)) {
         problem_add_no_session(out, 0);
     }
     if (snapshot->status_file == NULL) {
