@@ -437,6 +437,15 @@ static bool committed_may_be_outdated(const struct core *core, const struct peer
            peer->lead.proposed != core->pending.digest;
 }
 
+/* A member confirms an offline note only in a message that answers its heartbeat, and one that
+ * holds no shares gets no acknowledgements. Rule 56. */
+static bool needs_answer_to_confirm_note(const struct core *core,
+                                         const struct core_heartbeat *heartbeat,
+                                         const struct peer *peer) {
+    return peer->committed && !peer->holds && core->published.id != 0 &&
+           heartbeat->offline.id != core->published.id;
+}
+
 /* Note what a member reports about its configurations. */
 static void store_reported_configs(struct core *core, uint64_t now,
                                    const struct core_heartbeat *heartbeat, struct peer *peer) {
@@ -464,7 +473,8 @@ static void store_reported_configs(struct core *core, uint64_t now,
         core->refusal = (struct core_refusal){"proposal", "its file is not that of the coordinator",
                                               heartbeat->from, 22};
     }
-    if (differs && !committed_may_be_outdated(core, peer)) {
+    const bool asks = differs || needs_answer_to_confirm_note(core, heartbeat, peer);
+    if (asks && !committed_may_be_outdated(core, peer)) {
         peer->lead.hello = heartbeat->sequence;
     }
 }

@@ -42,6 +42,7 @@ class Site(Cluster):
         self.port = free_ports(1)[0]
         self.pods, self.single = pods, single
         self.joins = pods
+        self.witness: Node | None = None
         self.members: list[Node] = []
         self.senders: dict[Node, Worker] = {}
         self.sent = 0
@@ -54,6 +55,8 @@ class Site(Cluster):
         for node in self.nodes:
             node.level = "info"
             text = self.config_of(node, members=self.members)
+            if self.witness is not None:
+                text = text.replace(f"member {self.witness.name} =", f"witness {self.witness.name} =")
             if self.single:
                 text = text[:text.index("[cluster]")] + self.limits
             elif self.joins:
@@ -583,6 +586,19 @@ def host_dead(site: Site) -> None:
 def host_dead_restart(site: Site) -> None:
     """the same, and the other bridges restart"""
     site.restart(lose_a_host(site, signal.SIGKILL))
+
+
+@row(0.87)
+def witness(site: Site) -> None:
+    """one of two members is off, and the other one reboots beside a witness"""
+    first, second, site.witness = site.members
+    site.load(site.limits)
+    site.send({first: 20, second: 20})
+    site.switch_off(second)
+    time.sleep(14)
+    site.reboot([first])
+    assert ("no-session", site.witness.name) not in {(problem["kind"], problem["node"]) for problem in site.witness.status()["trouble"]}
+    site.send({first: 4000}, enough=522)
 
 
 def lose_the_fourth(site: Site) -> None:

@@ -780,3 +780,15 @@ void reopens_reported_begin(struct sim *sim, uint64_t seed) {
     step(sim, 74, SEND, A, 60);
     step(sim, 80, SENT, A, 27);
 }
+
+/* C is a witness, and B is off. A reboots, and can still send all that B has not had. */
+void offline_witness_begin(struct sim *sim, uint64_t seed) {
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 100);
+    sim->leave_s = 3;
+    step(sim, 6, SEND, B, 8);
+    step(sim, 10, STOP, B, 0);
+    step(sim, 26, REBOOT, A, 0);
+    step(sim, 48, SEND, A, 60);
+    step(sim, 52, SENT, A, 29);
+}

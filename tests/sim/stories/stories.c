@@ -378,6 +378,7 @@ const struct sim_scenario sim_directed[] = {
     {"lost-leaves", 66, false, lost_leaves_begin},
     {"resumed-off", 64, false, resumed_off_begin},
     {"resumed-leaves", 42, false, resumed_leaves_begin},
+    {"offline-witness", 54, false, offline_witness_begin},
     {"offline-unreported", 60, false, offline_unreported_begin},
     {"reopens-reported", 82, false, reopens_reported_begin},
     {"lost-resumed", 42, false, lost_resumed_begin},
