@@ -207,9 +207,9 @@ class Night(unittest.TestCase):
             for text in (out, shmstat(node, "check").stdout, shmstat(node, "--once").stdout, self.page(node, "metrics")):
                 for what in ("mta5 is down", "mta3 has another file", "mta3 and mta4 do not hear each other"):
                     self.assertIn(what, text)
-        self.assertEqual({row["name"]: (row["state"], row["unheard"]) for row in json.loads(shmstat(mta3, "--json").stdout)["cluster"]
-                          if row["name"] > "mta2"},
-                         {"mta3": ("works", ["mta4", "mta5"]), "mta4": ("works", ["mta3", "mta5"]), "mta5": ("down", [])})
+        wait_for("these states", lambda: {
+            row["name"]: (row["state"], row["unheard"]) for row in json.loads(shmstat(mta3, "--json").stdout)["cluster"]
+            if row["name"] > "mta2"} == {"mta3": ("works", ["mta4", "mta5"]), "mta4": ("works", ["mta3", "mta5"]), "mta5": ("down", [])})
 
 
 if __name__ == "__main__":

@@ -308,6 +308,7 @@ class PatchDay(Steps):
             node.reboot()
             set_day(node, 3)
             node.start()
+            wait_for("the usage to expire", lambda: in_use(node) == 0)  # until then, `run` would not wait
             self.sends_the_rest(node, 600)
 
 
