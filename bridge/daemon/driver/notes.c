@@ -14,8 +14,8 @@
  * they start. That file also has the numbers of the note:
  *
  *     MEMBERS                              a mask
- *     bounds 1 AT_BASE_SHARE AGE REPORTED  the version of the rest, a mask, milliseconds, and 0 or
- * 1 NUMBER NAME                          for each counter
+ *     bounds 1 AT_BASE_SHARE AGE REPORTED  the version of the rest, a mask, milliseconds, 0 or 1
+ *     NUMBER NAME                          for each counter
  */
 #include <inttypes.h>
 #include <stdlib.h>
