@@ -379,9 +379,7 @@ static void process_join_request(struct core *core, uint64_t now,
         peer->lead.ended = now; /* what it omits can count for a window from now */
     }
     count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
-    if (heartbeat->all_rates && heartbeat->epoch == core->committed.epoch) {
-        note_quota_report(heartbeat, peer);
-    }
+    note_quota_report(core, heartbeat, peer);
     offline_on_join(core, now, heartbeat);
     if (peer->lead.joined == CORE_JOIN_NO) {
         peer->lead.joined = heartbeat->join;
@@ -564,9 +562,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         core_same_session(&session, &heartbeat->session)) {
         peer->lead.contact = heartbeat->echo_time;
         peer->lead.reported = true;
-        if (heartbeat->all_rates && heartbeat->epoch == core->committed.epoch) {
-            note_quota_report(heartbeat, peer);
-        }
+        note_quota_report(core, heartbeat, peer);
         peer->lead.processed |= process_member_report(core, now, heartbeat, peer) ? 1 : 0;
         peer->lead.ack = heartbeat->sequence;
         peer->lead.admit = false;

@@ -51,9 +51,13 @@ bool member_has_reported_quotas(const struct core *core, const struct peer *peer
 }
 
 /* Rules 55, 60. */
-void note_quota_report(const struct core_heartbeat *heartbeat, struct peer *peer) {
+void note_quota_report(const struct core *core, const struct core_heartbeat *heartbeat,
+                       struct peer *peer) {
     struct coordinator_view *lead = &peer->lead;
 
+    if (!heartbeat->all_rates || heartbeat->epoch != core->committed.epoch) {
+        return;
+    }
     lead->rates_epoch = heartbeat->epoch;
     lead->rates_excess = (uint32_t)core_earlier(heartbeat->rates_excess, CORE_WHOLE);
     lead->rates_omits = heartbeat->incomplete ? CORE_OMITS_ANY : heartbeat->omits;
