@@ -12,7 +12,7 @@ import sys
 import time
 import unittest
 
-from support import BUILD, PATIENCE, SIZES, SLOTSHARE, Case, eventually, gone, own_network
+from support import BUILD, CLUSTER_SEGMENT, PATIENCE, SIZES, SLOTSHARE, Case, eventually, gone, own_network
 
 WATCHER = os.path.join(BUILD, "libexec", "slotshare", "slotshare-watcher")
 SHIM = os.path.join(BUILD, "lib", "libslotshare-postfix.so")
@@ -36,9 +36,16 @@ def refusal(service="smtp", domain="a.example", host=MX):
 
 
 class WatcherCase(Case):
-    def begin(self, limits, settings="wait=600000", deferred=(), main_cf=""):
-        """No job gives up during a test, unless its settings say so. deferred: see list_queue()"""
-        self.make_segment(f"[node]\n{SIZES}{limits}")
+    def begin(self, limits, settings="wait=600000", deferred=(), main_cf="", shared=""):
+        """No job gives up during a test, unless its settings say so. deferred: see list_queue(); shared: a counter of which
+        this host has a share of 1, as a member of a cluster"""
+        if shared:
+            members = "".join(f"member mta{n} = tcp://192.0.2.{n}:4802\n" for n in (1, 2, 3))
+            config = self.config(f"[node]\nname = mta1\n{SIZES}[cluster]\nreplicate = outbound_domains\ntls = off\n"
+                                 f"insecure = yes\n{members}{limits}")
+            self.start(CLUSTER_SEGMENT, config, self.folder, shared, stdin=subprocess.PIPE, stdout=subprocess.PIPE).stdout.readline()
+        else:
+            self.make_segment(f"[node]\n{SIZES}{limits}")
         self.server = socket.create_server(("127.0.0.1", 0))
         self.addCleanup(self.server.close)
         self.server.settimeout(PATIENCE)
@@ -309,6 +316,24 @@ class WatcherTest(WatcherCase):
             self.assertEqual(self.retried(), retried)
         own.close()
         eventually("the next retry", lambda: "A2" in self.retried())
+
+    def test_no_retry_waits_for_a_larger_share(self):
+        """It would be deferred and retried again and again, and each time its other receivers would be asked."""
+        rate = f"{COUNTER},recipients"
+        self.begin(f'[host "{MX}"]\ncluster_outbound_throttle_recipients = 10/30\n', "wait=20", shared=rate,
+                   deferred=[("LARGE", refusal(), refusal()), ("FREE", refusal(host="free.example"))])
+        self.assertEqual(set(eventually("a retry", self.retried)), {"FREE"})
+        eventually("the bridge can see the demand", lambda: self.counter(rate)["refusals"] >= 3)
+        self.assertNotIn("LARGE", self.retried())
+
+    def test_a_drained_host_retries_nothing(self):
+        self.begin(ONE)
+        self.assertEqual(self.call(SLOTSHARE, "drain")[0], 0)
+        self.list_queue([("A1", refusal())])
+        eventually("it has asked the limit", lambda: self.retried() or (self.counter(COUNTER) or {}).get("refusals", 0) >= 3)
+        self.assertEqual(self.retried(), [])
+        self.assertEqual(self.call(SLOTSHARE, "resume")[0], 0)
+        eventually("a retry", self.retried)
 
     def test_a_backlog_does_not_starve_younger_mail(self):
         """Neither many destinations with closed limits, nor another binding with the same limit."""

@@ -429,15 +429,37 @@ static struct ahead count_running_retries_under_limit(const struct bound *bound)
     return ahead;
 }
 
-/* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
- * one goes ahead shortly before it does, because only a waiting delivery requests a larger share.
- */
-static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
-    enum { PER_SLOT = 3, PRESSED_MS = 500 };
-    /* A waiting retry can keep a full active queue from moving. */
+/* How long before a rate limit admits it may a retry begin? */
+static int64_t retry_lead_ms(void) {
+    enum { PRESSED_MS = 500 }; /* a waiting retry can keep a full active queue from moving */
     const int64_t lead_ms = settings->wait_ms / 2;
-    if (limit_cannot_admit_within(
-            bound, pressure != PRESSURE_NONE && lead_ms > PRESSED_MS ? PRESSED_MS : lead_ms) ||
+    return pressure != PRESSURE_NONE && lead_ms > PRESSED_MS ? PRESSED_MS : lead_ms;
+}
+
+/* Could this limit only admit a retry in time if this node got a larger share? */
+static bool retry_needs_larger_share(const struct bound *bound) {
+    const int64_t own_ms = bound->retry_ms >= 0 ? bound->retry_ms : bound->window_ms;
+    return !bound->admits && !limit_cannot_admit_within(bound, retry_lead_ms()) &&
+           (bound->window_ms == 0 ? bound->share == 0 : own_ms > retry_lead_ms());
+}
+
+/* The share may never come, and each retry also asks the message's other receivers again. So the
+ * watcher provokes the refusal from which the bridge learns of the demand. Should the share have
+ * grown since the snapshot, a message is counted that is not sent. */
+static void request_larger_share(const struct route *route, unsigned recipients) {
+    const struct slotshare_connection names = route_names(route);
+    slotshare_slot slot;
+    if (segment_note_result(slotshare_acquire_for(segment.handle, &names, recipients, &slot, 0,
+                                                  -1)) == SLOTSHARE_OK) {
+        (void)slotshare_release(segment.handle, slot);
+    }
+}
+
+/* Keep three messages per slot on their way, and what a rate limit admits now. If it admits none,
+ * one goes ahead shortly before it does. */
+static bool route_admits_retry(const struct bound *bound, unsigned recipients, struct ahead ahead) {
+    enum { PER_SLOT = 3 };
+    if (limit_cannot_admit_within(bound, retry_lead_ms()) || retry_needs_larger_share(bound) ||
         (settings->wait_ms == 0 && !bound->admits && bound->share >= bound->limit)) {
         return false;
     }
@@ -495,6 +517,10 @@ static bool may_retry(struct parked *entry) {
         const struct ahead ahead = count_running_retries_under_limit(bound);
         if (!route_admits_retry(bound, entry->recipients, ahead) ||
             !retry_fits_process_budget(bound, ahead, processes)) {
+            if (ahead.count == 0 && retry_needs_larger_share(bound) &&
+                !route_has_full_limit(route)) {
+                request_larger_share(route, entry->recipients);
+            }
             mark_limit_full(bound->line);
             destination->look_at =
                 now + (ahead.count == 0 ? FULL_PAUSE_MS + destination_count : FEED_EVERY_MS);
