@@ -63,10 +63,10 @@ class WatcherCase(Case):
         os.mkdir(self.path("slotshare"))
         self.start_watcher()
 
-    def list_queue(self, messages):
+    def list_queue(self, messages, age_s=0):
         """messages: (queue ID, the reason of each recipient), oldest first. An ID can begin with "QUEUE/"."""
         lines = [{"queue_name": name.rpartition("/")[0] or "deferred", "queue_id": name.rpartition("/")[2], "sender": "a@b",
-                  "arrival_time": int(time.time()) - len(messages) + n,
+                  "arrival_time": int(time.time()) - age_s - len(messages) + n,
                   "recipients": [{"delay_reason": reason} for reason in reasons]} for n, (name, *reasons) in enumerate(messages)]
         os.rename(self.write("listing.new", "".join(f"{json.dumps(line)}\n" for line in lines)), self.path("listing"))
 
@@ -241,6 +241,18 @@ class WatcherTest(WatcherCase):
         master.stdin.flush()
         self.assertEqual(old.recv(9), b"y")
         self.assertEqual(self.ask(self.dial(), "status"), "y")
+
+    def test_requeued_mail_has_a_new_lifetime(self):
+        """Postfix lists its first arrival. A file from before Postfix's start can be a copy, which keeps its lifetime."""
+        self.begin(ONE.replace("= 1", "= 0"), main_cf="maximal_queue_lifetime = 2d\n")
+        started = int(time.time()) - 3600
+        os.mkdir(self.path("pid"))
+        os.utime(self.write("pid/master.pid", ""), (started, started))
+        self.list_queue([("A1", refusal()), ("B1", refusal()), ("C1", refusal())], age_s=3 * 86400)
+        eventually("a listing", lambda: "3 messages" in self.ask(self.dial(), "status"))
+        self.assertTrue(self.is_waiting(self.job(name=f"A1 {started - 1}", domain="copied.example")))
+        self.assertTrue(self.is_waiting(self.job(name="B1 0", domain="unknown.example")))
+        self.assertEqual(self.job(name=f"C1 {started}").recv(9), b"y")
 
     def test_a_listing_tells_other_mail_from_notices(self):
         self.begin(ONE.replace("= 1", "= 0"), main_cf="bounce_queue_lifetime = 0\n")

@@ -8,12 +8,17 @@
  * a queue file, not whether it is a bounce. So the shorter of the two lifetimes is assumed until a
  * listing of the queue shows the message's sender.
  *
+ * `postsuper -r` starts a new lifetime in a new file, but the listing keeps the first arrival. A
+ * copy of a queue has new files, too, and no new lifetimes. So the age of a file overrides the
+ * listing only if the file was made while this Postfix ran.
+ *
  * Only root can keep Postfix from that bounce if a limit stays closed, so the operator is warned
  * when three quarters of the lifetime have passed, and again during the last attempt, for which
  * Postfix lists no reason.
  */
 #include <stdio.h>
 #include <string.h>
+#include <sys/stat.h>
 #include <time.h>
 
 #include <jansson.h>
@@ -23,7 +28,8 @@
 
 enum { MARGIN_S = 60 }; /* Postfix decides when it has tried the other recipients, too */
 
-/* Queue ID: when the message expires. Only those that are near the shorter lifetime are noted. */
+/* Queue ID: the arrival and the lifetime of the message. Only those that are near the shorter
+ * lifetime are noted. */
 static json_t *listed, *being_listed;
 
 /* In the present listing: the mail to warn of, and which of it expires first. */
@@ -64,8 +70,9 @@ void expiry_note_queued_message(const struct listed_message *message) {
     }
     if (age + MARGIN_S + AHEAD_S >= lifetime_of_notices_s()) {
         being_listed = being_listed != NULL ? being_listed : json_object();
-        (void)json_object_set_new_nocheck(being_listed, message->queue_id,
-                                          json_integer(expires_at));
+        (void)json_object_set_new_nocheck(
+            being_listed, message->queue_id,
+            json_pack("[II]", (json_int_t)message->arrival, (json_int_t)lifetime));
     }
 }
 
@@ -75,8 +82,9 @@ void expiry_on_queue_listing_end(void) {
     } else {
         problem_set(PROBLEM_EXPIRY,
                     "a limit has held back %u message%s for so long that Postfix can bounce the "
-                    "first, %s, from %s on: raise the limit that 'mailq' names, hold such mail "
-                    "with 'postsuper -h' and release it later with 'postsuper -r', or keep it for "
+                    "first, %s, from %s on, unless it was requeued: raise the limit that 'mailq' "
+                    "names, hold such mail with 'postsuper -h' and release it later with "
+                    "'postsuper -r', or keep it for "
                     "longer: %s",
                     endangered.count, endangered.count == 1 ? "" : "s", endangered.queue_id,
                     text_day_and_time(endangered.expires_at).text,
@@ -88,11 +96,19 @@ void expiry_on_queue_listing_end(void) {
     being_listed = NULL;
 }
 
-bool message_is_about_to_expire(const char *queue_id, int64_t born_at) {
+bool postfix_was_running_at(int64_t time_s) {
+    struct stat lock;
+    return stat("pid/master.pid", &lock) == 0 && lock.st_mtime <= time_s;
+}
+
+bool message_is_about_to_expire(const char *queue_id, int64_t born_at, bool is_original) {
     const json_t *known = json_object_get(being_listed, queue_id);
     known = known != NULL ? known : json_object_get(listed, queue_id);
-    return time(NULL) + MARGIN_S >=
-           (known != NULL ? json_integer_value(known) : born_at + lifetime_of_notices_s());
+    if (known == NULL) {
+        return time(NULL) + MARGIN_S >= born_at + lifetime_of_notices_s();
+    }
+    const int64_t began_at = is_original ? born_at : json_integer_value(json_array_get(known, 0));
+    return time(NULL) + MARGIN_S >= began_at + json_integer_value(json_array_get(known, 1));
 }
 
 void expiry_report_last_attempts(unsigned count, const char *queue_id, int64_t born_at) {
