@@ -74,6 +74,7 @@ class Receiver:
     client_ca: str = ""  # ask for a client certificate of this CA
     passwords: dict | None = None  # offer AUTH
     pipelining: bool = True
+    smtputf8: bool = True
     greeting: str = ""  # instead of a 220
     greeting_s: float = 0
     message_s: float = 0.05
@@ -166,7 +167,7 @@ class Dialogue:
 
     def smtp_ehlo(self, name):
         self.session.helo = name
-        offers = {self.receiver.name: True, "PIPELINING": self.receiver.pipelining, "SMTPUTF8": True,
+        offers = {self.receiver.name: True, "PIPELINING": self.receiver.pipelining, "SMTPUTF8": self.receiver.smtputf8,
                   "STARTTLS": self.receiver.tls in ("starttls", "broken") and not self.session.tls,
                   "AUTH PLAIN": self.receiver.passwords is not None, f"SIZE {self.receiver.size}": self.receiver.size > 0}
         return "".join(f"250-{offer}\r\n" for offer, offered in offers.items() if offered) + "250 8BITMIME"

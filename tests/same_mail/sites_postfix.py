@@ -401,19 +401,39 @@ def closed_beside_unusable_mx(t):
 
 @site(*POSTFIX)
 def status_filter(t):
-    """One transport turns each deferral into a bounce. `check` names it, and not the filter of the other transports."""
+    """A filter turns each deferral into a bounce. That applies to a receiver that says "later", but not to a limit."""
     t.receiver("mx.one.example", "one.example")
-    t.limit(host="mx.one.example", connections=2)
-    t.start(smtp_delivery_status_filter="regexp:/etc/postfix/tls_only", services=[
-        "once unix - - y - - smtp -o smtp_delivery_status_filter=regexp:/etc/postfix/no_retries"])
+    t.receiver("mx.later.example", "later.example", refuse=lambda _: "451 4.7.1 come back later")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries")
     for server in t.servers:
-        server.host.write("/etc/postfix/tls_only", "/^4(.[0-9]+.[0-9]+ TLS is required.*)/ 5$1\n")
         server.host.write("/etc/postfix/no_retries", "/^4(.*)/ 5$1\n")
-    t.send(to("one.example", 2))
+    t.send(to("one.example", 30) + to("later.example", 2))
+    time.sleep(4)
+    t.open(closed)
     t.finish()
     for server in t.servers * t.with_slotshare:
-        printed = server.run("slotshare", "postfix", "check", check=False)
-        t.require("no_retries" in printed and "tls_only" not in printed, f"check printed: {printed}")
+        t.require("bounce_service_name" not in server.run("slotshare", "postfix", "check", check=False), "check names the default")
+        server.run("postconf", "-P", "relay/unix/bounce_service_name=defer")
+        t.require("bounce_service_name = defer" in server.run("slotshare", "postfix", "check", check=False),
+                  "check does not name another bounce service")
+
+
+@site(*POSTFIX)
+def unfit_equal_mx(t):
+    """Mail needs SMTPUTF8, which only the full one of two equal MX hosts offers. Since 3.11, Postfix tries both before it
+    gives up. With earlier releases, both hosts offer it. Unknown recipients still bounce."""
+    t.receiver("mx1.one.example", "one.example", refuse=unknown_users, message_s=0.3)
+    other = t.receiver("mx2.one.example", "one.example", refuse=unknown_users)
+    t.limit(host="mx1.one.example", connections=1)
+    t.start(smtputf8_autodetect_classes="all", sender_canonical_maps=table({SENDER: "n\u00e9ws@sender.example"}),
+            sender_canonical_classes="envelope_sender")
+    if [int(n) for n in t.servers[0].run("postconf", "-h", "mail_version").split(".")[:2]] >= [3, 11]:
+        other.smtputf8 = False
+    else:
+        t.alike("host", "mx1.one.example", "mx2.one.example")
+    t.send(to("one.example", 16) + [(SENDER, f"unknown{n}@one.example") for n in range(4)])
+    t.finish()
 
 
 @site(*POSTFIX)
@@ -728,6 +748,31 @@ def expired_on_hold(t):
     else:
         t.on_queue("requeue", sent)
     t.each("wake_pickup")
+    t.finish()
+
+
+@site(*POSTFIX)
+def requeued_after_expiry(t):
+    """Mail that has expired on hold is requeued, as `check` advises. With its new lifetime, it waits for a closed limit in
+    the queue, and not in smtp processes."""
+    t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(smtpd_client_restrictions="static:HOLD")
+    sent = t.send(to("one.example", 6))
+    for message in sent:  # as if it had arrived months ago
+        with open(message.server.host.path(f"/var/spool/postfix/hold/{message.queue_id}"), "r+b") as file:
+            aged = re.sub(rb"(?s)(T.|create_time=)(\d{10})", lambda at: b"%s%d" % (at[1], int(at[2]) - 10**7), file.read())
+            file.seek(0)
+            file.write(aged)
+    t.on_queue("requeue", sent)
+    for server in t.servers * t.with_slotshare:
+        def count_deferrals(server=server):
+            return server.host.read(server.logs[0]).count("status=deferred")
+
+        t.until("the watcher has listed it", lambda server=server: "held back" in server.host.read(server.logs[0]))
+        earlier = count_deferrals()
+        t.until("it is deferred again", lambda earlier=earlier: count_deferrals() > earlier, nudge=server.flush)
+    t.open(closed)
     t.finish()
 
 

@@ -460,6 +460,20 @@ class ShimTest(WatcherCase):
         self.assertIsNone(self.smtp()(f"connect('127.0.0.2', {self.port}, {self.port})"))
         self.assertIsNone(self.smtp("smtpd")(f"connect('127.0.0.2', {self.port})"))
 
+    def test_mail_that_was_held_back_cannot_bounce(self):
+        """Postfix defers a message if it cannot reach its bounce service."""
+        self.begin('[host "127.0.0.2"]\ncluster_max_outbound_connections = 0\n')
+        os.mkdir(self.path("private"))
+        for name in ("bounce", "defer"):
+            self.addCleanup(socket.create_server(self.path(f"private/{name}"), family=socket.AF_UNIX).close)
+        smtp, call = self.smtp(), "socket.socket(socket.AF_UNIX).connect('private/%s')"
+        self.assertIsNone(smtp(call % "bounce"))
+        self.assertIn("no slot", smtp(f"connect('127.0.0.2', {self.port})"))
+        self.assertIn("no slot", smtp(call % "bounce"))
+        self.assertIsNone(smtp(call % "defer"))
+        smtp("os.close(kept['file']) or begin()")
+        self.assertIsNone(smtp(call % "bounce"))
+
     def test_deleted_mail_is_not_sent(self):
         self.begin(ONE)
         smtp = self.smtp()

@@ -76,7 +76,8 @@ static int learn_dns_answer(const unsigned char *answer, int size, int length) {
 }
 
 /* After a refusal, Postfix goes on to the other next hops of the message. If the last of them has
- * no address, that permanent error would bounce it. So the error becomes a temporary one. */
+ * no address, Postfix would remember the recipient of an address probe as undeliverable, which
+ * takes no bounce service. So the error becomes a temporary one. */
 static int make_dns_error_temporary(int length, int type, int *error) {
     if (length < 0 && (type == ns_t_a || type == ns_t_aaaa) && delivery_is_held_back()) {
         h_errno = *error = TRY_AGAIN;
@@ -141,6 +142,10 @@ static bool is_tcp(int fd, const struct sockaddr *to, socklen_t length) {
 /* In glibc, the type of the address is a union of pointers to all kinds of addresses. */
 EXPORT int connect(int fd, __CONST_SOCKADDR_ARG address, socklen_t length) {
     const struct sockaddr *to = address.__sockaddr__;
+    if (delivery_must_not_bounce(to, length)) {
+        errno = EUSERS;
+        return -1;
+    }
     return shim_is_active() && is_tcp(fd, to, length) ? session_connect(fd, to, length)
                                                       : NEXT(connect)(fd, address, length);
 }
