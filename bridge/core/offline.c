@@ -341,28 +341,38 @@ void offline_publish_note(struct core *core, uint64_t now) {
     core->allocation.offline = core->published = note;
 }
 
+/* Rule 56. */
 uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
                                        const struct account *account) {
-    int64_t held = 0;
-    bool unknown = false, inherited = true;
+    int64_t known = 0, rest = 0, reserves = 0;
+    bool noted = false, unknown = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->holds && is_in_member_set(core->published.members, peer)) {
-            held += account->entry[i].outstanding;
-            unknown =
-                unknown || account->entry[i].peer == NULL || offline_note_covers_member(core, peer);
-            inherited = inherited && offline_note_covers_member(core, peer);
+        const struct account_entry *entry = &account->entry[i];
+        if (!peer->holds || !is_in_member_set(core->published.members, peer)) {
+            continue;
+        }
+        if (offline_note_covers_member(core, peer)) {
+            noted = true;
+            rest += entry->outstanding;
+            reserves += entry->reserve;
+        } else {
+            unknown = unknown || entry->peer == NULL;
+            known += entry->outstanding;
         }
     }
     const int32_t before = offline_usage_bound(core, now, account);
-    /* `unaccounted` is at most the limit, which can have been lowered below the reported usage. */
-    held += unknown ? core_max(account->unaccounted, core->inherited.reported ? before : 0) : 0;
-    /* Soon after an election, `unaccounted` also covers members that are not in the note. */
-    if (inherited && core->inherited.id == core->published.id) {
-        held = held < before ? held : before;
+    if (noted || unknown) {
+        /* `unaccounted` is at most the limit, which can have been lowered below reported usage. */
+        rest += core_max(account->unaccounted, core->inherited.reported ? before : 0);
+    }
+    if (noted && !unknown) {
+        /* Soon after an election, `unaccounted` is still far above what the inherited note says. */
+        const int64_t most = before > reserves ? before : reserves;
+        rest = rest < most ? rest : most;
     }
     return account->counter->usage_stored
-               ? (uint32_t)core_earlier((uint64_t)held, CONF_LIMIT_MAX) + 1
+               ? (uint32_t)core_earlier((uint64_t)(known + rest), CONF_LIMIT_MAX) + 1
                : 0;
 }

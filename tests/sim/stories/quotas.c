@@ -24,9 +24,21 @@ enum {
     SENT
 };
 
+enum { COORDINATOR = 7 }; /* in place of a node: the one that leads at the time of the step */
+
+static int find_coordinator(const struct sim *sim) {
+    for (int i = 0; i < sim->top; i++) {
+        if (sim->node[i].bridge && core_is_coordinator(sim->node[i].core, sim_local(sim, i))) {
+            return i;
+        }
+    }
+    return A;
+}
+
 /* @param which  a node, and a number above its lowest three bits */
 static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
-    const int node = (int)(which % 8), number = (int)(which / 8);
+    const int node = which % 8 == COORDINATOR ? find_coordinator(sim) : (int)(which % 8);
+    const int number = (int)(which / 8);
 
     switch (what) {
     case SEND:
@@ -183,6 +195,21 @@ void offline_fourth_begin(struct sim *sim, uint64_t seed) {
     }
     step(sim, 70, SEND, C, 60);
     step(sim, 76, SENT, A, 22);
+}
+
+/* One of five members sends 10, and is off. The coordinator is switched off, too, and its successor
+ * reboots while the first one's drain time still runs. They can send all but one reserve. */
+void offline_second_begin(struct sim *sim, uint64_t seed) {
+    sim->stores = sim->exact = true;
+    sim->window_s = 100;
+    sim->leave_s = 3;
+    start_nodes(sim, seed, 5, quota_story);
+    step(sim, 6, SEND, C + 2, 10);
+    step(sim, 10, STOP, C + 2, 0);
+    step(sim, 26, STOP, COORDINATOR, 0);
+    step(sim, 32, REBOOT, COORDINATOR, 0);
+    step(sim, 60, SEND, COORDINATOR, 60);
+    step(sim, 64, SENT, A, 28);
 }
 
 /* A founds the cluster, B is new, and C never starts. A can send all but C's reserve. */

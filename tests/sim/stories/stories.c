@@ -358,6 +358,7 @@ const struct sim_scenario sim_directed[] = {
     {"offline-outage", 60, false, offline_outage_begin},
     {"offline-stale", 68, false, offline_stale_begin},
     {"offline-fourth", 80, false, offline_fourth_begin},
+    {"offline-second", 66, false, offline_second_begin},
     {"silent-founder", 30, false, silent_founder_begin},
     {"silent-weekend", 90, false, silent_weekend_begin},
     {"silent-late", 110, false, silent_late_begin},
