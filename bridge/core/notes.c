@@ -57,6 +57,7 @@ void notes_reset_for_new_epoch(struct core *core) {
     core->unheard = 0;
     core->inherited = (struct offline){.id = 0};
     core->published = (struct core_offline){.id = 0};
+    core->from_dead = (struct inheritance_from_dead){.began = 0};
     core->notes_dirty = true;
 }
 

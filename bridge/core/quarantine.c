@@ -12,8 +12,9 @@
  * Example with 600/1d: c has sent 150, and is drained. It hands the 150 to a, which stores them
  * before the commit. After the commit all holders report their counters, and c's part is divided a
  * second later. Had c died instead, its part would have been quarantined for a day. The coordinator
- * that removes it knows from its accounts that c has sent at most a third of any quota. Members
- * gossip that *bound* with the ages, so that later coordinators hand out the other two thirds. */
+ * that removes it inherits what its accounts show for c above a third of a quota. So at most a third
+ * of any quota is in nobody's counters. Members gossip that *bound* with the ages, so that later
+ * coordinators hand out the other two thirds. */
 #include "bridge/core/internal.h"
 
 static const uint64_t for_ever = UINT64_C(1) << 40;
@@ -108,19 +109,87 @@ static bool accounts_cover_usage_of_member(const struct core *core, const struct
            (core->committed.quarantined == 0 || member_usage_is_known(core, peer));
 }
 
-/* Rule 59. */
+/* Return the most that the member can have used of a quota; 0: the counter is no quota. */
+static int64_t usage_in_account(const struct core *core, const struct account *account,
+                                const struct peer *peer) {
+    const struct account_entry *entry = account_entry(core, account, peer);
+    const bool unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
+
+    return account->counter->usage_stored
+               ? (int64_t)entry->outstanding + (unknown ? account->unaccounted : 0)
+               : 0;
+}
+
+/* Return what the smallest bound sets aside of a limit. */
+static int64_t equal_part_of_limit(const struct core *core, int64_t limit) {
+    return (limit + core->rates.committed.count - 1) / core->rates.committed.count;
+}
+
+/* Choose what this node inherits of a dead member. The commit can also raise a limit by an override
+ * that ends within the window, so the lower of both limits counts. @return false: nothing */
+static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) {
+    const bool inherits = peer->vouched_dead && peer->holds && !peer->pending_holds &&
+                          !peer->inherited && accounts_cover_usage_of_member(core, peer);
+    bool some = false;
+
+    for (uint32_t i = 0; i < core->accounts; i++) {
+        const struct account *account = &core->account[i];
+        const struct counter *counter = account->counter;
+        const int32_t limit = core_min(counter->limit.slots, counter->pending.slots);
+        const int64_t excess =
+            inherits ? usage_in_account(core, account, peer) - equal_part_of_limit(core, limit) : 0;
+        account_entry(core, account, peer)->inherited =
+            excess > 0 ? (int32_t)core_earlier((uint64_t)excess, CONF_LIMIT_MAX) : 0;
+        some = some || excess > 0;
+    }
+    return some;
+}
+
+/* If the driver cannot store the usage, the commit goes on with a larger bound. Rule 62. */
+bool commit_awaits_inheritance(struct core *core, uint64_t now) {
+    struct inheritance_from_dead *from_dead = &core->from_dead;
+
+    if (from_dead->began == 0 && core->holds && core->pending_holds) {
+        bool some = false;
+        for (int i = 0; i < core->peers; i++) {
+            some = choose_usage_to_inherit(core, &core->peer[i]) || some;
+        }
+        if (some && core_push_action(core, (struct core_action){.type = CORE_INHERIT_FROM_DEAD})) {
+            from_dead->began = now;
+        }
+    }
+    return from_dead->began != 0 && !from_dead->stored &&
+           now <= from_dead->began + core->timers.session;
+}
+
+uint32_t core_usage_to_inherit(const struct core *core, uint32_t key) {
+    const struct account *account = key < core->keys ? core->counter[key].account : NULL;
+    uint64_t sum = 0;
+
+    for (int i = 0; account != NULL && i < core->peers; i++) {
+        sum += (uint64_t)account->entry[i].inherited;
+    }
+    return (uint32_t)core_earlier(sum, CONF_LIMIT_MAX);
+}
+
+void core_report_inherited_from_dead(struct core *core) {
+    core->from_dead.stored = core->from_dead.began != 0;
+}
+
+/* Rules 59, 62. */
 uint32_t quarantine_bound_for_leaving_member(const struct core *core, const struct peer *peer) {
+    /* A member that was heard since may have sent mail that counts for longer. */
+    const bool inherited = core->from_dead.stored && peer->received < core->from_dead.began;
     uint32_t bound =
         fraction_of_limit(1, core->rates.committed.count) + unlisted_usage_of_member(core, peer);
 
     for (uint32_t i = 0; i < core->accounts; i++) {
         const struct account *account = &core->account[i];
-        const struct account_entry *entry = account_entry(core, account, peer);
-        const bool unknown = entry->peer == NULL || peer->lead.joined == CORE_JOIN_NO;
-        const int64_t held = (int64_t)entry->outstanding + (unknown ? account->unaccounted : 0);
-        if (account->counter->usage_stored && held > 0) {
-            bound =
-                (uint32_t)core_later(bound, fraction_of_limit(held, account->counter->limit.slots));
+        const int32_t limit = account->counter->limit.slots;
+        const int64_t held = usage_in_account(core, account, peer) -
+                             (inherited ? account_entry(core, account, peer)->inherited : 0);
+        if (held > equal_part_of_limit(core, limit)) {
+            bound = (uint32_t)core_later(bound, fraction_of_limit(held, limit));
         }
     }
     return bound < CORE_WHOLE && accounts_cover_usage_of_member(core, peer) ? bound : 0;

@@ -14,6 +14,8 @@ from quota_test import FULL, HOST, finish, in_use, limit, send, stored
 from warm_up_test import set_day
 
 QUOTA = limit("600/1d")
+OTHER_HOST = "mx.other.example"
+OTHER_QUOTA = f'[host "{OTHER_HOST}"]\ncluster_outbound_throttle_connections = 30/1d\n'
 
 
 def problems(node):
@@ -204,6 +206,24 @@ class PatchDay(Steps):
             for node in first, second:
                 node.start()
             self.sends_the_rest(second, 400)
+
+    def test_a_quota_that_a_dead_member_has_used_up_costs_no_other_quota(self):
+        with Cluster(QUOTA + OTHER_QUOTA, session="6") as cluster:
+            first, second, dead = self.started(cluster)
+            worker = cluster.worker(2, OTHER_HOST)
+            cluster.take_until([worker], 30, 30)
+            worker.close()
+            dead.kill()
+            self.remove_dead(first, dead)
+            for node in first, second:
+                wait_for("the bound", lambda node=node: re.search(r"vacant \d+ \d+ [1-9]", notes(node)))
+            for node in first, second:
+                node.kill(signal.SIGTERM)
+                node.reboot()
+            for node in first, second:
+                node.start()
+            self.sends_the_rest(second, 400)
+            self.assertEqual([cluster.worker(i, OTHER_HOST).take() for i in range(2)], [0, 0])
 
     def test_a_member_is_lost_in_a_power_failure(self):
         """Nobody knows what it had borrowed, so only the operator can let mail go on."""

@@ -476,6 +476,14 @@ def dead_patch_day(site: Site) -> None:
     site.cut_power(site.members, signal.SIGTERM)
 
 
+@row(CRASH)
+def busy_dead_reboot(site: Site) -> None:
+    """a host sends 400, dies, and is replaced; then the others reboot"""
+    site.send({site.nodes[2]: 400})
+    replace_dead(site)
+    site.reboot(site.members)
+
+
 @row()
 def dead_replaced(site: Site) -> None:
     """a host sends its third, dies, and is replaced; the others send their quarters"""

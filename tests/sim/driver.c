@@ -75,6 +75,9 @@ static void perform(struct sim *sim, int node, const struct core_action *action)
         n->persistent = action->persistent;
         node_workers(sim, node);
         break;
+    case CORE_INHERIT_FROM_DEAD:
+        quotas_inherit_from_dead(sim, node);
+        break;
     case CORE_STORE_NOTES:
         quotas_store_notes(sim, node);
         break;

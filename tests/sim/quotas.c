@@ -257,6 +257,19 @@ static void inherit(struct sim *sim, int heir, int node) {
     sim_log(sim, "node %d: hands its starts to node %d", node, heir);
 }
 
+void quotas_inherit_from_dead(struct sim *sim, int node) {
+    struct sim_node *n = &sim->node[node];
+
+    if (n->earlier || sim->disk_full) {
+        return;
+    }
+    for (int key = 0; key < sim->keys && !sim->inherits_nothing; key++) {
+        add_starts(sim, node, key, (int32_t)core_usage_to_inherit(n->core, (uint32_t)key));
+    }
+    core_report_inherited_from_dead(n->core);
+    sim_log(sim, "node %d: inherits from dead members", node);
+}
+
 /* @return true: the node waits with core_report_usage_fits_config() */
 static bool hand_over(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];

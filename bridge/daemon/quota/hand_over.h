@@ -10,6 +10,9 @@
  *
  * What it assumes for every counter, because it has crashed, goes to the heir as well.
  *
+ * A dead member hands nothing over, so the coordinator inherits what that member has borrowed,
+ * according to its accounts (rule 62).
+ *
  * Every failure is safe: usage counts twice, or the part stays quarantined for a window.
  */
 #include <stdbool.h>
@@ -34,6 +37,7 @@ struct hand_over {
     } in[CONF_MEMBERS_MAX];             /**< by member.place */
     bool forgets;                       /**< counters are left to forget: call hand_over_tick() */
     uint32_t forgotten;                 /**< the next one */
+    bool from_dead; /**< the core waits until what was inherited from dead members is stored */
     uint64_t notes_next;
 };
 
@@ -46,6 +50,8 @@ void hand_over_start(struct daemon *daemon);
 /** Do the periodic work of a hand-over: send or forget usage. Call it before checking
  * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
+/** Perform CORE_INHERIT_FROM_DEAD. hand_over_tick() tells the core when the usage is stored. */
+void hand_over_inherit_from_dead(struct daemon *daemon);
 /** The bridge ends: forget the rest of what was handed over, and store the notes. */
 void hand_over_end(struct daemon *daemon);
 void hand_over_receive(struct daemon *daemon, const struct member *from,

@@ -20,6 +20,7 @@ enum {
     LOAD,
     FILL,
     COMMITTED,
+    BOUND,
     AT_MOST,
     SENT
 };
@@ -33,6 +34,11 @@ static int find_coordinator(const struct sim *sim) {
         }
     }
     return A;
+}
+
+static uint32_t bound_at(const struct sim *sim, int node) {
+    const struct core *core = sim->node[node].core;
+    return core != NULL && core->quarantine[0].bound != 0 ? core->quarantine[0].bound : CORE_WHOLE;
 }
 
 /* @param which  a node, and a number above its lowest three bits */
@@ -92,6 +98,10 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
         break;
     case COMMITTED:
         expect_that(sim, sim->committed == number, "configuration %d is not committed", number);
+        break;
+    case BOUND: /* the quarantined part is at most one of so many parts of each quota */
+        expect_that(sim, bound_at(sim, node) <= CORE_WHOLE / (uint32_t)number + 1,
+                    "node %d has the bound %u", node, bound_at(sim, node));
         break;
     case AT_MOST:
         expect_that(sim, sim->total[0] <= number, "%lld sent, but only %d are allowed",
@@ -354,9 +364,16 @@ void dead_bound_begin(struct sim *sim, uint64_t seed) {
     step(sim, 68, SENT, A, 30);
 }
 
-/* It had borrowed. */
+/* It had borrowed, and the coordinator cannot inherit that. */
 void dead_loan_begin(struct sim *sim, uint64_t seed) {
+    sim->disk_full = true;
     remove_dead(sim, seed, 22);
+}
+
+/* The coordinator inherits the loan, so the bound is a third, as for a member that had none. */
+void dead_inherited_begin(struct sim *sim, uint64_t seed) {
+    remove_dead(sim, seed, 22);
+    step(sim, 63, BOUND, COORDINATOR, 3);
 }
 
 /* The same, but the others have lost power, too. So nobody knows that any more. */

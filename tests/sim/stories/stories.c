@@ -366,6 +366,7 @@ const struct sim_scenario sim_directed[] = {
     {"loan-forgotten", 66, false, loan_forgotten_begin},
     {"dead-bound", 72, false, dead_bound_begin},
     {"dead-loan", 68, false, dead_loan_begin},
+    {"dead-inherited", 68, false, dead_inherited_begin},
     {"dead-forgotten", 42, false, dead_forgotten_begin},
     {"dead-replaced", 26, false, dead_replaced_begin},
     {"crowded-leave", 56, false, crowded_leave_begin},
