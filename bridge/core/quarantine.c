@@ -12,9 +12,9 @@
  * Example with 600/1d: c has sent 150, and is drained. It hands the 150 to a, which stores them
  * before the commit. After the commit all holders report their counters, and c's part is divided a
  * second later. Had c died instead, its part would have been quarantined for a day. The coordinator
- * that removes it inherits what its accounts show for c above a third of a quota. So at most a third
- * of any quota is in nobody's counters. Members gossip that *bound* with the ages, so that later
- * coordinators hand out the other two thirds. */
+ * that removes it inherits what its accounts show for c above a third of a quota. So at most a
+ * third of any quota is in nobody's counters. Members gossip that *bound* with the ages, so that
+ * later coordinators hand out the other two thirds. */
 #include "bridge/core/internal.h"
 
 static const uint64_t for_ever = UINT64_C(1) << 40;

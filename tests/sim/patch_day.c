@@ -302,6 +302,7 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
     day->fills_after = (uint64_t)SIM_PICK(&(uint64_t){seed}, 0, 0, 3000, 60000);
     sim->stores = sim->hands_over = sim->no_quarantined = sim->no_vacancy = true;
     sim->mixed = seed % 9 == 1;
+    sim->disk_full = seed % 17 == 0;
     sim->crowded = seed % 13 < 6 ? 1 + (uint32_t)(seed % 13) / 2 : 0;
     sim->exact = day->calm;
     sim->window_s = day->calm || seed % 4 != 0 ? 100 : 9;

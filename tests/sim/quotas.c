@@ -267,6 +267,7 @@ void quotas_inherit_from_dead(struct sim *sim, int node) {
         add_starts(sim, node, key, (int32_t)core_usage_to_inherit(n->core, (uint32_t)key));
     }
     core_report_inherited_from_dead(n->core);
+    sim->count[COUNT_DEAD_INHERITED]++;
     sim_log(sim, "node %d: inherits from dead members", node);
 }
 

@@ -43,6 +43,7 @@ const char *const sim_count_names[SIM_COUNTS] = {
     [COUNT_JOINERS] = "members added",
     [COUNT_REMOVALS] = "members removed",
     [COUNT_HAND_OVERS] = "hand-overs of starts",
+    [COUNT_DEAD_INHERITED] = "inheritances from dead members",
     [COUNT_FILLS] = "vacant parts that a core has filled",
     [COUNT_LOST_STATES] = "members that returned without their state",
     [COUNT_LARGE] = "runs of 16 to 64 nodes",

@@ -27,7 +27,7 @@ enum {
 
 enum { COORDINATOR = 7 }; /* in place of a node: the one that leads at the time of the step */
 
-static int find_coordinator(const struct sim *sim) {
+static int find_coordinator(struct sim *sim) {
     for (int i = 0; i < sim->top; i++) {
         if (sim->node[i].bridge && core_is_coordinator(sim->node[i].core, sim_local(sim, i))) {
             return i;
@@ -208,7 +208,7 @@ void offline_fourth_begin(struct sim *sim, uint64_t seed) {
 }
 
 /* One of five members sends 10, and is off. The coordinator is switched off, too, and its successor
- * reboots while the first one's drain time still runs. They can send all but one reserve. */
+ * reboots while the first one's drain time still runs. They can send nine tenths. */
 void offline_second_begin(struct sim *sim, uint64_t seed) {
     sim->stores = sim->exact = true;
     sim->window_s = 100;
@@ -219,7 +219,7 @@ void offline_second_begin(struct sim *sim, uint64_t seed) {
     step(sim, 26, STOP, COORDINATOR, 0);
     step(sim, 32, REBOOT, COORDINATOR, 0);
     step(sim, 60, SEND, COORDINATOR, 60);
-    step(sim, 64, SENT, A, 28);
+    step(sim, 64, SENT, A, 27);
 }
 
 /* A founds the cluster, B is new, and C never starts. A can send all but C's reserve. */
@@ -350,8 +350,8 @@ static void remove_dead(struct sim *sim, uint64_t seed, int sent) {
     sim_add_config(sim, 7 & ~(1U << dead), &limit);
     step(sim, 6, SEND, dead, sent);
     step(sim, 10, OFF, dead, 0);
-    step(sim, 24, LOAD, A, 1);
-    step(sim, 25, DEAD, dead, 0);
+    step(sim, 19, LOAD, A, 1);
+    step(sim, 20, DEAD, dead, 0);
     step(sim, 29, COMMITTED, A, 1);
     step(sim, 30, REBOOT, next, 0);
     step(sim, 46, REBOOT, (dead + 2) % 3, 0);
