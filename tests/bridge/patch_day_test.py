@@ -10,6 +10,7 @@ import time
 import unittest
 
 from bridges import PATIENCE, Cluster, wait_for
+from many_test import ask
 from quota_test import FULL, HOST, finish, in_use, limit, send, stored
 from warm_up_test import set_day
 
@@ -224,6 +225,17 @@ class PatchDay(Steps):
                 node.start()
             self.sends_the_rest(second, 400)
             self.assertEqual([cluster.worker(i, OTHER_HOST).take() for i in range(2)], [0, 0])
+
+    def test_a_dead_member_is_removed_although_another_change_commits_first(self):
+        """`remove --dead` makes two requests. Here the waiting override always commits between them."""
+        with Cluster(QUOTA) as cluster:
+            first, _, dead = self.started(cluster)
+            dead.kill()
+            wait_for("a proposal", lambda: first.ask("override", "set", "900", "--for", "1h", "--host", HOST, "--rate", "recipients",
+                                                     "--wait", "0") and first.status()["pending"])
+            wait_for("the override", lambda: "errors" not in ask(first, {"command": "member-dead", "member": dead.name}))
+            wait_for("its commit", first.committed)
+            self.operate(first, "member", "remove", dead.name)
 
     def test_a_member_is_lost_in_a_power_failure(self):
         """Nobody knows what it had borrowed, so only the operator can let mail go on."""

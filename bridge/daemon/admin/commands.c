@@ -154,7 +154,7 @@ static void answer_declare_dead(struct daemon *daemon, const json_t *request, js
         daemon_member(daemon, name_hash(name, length)) == NULL) {
         return; /* the others have removed it already */
     }
-    if (name != NULL && core_declare_dead(daemon->core, daemon->now, name_hash_text(name))) {
+    if (name != NULL && daemon_declare_dead(daemon, name_hash_text(name))) {
         log_event(daemon->log, LOG_LEVEL_WARNING, "vouched_dead", "member", name, NULL);
         set_field(reply, "member", text_json(name));
         daemon_perform_actions(daemon);

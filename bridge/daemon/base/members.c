@@ -43,6 +43,29 @@ bool daemon_member_state(const struct daemon *daemon, const char *name,
     return core_member_state(daemon->core, name_hash_text(name), out);
 }
 
+bool daemon_declare_dead(struct daemon *daemon, uint64_t hash) {
+    struct member *member = daemon_member(daemon, hash);
+    if (member == NULL || !core_declare_dead(daemon->core, daemon->now, hash)) {
+        return false;
+    }
+    member->declared_dead = daemon->now;
+    return true;
+}
+
+/* Rule 27. */
+void daemon_repeat_dead_declarations(struct daemon *daemon) {
+    enum { RECENT_MS = 60000 };
+    daemon_each_member(daemon, member) {
+        struct core_member_state state;
+        if (member->declared_dead != 0 && daemon->now <= member->declared_dead + RECENT_MS &&
+            core_config_state(daemon->core).pending_digest != 0 &&
+            core_member_state(daemon->core, member->hash, &state) && !state.pending &&
+            !state.vouched_dead && state.received < member->declared_dead) {
+            (void)core_declare_dead(daemon->core, daemon->now, member->hash);
+        }
+    }
+}
+
 bool daemon_member_digest(const struct daemon *daemon, const struct member *member, uint64_t *out) {
     struct core_member_state state = {0};
     if (member == NULL) {

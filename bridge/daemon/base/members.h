@@ -20,5 +20,10 @@ bool daemon_member_state(const struct daemon *daemon, const char *name,
 bool daemon_member_digest(const struct daemon *daemon, const struct member *member, uint64_t *out);
 /** Return why the version of a member can explain its other configuration; "": it cannot. */
 const char *daemon_version_mismatch_hint(const struct daemon *daemon, const struct member *member);
+/** Pass an operator's declaration to the core. @return as core_declare_dead() */
+bool daemon_declare_dead(struct daemon *daemon, uint64_t hash);
+/** Every commit ends all declarations, and a declaration lets a change that was waiting for the
+ * member commit before the removal. So repeat a recent one when the removal is proposed. */
+void daemon_repeat_dead_declarations(struct daemon *daemon);
 /** Send a message to all members. Failures are logged; the protocol tolerates lost messages. */
 void daemon_send(struct daemon *daemon, const struct wire_message *message);
