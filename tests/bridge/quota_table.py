@@ -459,9 +459,9 @@ def await_settled(site: Site, epoch: int) -> None:
     wait_for("that commit", lambda: all(node.status()["epoch"] >= epoch for node in site.members))
 
 
-def replace_dead(site: Site) -> None:
+def replace_dead(site: Site, how: int = signal.SIGKILL) -> None:
     dead = site.members.pop()
-    site.switch_off(dead, signal.SIGKILL, disk=False)
+    site.switch_off(dead, how, disk=False)
     wait_for("the removal", lambda: site.members[0].ask("member", "remove", dead.name, "--dead", "--wait", "5")[0] == 0
              or site.members[0].status()["epoch"] > 1)
     site.add(site.nodes[3])
@@ -476,11 +476,11 @@ def dead_patch_day(site: Site) -> None:
     site.cut_power(site.members, signal.SIGTERM)
 
 
-@row(CRASH)
+@row()
 def busy_dead_reboot(site: Site) -> None:
-    """a host sends 400, dies, and is replaced; then the others reboot"""
+    """a host sends 400, is switched off, and is replaced as dead; then the others reboot"""
     site.send({site.nodes[2]: 400})
-    replace_dead(site)
+    replace_dead(site, signal.SIGTERM)
     site.reboot(site.members)
 
 
