@@ -45,7 +45,7 @@ static bool counter_is_only_observed(const struct core *core, const struct count
 }
 
 /* Rule 34. */
-int32_t local_in_use(const struct core *core, uint64_t now, const struct counter *counter) {
+int32_t local_enforced_usage(const struct core *core, uint64_t now, const struct counter *counter) {
     if (!counter_is_only_observed(core, counter)) {
         return counter->in_use;
     }
@@ -181,7 +181,7 @@ int32_t local_held_slots(const struct core *core, uint64_t now, const struct cou
         held = core_max(
             held, cap_for_share(core, now, counter, counter->next_share, counter->next_grant));
     }
-    return core_max(held, local_in_use(core, now, counter));
+    return core_max(held, local_enforced_usage(core, now, counter));
 }
 
 /* Rule 5. */
@@ -274,7 +274,7 @@ void local_time_out_share_changes(struct core *core, uint64_t now) {
 static void schedule_drain_reading(struct core *core, uint64_t now, const struct counter *counter) {
     uint64_t pause = DRAIN_READ_MS + local_window_ms(counter) / DRAIN_READS;
 
-    if (local_in_use(core, now, counter) > local_slot_cap(core, now, counter) &&
+    if (local_enforced_usage(core, now, counter) > local_slot_cap(core, now, counter) &&
         now + pause < core->drain_due) {
         core->drain_due = now + pause;
     }
@@ -287,7 +287,7 @@ void local_poll_draining_counters(struct core *core, uint64_t now) {
     core->drain_due = CORE_NEVER; /* until a reading is above the share again */
     for (uint32_t i = 0; i < core->watched_count; i++) {
         const struct counter *counter = &core->counter[core->watched[i]];
-        if (local_in_use(core, now, counter) > local_slot_cap(core, now, counter) &&
+        if (local_enforced_usage(core, now, counter) > local_slot_cap(core, now, counter) &&
             !counter->applying) {
             local_request_reading(core, counter);
         }

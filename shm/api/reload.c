@@ -336,7 +336,7 @@ static int apply_operator_change(struct change *change) {
     return change_single_host_limits(change, LOCK_WAIT_MS);
 }
 
-/* The same for the override of a section. */
+/* Set the override of a section on a single host. */
 static int change_section_override(struct change *change, const struct slotshare_section *section) {
     const char *problem = "";
     const int result = conf_override_set_section(&change->override, section, &problem);

@@ -44,7 +44,8 @@ int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, 
 /** On a single host, return whether the rule set still contains an override that has expired.
  * Without overrides this costs one load. */
 static inline bool segment_has_expired_override(const struct segment *segment) {
-    /* acquire: limits without it are visible with the new end */
+    /* On a single host, `session_end` is when the next override expires. acquire: whoever reads a
+     * later expiry also sees the limits without the expired override. */
     uint64_t end = atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
     return end != UINT64_MAX && !segment_is_clustered(segment) && clock_boot() >= end;
 }

@@ -89,7 +89,7 @@ int changes_list(slotshare *handle, const json_t *status, json_t **out) {
     return result;
 }
 
-/* Print why a reply of a receiver has set an override. NULL: print nothing. */
+/* Print why a reply of a receiver has set a throttle. NULL: print nothing. */
 static void print_throttle_cause(const char *before, const json_t *lowered) {
     if (lowered != NULL) {
         print_line(stdout, "%s%s %s; at %s a receiver replied to %s: %s", before,

@@ -9,7 +9,7 @@ void daemon_perform_actions(struct daemon *daemon);
 void daemon_continue_scan(struct daemon *daemon);
 /** Pass the counter's current use and demand to the core. @return false: it cannot be read. */
 bool daemon_read_counter(struct daemon *daemon, uint32_t key);
-/** The same for a counter that was just read. @return false: it has found no key */
+/** Pass a counter that was just read to the core. @return false: no key is free for it */
 bool daemon_pass_counter_to_core(struct daemon *daemon, const struct control_counter *counter);
-/** The same as a visitor for control_each_refused_counter(). */
+/** Pass a counter to the core, as a visitor for control_each_refused_counter(). */
 int daemon_update_counter(const struct control_counter *counter, void *daemon);

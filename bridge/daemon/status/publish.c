@@ -12,7 +12,7 @@
 
 /* ---- the status file ---- */
 
-static json_t *node_json(const struct status *status, const struct member_status *node) {
+static json_t *member_json(const struct status *status, const struct member_status *node) {
     static const char *const states[] = {[CONDITION_WORKS] = "works",
                                          [CONDITION_NO_SESSION] = "no session",
                                          [CONDITION_DRAINED] = "drained",
@@ -35,7 +35,7 @@ static void write_status_file(struct daemon *daemon) {
     const struct status *status = &daemon->status;
     json_t *nodes = status->listed_count > 0 ? json_array() : NULL;
     for (size_t i = 0; i < status->listed_count; i++) {
-        (void)json_array_append_new(nodes, node_json(status, status->listed[i]));
+        (void)json_array_append_new(nodes, member_json(status, status->listed[i]));
     }
     json_t *file = json_pack("{s:o, s:o*}", "trouble",
                              problems_to_json_array(&status->problems, false), "cluster", nodes);
