@@ -133,7 +133,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
         daemon_notes_store(daemon);
         break;
     case CORE_INHERIT_FROM_DEAD:
-        hand_over_inherit_from_dead(daemon);
+        daemon->hand_over.from_dead = FROM_DEAD_DUE;
         break;
     case CORE_SET_SHARE:
         write_share_to_segment(daemon, action->share.key, action->share.share, action->share.grant,

@@ -37,7 +37,8 @@ struct hand_over {
     } in[CONF_MEMBERS_MAX];             /**< by member.place */
     bool forgets;                       /**< counters are left to forget: call hand_over_tick() */
     uint32_t forgotten;                 /**< the next one */
-    bool from_dead; /**< the core waits until what was inherited from dead members is stored */
+    /** CORE_INHERIT_FROM_DEAD makes it due, and hand_over_tick() does the rest. */
+    enum { FROM_DEAD_NOTHING, FROM_DEAD_DUE, FROM_DEAD_STORING } from_dead;
     uint64_t notes_next;
 };
 
@@ -47,11 +48,9 @@ struct wire_hand_over;
 
 /** Tell a new core what was inherited. */
 void hand_over_start(struct daemon *daemon);
-/** Do the periodic work of a hand-over: send or forget usage. Call it before checking
+/** Do the periodic work of a hand-over: send, inherit or forget usage. Call it before checking
  * whether the pending configuration fits. */
 void hand_over_tick(struct daemon *daemon);
-/** Perform CORE_INHERIT_FROM_DEAD. hand_over_tick() tells the core when the usage is stored. */
-void hand_over_inherit_from_dead(struct daemon *daemon);
 /** The bridge ends: forget the rest of what was handed over, and store the notes. */
 void hand_over_end(struct daemon *daemon);
 void hand_over_receive(struct daemon *daemon, const struct member *from,
