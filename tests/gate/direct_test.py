@@ -204,6 +204,15 @@ class Path(Case):
         self.host.gate()
         self.assertEqual(self.host.shell(f"({command}) 2>/dev/null").strip(), own.strip())
 
+    def test_the_table_that_the_gate_owns_has_no_set(self) -> None:
+        """The kernel of RHEL 9.0 tells its elements only to the owner, so `nft list ruleset` would crash."""
+        self.host.container()
+        for options in ((), ("--relay",)):
+            gate = self.host.gate("--except-from", "2,10.9.0.0/16", "--except-to", "10.8.0.1,fd00:8::/64", "--ports", "26,27", *options)
+            self.assertNotRegex(self.host.shell("nft list table inet slotshare_gate"), r"\{.*\}|\t(set|map) ")
+            gate.terminate()
+            gate.wait(PATIENCE)
+
     def test_a_saved_firewall_loads_at_a_boot_and_holds_no_mail(self) -> None:
         """The bridge of the containers does not exist yet. The next gate takes the copy over, so mail waits after its kill."""
         self.host.container()

@@ -4,7 +4,9 @@
  * slotshare_gate chooses the connections that need a slot, and logs or redirects their packets. It
  * belongs to a child process, `nft -i`, which ends with its input. So the kernel removes that table
  * when the gate ends in any way, and nobody else can change it, not even `nft flush ruleset`. The
- * direct mode has further such tables: see packet_queue.c.
+ * direct mode has further such tables: see packet_queue.c. They must have no sets, not even
+ * anonymous ones. Some kernels, as that of RHEL 9.0, tell the elements only to the table's owner,
+ * and then `nft list ruleset` crashes.
  *
  * slotshare_hold stays when the gate is killed. It keeps connection tracking and NAT working. If
  * mail must wait, it also drops the SYN of a connection that no gate has seen. Programs repeat that
@@ -43,7 +45,6 @@
 #define HOLD "inet slotshare_hold"
 #define SYN "tcp flags & (syn | ack) == syn "
 #define DIGITS "0123456789"
-#define CONTAINERS "{ \"bridge\", \"veth\" }"
 
 /* ---- nft ---- */
 
@@ -190,7 +191,8 @@ static void write_own_addresses(FILE *out) {
         }
     }
     freeifaddrs(all);
-    (void)fputs("ip daddr 127.0.0.0/8 accept; ip6 daddr { ::1, fe80::/10 } accept; ", out);
+    (void)fputs("ip daddr 127.0.0.0/8 accept; ip6 daddr ::1 accept; ip6 daddr fe80::/10 accept; ",
+                out);
 }
 
 /* A listing turns an index into a name, with which `iif` fails to load while that interface is
@@ -219,7 +221,11 @@ static void write_uplink_interface_rules(FILE *out) {
 /* The chains that choose connections run after other NAT, which thus has precedence. */
 enum { AFTER_NAT = -90, AFTER_GATE = -80 };
 
-#define FROM_CONTAINER "meta iifkind " CONTAINERS " fib daddr type unicast "
+/* Write a rule for each kind of interface that containers have. side: "iif" or "oif" */
+static void write_container_rules(FILE *out, const char *side, const char *rest) {
+    (void)fprintf(out, "meta %skind \"bridge\" %s; meta %skind \"veth\" %s; ", side, rest, side,
+                  rest);
+}
 
 /* Write the chains `ports` and `mail`, which go to the chain `lead` for a chosen connection. */
 static bool write_match_chains(FILE *out) {
@@ -252,7 +258,9 @@ static bool write_relay_match_rules(FILE *out, const char *type, int priority) {
                   type, priority, GATE_MARK, type, priority);
     write_uplink_interface_rules(out);
     /* The last test leaves out connections between containers of one network. */
-    (void)fputs(SYN FROM_CONTAINER "fib daddr . iif oif missing goto ports; }; ", out);
+    write_container_rules(out, "iif",
+                          SYN "fib daddr type unicast fib daddr . iif oif missing goto ports");
+    (void)fputs("}; ", out);
     return good;
 }
 
@@ -323,10 +331,9 @@ static bool write_direct_match_rules(FILE *out, int priority) {
         write_interface_match(out, "oif", host_networks.bridges.index[i]);
         (void)fputs("accept; ", out);
     }
+    write_container_rules(out, "iif", "fib daddr type unicast goto ports");
     (void)fprintf(out,
-                  FROM_CONTAINER
-                  "goto ports; }; "
-                  "chain host { type filter hook output priority %d; " SYN "goto ports; }; "
+                  "}; chain host { type filter hook output priority %d; " SYN "goto ports; }; "
                   "chain forwarded { type filter hook forward priority %d; " SYN "goto guests; }; ",
                   priority, priority);
     return good;
@@ -373,7 +380,7 @@ static void write_log_rules(FILE *out, int group) {
 static bool write_direct_mode_table(FILE *out) {
     const int group = (int)settings.listen - 1;
     (void)fprintf(out,
-                  "chain lead { ct state { invalid, untracked } log prefix \"" LOG_UNTRACKED
+                  "chain lead { ct state invalid,untracked log prefix \"" LOG_UNTRACKED
                   "\" group %d drop; ct label set %d; }; "
                   "chain probe { type filter hook output priority %d; ip daddr " PROBE_ADDRESS
                   " tcp dport %d " SYN "ct label set %d; }; ",
@@ -394,7 +401,7 @@ static bool write_direct_hold_table(FILE *out) {
         write_claim_rules(out);
         (void)fprintf(out,
                       "chain lead { ct label %d accept; " ACCEPT_IF_COPY
-                      "ct state { invalid, untracked } drop; ct label set %d; }; "
+                      "ct state invalid,untracked drop; ct label set %d; }; "
                       "chain unseen { type filter hook postrouting priority 2000000002; "
                       "ct label %d accept; ct label %d " SYN "drop; }; ",
                       LABEL_CHOSEN, LABEL_CHOSEN, LABEL_ADMITTED, LABEL_CHOSEN);
@@ -402,30 +409,36 @@ static bool write_direct_hold_table(FILE *out) {
     return write_direct_match_rules(out, AFTER_GATE);
 }
 
+/* The log gets the DNS answers that this host receives, and those that it gives to containers. */
+static void write_dns_log_rules(FILE *out, int group) {
+    (void)fprintf(out,
+                  "chain answer { meta l4proto udp log group %d; meta l4proto tcp log group %d; }; "
+                  "chain own_answer { ",
+                  group, group);
+    write_container_rules(out, "oif", "goto answer");
+    (void)fputs("}; chain answers { type filter hook prerouting priority 0; "
+                "th sport 53 ct direction reply goto answer; }; "
+                "chain own_answers { type filter hook output priority 0; "
+                "th sport 53 ct direction reply goto own_answer; }; ",
+                out);
+}
+
 /* @return the commands that replace both tables; free() them. NULL, after a message */
 static char *write_nftables_tables(void) {
     char *text = NULL;
     size_t size = 0;
-    char answers[128];
     FILE *out = open_memstream(&text, &size);
     if (out == NULL) {
         service_log("out of memory");
         return NULL;
     }
     host_networks_read();
-    (void)snprintf(answers, sizeof answers,
-                   "meta l4proto { tcp, udp } th sport 53 ct direction reply log group %d",
-                   (int)settings.listen);
     (void)fputs("table " GATE " { flags owner; }; flush table " GATE "; table " GATE
                 " { flags owner; ",
                 out);
     bool good = settings.relay ? write_relay_mode_table(out) : write_direct_mode_table(out);
-    (void)fprintf(out,
-                  "chain answers { type filter hook prerouting priority 0; %s; }; "
-                  "chain own_answers { type filter hook output priority 0; "
-                  "meta oifkind " CONTAINERS " %s; }; }; "
-                  "table " HOLD "; flush table " HOLD "; table " HOLD " { ",
-                  answers, answers);
+    write_dns_log_rules(out, (int)settings.listen);
+    (void)fputs("}; table " HOLD "; flush table " HOLD "; table " HOLD " { ", out);
     good = good && (settings.relay ? write_relay_hold_table(out) : write_direct_hold_table(out));
     (void)fputs(settings.holds ? "}; flush set " HOLD " copied" : "}", out);
     if (fclose(out) != 0 || !good) {
