@@ -5,6 +5,7 @@ import array
 import contextlib
 import os
 import re
+import select
 import signal
 import smtplib
 import socket
@@ -66,6 +67,29 @@ class Path(Case):
             self.assertIn(b"421 4.3.2", self.open(25, MX, network).recv(100))
         self.assertEqual(self.receiver.peers, [self.host.second] * 2)
         self.assertEqual([self.host.second in name for name in self.host.counters()], [True])
+
+    def test_the_slot_is_for_the_address_that_rotating_snat_has_chosen(self) -> None:
+        """SNAT chooses anew for each repeated SYN. Here a first one gets the busy address, and later ones the other."""
+        container = self.host.container()
+        self.host.configure(limit(1) + "count_per = binding\n")
+        self.host.gate()
+        def used() -> list[str]:
+            return [name for name, counter in self.host.counters().items() if counter["in_use"]]
+        for network, loses_held_syn in ((self.host, False), (container, False), (container, True)):
+            with self.subTest(is_local=network is self.host, loses_held_syn=loses_held_syn):
+                eventually("all slots are free", lambda: not used())
+                self.host.shell("nft 'table ip turns; flush table ip turns'")
+                busy = self.greeted()
+                self.host.shell(f"""nft 'table ip turns {{ chain c {{ type nat hook postrouting priority 90
+                    tcp dport 25 quota until 90 bytes snat to {self.host.address}; tcp dport 25 snat to {self.host.second}; }}; }}'""")
+                with self.begin(network=network) as client:
+                    eventually("it has asked again", lambda: count_timeouts(client) >= 2 or select.select([client], [], [], 0)[0])
+                    if loses_held_syn:  # the kernel empties its queues when a hook is removed
+                        self.host.shell("nft 'table ip gone { chain c { type filter hook input priority 0; }; }'; nft delete table ip gone")
+                    finish(busy)
+                    self.assertEqual(client.recv(100), GREETING)
+                    eventually("one slot is in use", lambda: len(used()) == 1)
+                    self.assertIn(self.receiver.peers[-1], used()[0])
 
     def test_inbound_mail_for_a_container_needs_no_slot(self) -> None:
         self.host.configure(limit(0, "global") + limit(0, 'host "172.17.0.3"'))

@@ -112,6 +112,7 @@ struct flow {
     int64_t socket_at;       /**< when to ask for its socket again */
     int64_t untracked_at;    /**< since when conntrack has no entry; 0: it has */
     int64_t excess_at;       /**< since when its slot is in excess; 0: it is not */
+    int64_t syn_at;          /**< when its last SYN came */
     int64_t syn_gap_ms;      /**< the longest between two SYNs; 0: it has sent one */
     int64_t spared_until;    /**< no FIN before, because the last one got no answer */
     struct held_packet held; /**< its SYN, or a command that waits for a rate limit */

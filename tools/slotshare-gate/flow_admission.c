@@ -423,6 +423,7 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
         return;
     }
     flow->attempt = (struct attempt){.began_at = flow->since, .guest = queued->guest};
+    flow->syn_at = flow->since;
     flow->has_fast_clock = queued->is_local;
     flow->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
     flow_hold_packet(flow, queued);
@@ -444,6 +445,36 @@ static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *s
     }
 }
 
+/* Until a SYN has passed, SNAT chooses anew for each one, and some hosts rotate their addresses. */
+static bool has_other_source(const struct flow *flow, const struct packet *syn) {
+    return memcmp(ip_bytes(&flow->state.outer.any), ip_bytes(&syn->tuple.from.any),
+                  ip_size(syn->tuple.from.any.sa_family)) != 0;
+}
+
+/* The slot must be for the address from which the SYN leaves. */
+static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
+    const bool has_moved = has_other_source(flow, &queued->packet);
+    const int64_t now = clock_ms(), gap_ms = now - flow->syn_at;
+    measure_tcp_timestamp_rate(flow, &queued->packet);
+    flow->syn_gap_ms = gap_ms > flow->syn_gap_ms ? gap_ms : flow->syn_gap_ms;
+    flow->syn_at = now;
+    flow->is_syn_spent = true;
+    if (has_moved && flow->held.packet.bytes != NULL) {
+        packet_drop(&queued->ticket); /* the earlier one keeps its place in the queue */
+        return;
+    }
+    flow->state.outer = queued->packet.tuple.from;
+    flow->state.route = queued->route;
+    flow_hold_packet(flow, queued);
+    if (has_moved) {
+        flow_release_slot(flow, CLAIM_MISSING);
+        gate_binding_of_address(&flow->state.outer, flow->state.binding);
+        request_slot(flow);
+    } else if (flow->state.stage == FLOW_CONNECTING) {
+        let_held_syn_pass(flow);
+    }
+}
+
 void admission_handle_syn(struct queued *queued) {
     const struct logged_syn *logged = find_logged_syn(&queued->packet);
     struct flow *flow = logged != NULL ? flow_find(&logged->tuple) : NULL;
@@ -453,8 +484,10 @@ void admission_handle_syn(struct queued *queued) {
         packet_drop(&queued->ticket);
         return;
     }
-    if (flow != NULL && flow->state.isn != queued->packet.seq) {
-        flow_end(flow); /* its port is in use again */
+    if (flow != NULL &&
+        (flow->state.isn != queued->packet.seq ||
+         (flow->state.stage == FLOW_CONNECTING && has_other_source(flow, &queued->packet)))) {
+        flow_end(flow); /* its port is in use again, or its slot is for another address */
         flow = NULL;
     }
     if (flow == NULL) {
@@ -463,15 +496,7 @@ void admission_handle_syn(struct queued *queued) {
         packet_accept(&queued->ticket, NULL);
         flow_set_conntrack_labels(flow);
     } else {
-        measure_tcp_timestamp_rate(flow, &queued->packet);
-        const int64_t gap_ms = clock_ms() - flow->held.since;
-        flow->syn_gap_ms = gap_ms > flow->syn_gap_ms ? gap_ms : flow->syn_gap_ms;
-        flow->state.outer.v4.sin_port = queued->packet.tuple.from.v4.sin_port;
-        flow->is_syn_spent = true;
-        flow_hold_packet(flow, queued);
-        if (flow->state.stage == FLOW_CONNECTING) {
-            let_held_syn_pass(flow);
-        }
+        handle_repeated_syn(flow, queued);
     }
 }
 
@@ -482,7 +507,7 @@ void admission_handle_syn(struct queued *queued) {
 static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
     enum { ENOUGH_MS = 500, MARGIN_MS = 2000 };
     return !flow->state.is_local && flow->syn_gap_ms >= ENOUGH_MS &&
-           now - flow->held.since > 2 * flow->syn_gap_ms + MARGIN_MS;
+           now - flow->syn_at > 2 * flow->syn_gap_ms + MARGIN_MS;
 }
 
 /* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
