@@ -129,6 +129,7 @@ struct flow {
     bool has_message_limit, has_recipient_limit;
     bool is_half_closed;   /**< conntrack has seen a FIN */
     bool has_receiver_fin; /**< the gate has seen it */
+    bool has_program_fin;  /**< the same */
     bool has_got_421;      /**< when it was cut */
     struct booking booking;
     struct attempt attempt;

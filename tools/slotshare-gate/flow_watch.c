@@ -269,6 +269,16 @@ static void follow_sequence_numbers(struct flow *flow, const struct packet *pack
     }
 }
 
+/* The gate sees only packets that conntrack has found valid, so after both FINs it need not ask. */
+static void note_fin(struct flow *flow, const struct packet *packet, bool is_reply) {
+    flow->has_program_fin = flow->has_program_fin || (!is_reply && !packet->is_forged);
+    if (flow->has_program_fin && flow->has_receiver_fin) {
+        flow_end(flow);
+    } else {
+        flow->check_at = 0; /* the other FIN usually comes before the next sweep */
+    }
+}
+
 void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply) {
     const bool is_reset = (packet->flags & FLAG_RST) != 0;
     if (flow->state.stage == FLOW_CONNECTING && is_reply && !is_reset) {
@@ -281,7 +291,9 @@ void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packe
         flow->has_receiver_fin =
             flow->has_receiver_fin || (is_reply && (packet->flags & FLAG_FIN) != 0);
     }
-    if (is_reset || ((packet->flags & FLAG_FIN) != 0 && flow->state.stage == FLOW_OPEN)) {
-        check_flow(flow, clock_ms(), is_reset && is_reply);
+    if (is_reset) {
+        check_flow(flow, clock_ms(), is_reply);
+    } else if ((packet->flags & FLAG_FIN) != 0 && flow->state.stage == FLOW_OPEN) {
+        note_fin(flow, packet, is_reply);
     }
 }
