@@ -7,7 +7,7 @@ import unittest
 import unittest.mock
 from typing import Any
 
-from support import SLOTSHARE, USAGE, Case
+from support import BUILD, SLOTSHARE, USAGE, Case
 
 MAIN = "domainlist local_domains = @\n"
 RETRY = "begin retry\n*  *  F,4d,1h\n"
@@ -50,7 +50,7 @@ class EximTest(Case):
     def setUp(self) -> None:
         super().setUp()
         self.command = load("exim")
-        self.command.PARTS = os.path.join(os.environ["SLOTSHARE_SOURCE"], "tools/adapters/exim/conf")
+        self.command.PARTS = os.path.join(BUILD, "tools/adapters/exim")
 
     def turn_on(self, *paths: str) -> None:
         configuration = self.command.Configuration(list(paths))
