@@ -327,17 +327,6 @@ static int call_count_message(struct call *call) {
                                  &((struct attempt_call *)call)->retry_ms);
 }
 
-/* Take the handle out of safe_call()'s cache, so that the next call opens another one. */
-static int call_keep_handle(struct call *call) {
-    call->held.handle = call->handle;
-    return SLOTSHARE_OK;
-}
-
-static int call_return_handle(struct call *call) {
-    call->held.handle = NULL;
-    return SLOTSHARE_OK;
-}
-
 struct slotshare_connection names_for_limits(const struct settings *settings,
                                              const struct slotshare_connection *connection) {
     struct attempt_call names = {.call.connection = *connection, .alias = settings->alias};
@@ -430,10 +419,7 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
     call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
     /* slotshare_leave() uses up a handle. Open the one for the release now, because the next
      * delivery would wait for that later. */
-    struct call spare = {0};
-    if (!call->why.would_admit && call->wait_ms > 0) {
-        (void)call_segment_and_log_errors(settings, &spare, call_keep_handle);
-    }
+    slotshare *spare = !call->why.would_admit && call->wait_ms > 0 ? safe_call_take_spare() : NULL;
     const int64_t began = clock_ms();
     int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
     if (settings->immediate && call->wait_ms > 0 &&
@@ -450,9 +436,7 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
         result = call_segment_and_log_errors(settings, call, function);
     }
     waited_ms += clock_ms() - began;
-    if (spare.held.handle != NULL) {
-        (void)call_segment_and_log_errors(settings, &spare, call_return_handle);
-    }
+    safe_call_return_spare(spare);
     if (result == SLOTSHARE_OK) {
         attempt.due = later ? key : 0;
         attempt.counted = !later && key != 0 ? key : attempt.counted;
