@@ -25,7 +25,7 @@
 
 typedef int exim_function(unsigned char **yield, int argc, unsigned char *argv[]);
 
-static exim_function *hold, *event, *begin, *retry_ip, *refused;
+static exim_function *hold, *event, *begin, *retry_ip, *refused, *pending;
 static char folder[] = "/tmp/slotshare-exim-XXXXXX";
 static char settings[1200];
 static int *logged; /* lines, in this process and its children */
@@ -317,6 +317,8 @@ static void deferral(void) {
     (void)CALL(begin, "");
     MUST(in_child(force_deferring_host));
     (void)CALL(hold, "bulk", "example.org", "two.example", settings);
+    MUST(strcmp(CALL(pending, "example.org"), "1") == 0);
+    MUST(strcmp(CALL(pending, "example.net"), "0") == 0);
     MUST(in_child(pass_deferring_host));
     MUST(strcmp(CALL(refused, ""), "^\\*@(?:one\\.example)(?![^/])") == 0);
     MUST(strcmp(CALL(refused, "domains"), "^(?!)") == 0);
@@ -700,6 +702,7 @@ static int set_up(void **state) {
     begin = find(module, "slotshare_begin");
     retry_ip = find(module, "slotshare_retry_ip");
     refused = find(module, "slotshare_retry_pattern");
+    pending = find(module, "slotshare_pending");
     FILE *conf = fopen(path("conf"), "we");
     if (conf == NULL) {
         return 1;

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Sites with settings that only Exim has, and hosts with a history."""
 
+import math
 import time
 
 from sites import EXIM, greylist, service_stalls
@@ -255,6 +256,66 @@ def forced_after_deferral(t):
     _, sent = beside_closed_backup(t, "* * F,4d,1h\n", deferrals=1)
     t.until("the mail is deferred", lambda: f"{sent[0].queue_id} == " in t.servers[0].host.read("/var/log/exim4/mainlog"))
     t.finish(flush=True)
+
+
+@site(*EXIM)
+def rule_for_sender(t):
+    """The operator's rule for one sender and recipient has a shorter interval than all others."""
+    beside_closed_backup(t, f"u0@one.example rcpt_4xx senders={SENDER} F,4d,5s\n* * F,4d,1h\n", deferrals=1)
+    t.finish()
+
+
+@site(*EXIM)
+def deferred_in_large_message(t):
+    """Most of the 102 recipients of a message are accepted elsewhere. The primary that has deferred two is not asked again."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.receiver("mx.two.example", "two.example")
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\n")
+    t.send([(SENDER, ["u@one.example", "v@one.example", *(f"u{n}@two.example" for n in range(100))])])
+    if t.with_slotshare:
+        time.sleep(20)  # for a retry that still finds no slot
+    t.open(closed)
+    t.finish()
+    t.facts["deferrals"] = len(t.ledger.refusals)
+
+
+def beside_full_mailbox(t, recipients, max_rcpt):
+    """A message leaves in parts. The primary defers only the first recipient, whose backup is closed, and then has no slot for
+    the other parts. These belong at the primary, also while deliveries pass over it for the first recipient."""
+    full = []
+
+    def refuse(recipient):
+        if not full:
+            full.append(recipient)
+            primary.closed_from = primary.closed_until = math.inf  # as t.close(), but this connection may stay
+            t.reload_limits()
+        return "452 4.2.2 mailbox full" if recipient in full else None
+    t.receiver("mx1.one.example", "one.example", refuse=refuse)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    primary = t.limit(host="mx1.one.example", connections=1)
+    backup = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport=f"  max_rcpt = {max_rcpt}\n  connection_max_messages = 1\n")
+    t.send([(SENDER, [f"u{n}@one.example" for n in range(recipients)])])
+    t.until("the first recipient is deferred", lambda: t.ledger.refusals)
+    if t.with_slotshare:
+        time.sleep(12)  # until that recipient is retried
+    t.open(primary, backup)
+    t.finish()
+
+
+@site(*EXIM)
+def one_recipient_each(t):
+    """Each recipient has a connection of its own, and the primary has deferred only one of them."""
+    beside_full_mailbox(t, 5, max_rcpt=1)
+
+
+@site(*EXIM)
+def several_recipients_each(t):
+    """The same with two recipients in each connection."""
+    beside_full_mailbox(t, 9, max_rcpt=2)
 
 
 @site("exim-light")

@@ -57,7 +57,7 @@ enum { EXIM_OK = 0, ARGUMENTS_MAX = 7 };
 
 typedef int exim_function(unsigned char **yield, int argc, unsigned char *argv[]);
 SLOTSHARE_API exim_function slotshare_hold, slotshare_event, slotshare_begin, slotshare_retry_ip,
-    slotshare_retry_pattern, slotshare_awaited;
+    slotshare_retry_pattern, slotshare_awaited, slotshare_pending;
 
 /* Exim wants a pointer to writable text, but does not write to it. */
 static int set_expansion_result(unsigned char **yield, const char *text) {
@@ -211,6 +211,14 @@ int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
     return set_expansion_result(yield, first_refused_host());
+}
+
+/* {DOMAIN} -> the number of its addresses that hold_domains was expanded for. */
+int slotshare_pending(unsigned char **yield, int argc, unsigned char *argv[]) {
+    static char text[sizeof "4294967295"];
+    (void)snprintf(text, sizeof text, "%u",
+                   recipient_count_get(&looks, NULL, argument_or_empty(argc, argv, 0)));
+    return set_expansion_result(yield, text);
 }
 
 /* Return the pattern of the retry rule for such records. {domains}: for the recipients instead. */
