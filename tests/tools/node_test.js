@@ -16,8 +16,10 @@ async function until(condition) {
 async function client() {
     const slots = new Slots(path);
     const first = await slots.take({ binding: 'b', domain: 'd.example', host });
-    const second = await slots.own({ host });
+    const second = await slots.own({ host, wait: -0.5 }); // a deadline that has passed
     assert(first && second);
+    assert.strictEqual(await second.message(1, -0.5), 0);
+    assert.strictEqual(await slots.own({ host, wait: -0.5 }), null);
     assert.strictEqual(await slots.take({ host }), null);
     assert.strictEqual(await slots.look({ hosts: [host] }), false);
     assert.strictEqual(await slots.look({ hosts: [host, 'other.example'] }), true);
