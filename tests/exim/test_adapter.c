@@ -246,7 +246,7 @@ static void refusal(void) {
     MUST(strcmp(CALL(retry_ip, "one.example"), "no") == 0);
     MUST(strcmp(CALL(retry_ip, "two.example"), "yes") == 0);
     MUST(strcmp(CALL(refused, ""), "^\\*@(?:one\\.example)(?![^/])") == 0);
-    MUST(strcmp(CALL(refused, "domains"), "^.*@(?:example\\.org)(?!.)") == 0);
+    MUST(strcmp(CALL(refused, "domains"), "^.*@(?:example\\.org)(?!.)|^(?:\\*@)?<") == 0);
 }
 
 static void test_refusal(void **state) {

@@ -281,6 +281,20 @@ def deferred_in_large_message(t):
     t.facts["deferrals"] = len(t.ledger.refusals)
 
 
+@site(*EXIM)
+def deferred_phone_number(t):
+    """The primary defers a recipient that begins with a plus sign, for which Exim finds the retry rule by another key."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\n")
+    t.send([(SENDER, "+15550100@one.example")])
+    t.until("the recipient is deferred", lambda: t.ledger.refusals)
+    time.sleep(3)
+    t.open(closed)
+    t.finish()
+
+
 def beside_full_mailbox(t, recipients, max_rcpt):
     """A message leaves in parts. The primary defers only the first recipient, whose backup is closed, and then has no slot for
     the other parts. These belong at the primary, also while deliveries pass over it for the first recipient."""

@@ -148,7 +148,8 @@ const char *refused_hosts_retry_regex(void) {
 }
 
 const char *refused_domains_retry_regex(void) {
-    return regex_of_refusals(of_domains, "^.*@(?:", ")(?!.)");
+    /* If a recipient begins with neither a letter nor a digit, Exim matches "<SENDER>" instead. */
+    return regex_of_refusals(of_domains, "^.*@(?:", ")(?!.)|^(?:\\*@)?<");
 }
 
 /* ---- held slots ----
