@@ -351,6 +351,16 @@ class Ending(Case):
         self.greeted()
         self.assertRaises(BlockingIOError, server.recv, 1, socket.MSG_DONTWAIT)  # it has got no FIN
 
+    def test_idle_means_the_same_under_a_limit_for_messages(self) -> None:
+        """Commands then reach the gate by another path. The connection between messages is younger, but it must go first."""
+        self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
+        self.host.gate("--idle", "5")
+        within, between = (self.stack.enter_context(contextlib.closing(connect(self.host))) for _ in range(2))
+        self.assertEqual(within.mail("a@sender.example")[0], 250)
+        send(between)
+        self.greeted()
+        self.assertEqual(within.rcpt("b@slow.example")[0], 250)
+
     def test_only_one_idle_connection_ends_for_one_waiter(self) -> None:
         self.host.gate("--idle", "0.1")
         def spares_one() -> bool:

@@ -149,7 +149,12 @@ static void pass_admitted_commands(struct flow *flow) {
             packet_shorten(packet, (uint32_t)at);
         }
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
-        inspection->paused_at = at > old ? 0 : inspection->paused_at;
+        if (at > old) {
+            inspection->paused_at = 0;
+            flow->state.in_message = inspection->smtp.in_mail;
+            flow->state.is_answered = false; /* also if a reply has come while this was held */
+            flow->state.active_at = clock_ms();
+        }
         if (inspection->smtp.messages != messages) { /* a MAIL that came in pieces was no step */
             count_first_message_if_owed(flow);
             flow->state.is_paid = false;
