@@ -110,6 +110,22 @@ class Midway(Case):
         Session(self, self.listener).play((b"".join(MESSAGE[::2]) * 3, b"".join(MESSAGE[1::2]) * 3, *MESSAGE))
         self.assertEqual(self.counted(), 4)
 
+    def test_a_refusal_counts_after_many_unknown_recipients(self) -> None:
+        """The gate reports only 200 lines of one reply. That bound must not be for the whole session."""
+        self.configure("messages = 10000/1")
+        self.host.gate()
+        def is_lowered() -> bool:
+            sessions = [Session(self, self.listener) for _ in range(4)]
+            for session in sessions:
+                session.play(MESSAGE[:2] + (b"RCPT TO:<a>\r\n", b"550 5.1.1 No such user\r\n") * 200)
+            for session in sessions:
+                session.play((b"RSET\r\n", b"421 4.7.0 Too many concurrent SMTP connections from your IP\r\n"))
+            for session in sessions:
+                session.client.close(), session.server.close()
+            eventually("their slots are free", lambda: self.counter()["in_use"] == 0)
+            return bool(self.counter()["limit"] < 20)
+        eventually("the limit is lower", is_lowered)
+
 
 if __name__ == "__main__":
     enter()

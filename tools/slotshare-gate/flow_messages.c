@@ -151,6 +151,7 @@ static void pass_admitted_commands(struct flow *flow) {
         inspection->followed = flow->state.sent = packet->seq + packet->data_size;
         if (at > old) {
             inspection->paused_at = 0;
+            flow->reports = 0;
             flow->state.in_message = inspection->smtp.in_mail;
             flow->state.is_answered = false; /* also if a reply has come while this was held */
             flow->state.active_at = clock_ms();
