@@ -338,9 +338,8 @@ static int64_t usage_of_missing_members(const struct core *core, const struct ac
                               (core->inherited.at_base_share & peer->bit) == 0;
             if_idle += left ? entry->reserve : entry->base_share;
             unknown = true;
-        } else if (peer->lead.state == PEER_LOST ||
-                   (peer->lead.state == PEER_GONE && entry->lingers)) {
-            sent += entry->in_use;
+        } else if (peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE) {
+            sent += entry->in_use; /* a member that waits for its admission is gone, too */
         }
     }
     return sent + (unknown && account->unaccounted > if_idle ? account->unaccounted : 0);
@@ -369,6 +368,7 @@ void account_reduce_to_reserve(const struct core *core, uint64_t now, const stru
     entry->lingers = local_window_ms(account->counter) != 0 && now <= until;
     if (!entry->lingers) {
         entry->outstanding = core_min(entry->outstanding, entry->reserve);
+        entry->in_use = account->counter->usage_stored ? 0 : entry->in_use;
     }
     entry->share = entry->outstanding;
     entry->held = 0;

@@ -666,6 +666,24 @@ void lowered_off_begin(struct sim *sim, uint64_t seed) {
     step(sim, 50, SENT, A, seed % 2 == 0 ? 18 : 20);
 }
 
+/* A sends what C has left of the lower quota, and is off until B's session has ended. Then both
+ * wait for their admissions, and B can get its own first. */
+void lowered_return_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 20;
+
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 7, &limit);
+    sim_add_absent(sim, 1 << C);
+    step(sim, 6, SEND, C, 12);
+    step(sim, 12, OFF, C, 0);
+    step(sim, 26, LOAD, A, 1);
+    step(sim, 30, SEND, A, 60);
+    step(sim, 34, OFF, A, 0);
+    step(sim, 50, SEND, B, 60);
+    step(sim, 52, ON, A, 0);
+    step(sim, 76, AT_MOST, A, 20);
+}
+
 /* C does not learn of the second commit. */
 static double unaware_intercept(struct sim *sim, int from, int to, struct sim_message *message) {
     (void)from, (void)message;

@@ -375,6 +375,7 @@ const struct sim_scenario sim_directed[] = {
     {"crowded-fits", 40, false, crowded_fits_begin},
     {"crowded-heir", 40, false, crowded_heir_begin},
     {"lowered-off", 54, false, lowered_off_begin},
+    {"lowered-return", 78, false, lowered_return_begin},
     {"leaves-again", 28, false, leaves_again_begin},
     {"lost-late", 46, false, lost_late_begin},
     {"lost-leaves", 66, false, lost_leaves_begin},
