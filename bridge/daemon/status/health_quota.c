@@ -74,7 +74,7 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
         [CONTROL_CAUSE_STATE] = {"state", "its state was lost",
                                  "all that it could have sent under each quota"},
         [CONTROL_CAUSE_INHERITED] = {"inherited", "it has taken over the quotas of another node",
-                                     "what that node may have sent before a crash"}};
+                                     "what that node may have sent"}};
     const bool lost = cause == CONTROL_CAUSE_STATE;
     struct control_counter most = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + 64] = "";
