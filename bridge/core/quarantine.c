@@ -145,16 +145,30 @@ static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) 
     return some;
 }
 
+/* Return how long ago the member can last have used more than its reserve, or less. */
+static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
+                                      const struct peer *peer) {
+    const int64_t ended = offline_note_covers_member(core, peer)
+                              ? core->inherited.since
+                              : (int64_t)core_later(peer->lead.ended, core->since);
+    const int64_t age = (int64_t)now - ended - (int64_t)core_drain_timeout_ms(core);
+
+    return age > 0 ? (uint64_t)(age - age / 25) : 0; /* for clock drift, twice over */
+}
+
 /* If the driver cannot store the usage, the commit goes on with a larger bound. Rule 62. */
 bool commit_awaits_inheritance(struct core *core, uint64_t now) {
     struct inheritance_from_dead *from_dead = &core->from_dead;
 
     if (from_dead->began == 0 && core->holds && core->pending_holds) {
-        bool some = false;
+        struct core_action action = {.type = CORE_INHERIT_FROM_DEAD, .age_ms = CORE_NEVER};
         for (int i = 0; i < core->peers; i++) {
-            some = choose_usage_to_inherit(core, &core->peer[i]) || some;
+            const struct peer *peer = &core->peer[i];
+            if (choose_usage_to_inherit(core, peer)) {
+                action.age_ms = core_earlier(action.age_ms, age_of_borrowed_usage(core, now, peer));
+            }
         }
-        if (some && core_push_action(core, (struct core_action){.type = CORE_INHERIT_FROM_DEAD})) {
+        if (action.age_ms != CORE_NEVER && core_push_action(core, action)) {
             from_dead->began = now;
         }
     }

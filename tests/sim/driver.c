@@ -76,7 +76,7 @@ static void perform(struct sim *sim, int node, const struct core_action *action)
         node_workers(sim, node);
         break;
     case CORE_INHERIT_FROM_DEAD:
-        quotas_inherit_from_dead(sim, node);
+        quotas_inherit_from_dead(sim, node, (double)action->age_ms / 1000);
         break;
     case CORE_STORE_NOTES:
         quotas_store_notes(sim, node);

@@ -260,11 +260,11 @@ static double counts_for(const struct sim *sim, int node, int key) {
     return (double)sim_lingers(sim, key) / 1e3 / sim->node[node].rate;
 }
 
-void host_count_start(struct sim *sim, int node, int key) {
+void host_count_start(struct sim *sim, int node, int key, double age_s) {
     uint64_t id = ++sim->connection_ids;
 
     hold(sim, node, key, id);
-    sim_at(sim, counts_for(sim, node, key) + 1e-5,
+    sim_at(sim, counts_for(sim, node, key) - age_s + 1e-5,
            (struct sim_event){.type = EVENT_CLOSE, .node = node, .a = id, .b = (uint64_t)key});
 }
 
@@ -280,7 +280,7 @@ void host_remember(struct sim *sim, int node) {
                          : sim->unmade > 0 ? sim->unmade
                                            : (int64_t)sim_draw(&n->random, 3);
         for (int64_t count = n->disk.made[key] + n->disk.added[key] + unmade; count > 0; count--) {
-            host_count_start(sim, node, key);
+            host_count_start(sim, node, key, 0);
         }
     }
 }

@@ -33,16 +33,16 @@ bool quotas_only_assumed(const struct sim *sim, int node, int key) {
 
 /* ---- the disk ---- */
 
-/* Count starts that this host has not made. They count for a whole window from now. */
-static void add_starts(struct sim *sim, int node, int key, int32_t count) {
+/* Count starts that this host has not made. They count for the rest of their window. */
+static void add_starts(struct sim *sim, int node, int key, int32_t count, double age_s) {
     struct sim_node *n = &sim->node[node];
 
-    for (; count > 0; count--) {
+    for (; count > 0 && age_s < sim->window[key]; count--) {
         n->disk.added[key]++;
-        sim_at(sim, sim->window[key],
+        sim_at(sim, sim->window[key] - age_s,
                (struct sim_event){
                    .type = EVENT_ADDED_PASSED, .node = node, .a = (uint64_t)key, .b = n->ledger});
-        host_count_start(sim, node, key);
+        host_count_start(sim, node, key, age_s);
     }
 }
 
@@ -73,7 +73,7 @@ void quotas_lose_disk(struct sim *sim, int node) {
 
 void quotas_assume(struct sim *sim, int node, int key, int32_t count) {
     if (is_quota(sim, key) && !sim->assumes_nothing) {
-        add_starts(sim, node, key, count - sim->node[node].in_use[key]);
+        add_starts(sim, node, key, count - sim->node[node].in_use[key], 0);
     }
 }
 
@@ -248,7 +248,7 @@ static void inherit(struct sim *sim, int heir, int node) {
     h->disk.inherited_in = h->epoch + 1;
     for (int key = 0; key < sim->keys && (h->disk.inherited >> node & 1) == 0; key++) {
         if (is_quota(sim, key) && !sim->inherits_nothing) {
-            add_starts(sim, heir, key, n->in_use[key]);
+            add_starts(sim, heir, key, n->in_use[key], 0);
         }
     }
     h->disk.inherited |= (uint64_t)1 << node;
@@ -257,14 +257,14 @@ static void inherit(struct sim *sim, int heir, int node) {
     sim_log(sim, "node %d: hands its starts to node %d", node, heir);
 }
 
-void quotas_inherit_from_dead(struct sim *sim, int node) {
+void quotas_inherit_from_dead(struct sim *sim, int node, double age_s) {
     struct sim_node *n = &sim->node[node];
 
     if (n->earlier || sim->disk_full) {
         return;
     }
     for (int key = 0; key < sim->keys && !sim->inherits_nothing; key++) {
-        add_starts(sim, node, key, (int32_t)core_usage_to_inherit(n->core, (uint32_t)key));
+        add_starts(sim, node, key, (int32_t)core_usage_to_inherit(n->core, (uint32_t)key), age_s);
     }
     core_report_inherited_from_dead(n->core);
     sim->count[COUNT_DEAD_INHERITED]++;

@@ -134,6 +134,7 @@ static void perform_core_action(struct daemon *daemon, const struct core_action 
         break;
     case CORE_INHERIT_FROM_DEAD:
         daemon->hand_over.from_dead = FROM_DEAD_DUE;
+        daemon->hand_over.from_dead_age_ms = action->age_ms;
         break;
     case CORE_SET_SHARE:
         write_share_to_segment(daemon, action->share.key, action->share.share, action->share.grant,

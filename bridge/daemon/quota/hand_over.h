@@ -39,6 +39,7 @@ struct hand_over {
     uint32_t forgotten;                 /**< the next one */
     /** CORE_INHERIT_FROM_DEAD makes it due, and hand_over_tick() does the rest. */
     enum { FROM_DEAD_NOTHING, FROM_DEAD_DUE, FROM_DEAD_STORING } from_dead;
+    uint64_t from_dead_age_ms;
     uint64_t notes_next;
 };
 

@@ -376,7 +376,23 @@ void dead_inherited_begin(struct sim *sim, uint64_t seed) {
     step(sim, 63, BOUND, COORDINATOR, 3);
 }
 
-/* The same, but the others have lost power, too. So nobody knows that any more. */
+/* C sends 22 just before it dies, and is removed much later. What A inherits must count for as long
+ * as those 22 do, but not for a new window. Only C's third is set aside for that. */
+void dead_long_ago_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    sim_add_config(sim, 3, &limit);
+    step(sim, 6, SEND, C, 22);
+    step(sim, 10, OFF, C, 0);
+    step(sim, 70, LOAD, A, 1);
+    step(sim, 71, DEAD, C, 0);
+    step(sim, 80, SEND, A, 60);
+    step(sim, 134, SENT, A, 20);
+}
+
+/* C had borrowed, but the others have lost power, too. So nobody knows that any more. */
 void dead_forgotten_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 30;
 
@@ -671,11 +687,12 @@ void lowered_off_begin(struct sim *sim, uint64_t seed) {
 void lowered_return_begin(struct sim *sim, uint64_t seed) {
     const int32_t limit = 20;
 
+    sim->leave_s = 3;
     start_quota(sim, seed, 100);
     sim_add_config(sim, 7, &limit);
     sim_add_absent(sim, 1 << C);
     step(sim, 6, SEND, C, 12);
-    step(sim, 12, OFF, C, 0);
+    step(sim, 10, STOP, C, 0);
     step(sim, 26, LOAD, A, 1);
     step(sim, 30, SEND, A, 60);
     step(sim, 34, OFF, A, 0);

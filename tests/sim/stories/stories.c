@@ -367,6 +367,7 @@ const struct sim_scenario sim_directed[] = {
     {"dead-bound", 72, false, dead_bound_begin},
     {"dead-loan", 68, false, dead_loan_begin},
     {"dead-inherited", 68, false, dead_inherited_begin},
+    {"dead-long-ago", 136, false, dead_long_ago_begin},
     {"dead-forgotten", 42, false, dead_forgotten_begin},
     {"dead-replaced", 26, false, dead_replaced_begin},
     {"crowded-leave", 56, false, crowded_leave_begin},
