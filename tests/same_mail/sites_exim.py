@@ -140,10 +140,14 @@ def locked_in_burst(t):
     t.start(macros="SLOTSHARE_SETTINGS = wait=0 burst=10\nSLOTSHARE_BURST_S = 10\nSLOTSHARE_WAIT_S = 0\n")
     if not t.with_slotshare:
         receiver.flowing.clear()
-    sent = t.send(to("one.example", 6))
-    host, last = t.servers[0].host, sent[-2:]
+    t.send(to("one.example", 4))
+    t.until("the first delivery has begun", lambda: t.ledger.messages)  # simultaneous deliveries ask for slots in any order
+    host, last = t.servers[0].host, t.send(to("one.example", 2))
     t.ignored += [one.identity for one in last]  # without slotshare, they cannot be stopped
-    t.until("the deliveries have begun", lambda: len(t.ledger.messages) >= (1 if t.with_slotshare else len(sent)))
+    if t.with_slotshare:
+        time.sleep(1)  # for their deliveries to begin
+    else:
+        t.until_arrived(last, "the deliveries have begun")
     t.facts["locked"] = ["is locked" in host.run("exim4", "-Mf", one.queue_id, check=False) for one in last]
     receiver.flowing.set()
     t.on_queue("hold", last)
