@@ -232,9 +232,9 @@ class PatchDay(Steps):
             first, _, dead = self.started(cluster)
             dead.kill()
             wait_for("a proposal", lambda: first.ask("override", "set", "900", "--for", "1h", "--host", HOST, "--rate", "recipients",
-                                                     "--wait", "0") and first.status()["pending"])
-            wait_for("the override", lambda: "errors" not in ask(first, {"command": "member-dead", "member": dead.name}))
-            wait_for("its commit", first.committed)
+                                                     "--wait", "0") and first.status().get("pending"))
+            wait_for("the declaration", lambda: "errors" not in ask(first, {"command": "member-dead", "member": dead.name}))
+            wait_for("its commit", lambda: first.status()["epoch"] > 1)
             self.operate(first, "member", "remove", dead.name)
 
     def test_a_member_is_lost_in_a_power_failure(self):
@@ -275,7 +275,7 @@ class PatchDay(Steps):
             self.sends(busy, 550)
             busy.kill(signal.SIGTERM)
             wait_for("a coordinator", lambda: first.ask("override", "clear", "--host", HOST, "--rate", "recipients", "--wait", "0")[0] == 0
-                     or first.status()["pending"])
+                     or first.status().get("pending"))
             wait_for("the lower shares", lambda: share(first) + share(last) <= 50)
             self.assertEqual(finish(send(last, 51, 2))[0], FULL)
             self.sends(last, 25)

@@ -693,7 +693,7 @@ def override_ends_host_off(site: Site) -> None:
     site.switch_off(lost)
     time.sleep(14)
     site.reboot([leader, other] * 2)
-    wait_for("a coordinator", lambda: leader.ask("override", "clear", *limit, "--wait", "0")[0] == 0 or leader.status()["pending"])
+    wait_for("a coordinator", lambda: leader.ask("override", "clear", *limit, "--wait", "0")[0] == 0 or leader.status().get("pending"))
     time.sleep(14)
 
 
