@@ -133,6 +133,14 @@ class OnTest(Case):
             command.mailserver.run_main("postfix", lambda _: os.environ.get("SLOTSHARE_DIR"))
         self.assertIsNone(end.exception.code)
 
+    def test_a_process_that_ends_asks_for_no_restart(self) -> None:
+        """Its list of mappings ends early, and libc comes before the library."""
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        for maps, lacks in (("/lib/libc.so.6\n", False), ("/lib/libc.so.6\n[stack]\n", True),
+                            (f"/lib/libc.so.6\n/lib/{command.LIBRARY}\n[stack]\n", False)):
+            with unittest.mock.patch("builtins.open", unittest.mock.mock_open(read_data=maps)):
+                self.assertEqual(command.lacks_library("1"), lacks, maps)
+
     def test_the_usual_file(self) -> None:
         """Only of a single host, and only for the usual segment."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
