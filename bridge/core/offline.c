@@ -204,6 +204,12 @@ bool offline_note_covers_member(const struct core *core, const struct peer *peer
            peer->lead.joined == CORE_JOIN_NO;
 }
 
+int64_t offline_member_since(const struct core *core, const struct peer *peer) {
+    return offline_note_covers_member(core, peer)
+               ? core->inherited.since
+               : (int64_t)core_later(peer->lead.ended, core->since);
+}
+
 bool offline_usage_has_expired(const struct core *core, uint64_t now,
                                const struct counter *counter) {
     return (int64_t)now > core->inherited.since + (int64_t)local_drain_timeout_ms(core, counter);
@@ -318,8 +324,7 @@ void offline_publish_note(struct core *core, uint64_t now) {
             const bool base_share =
                 covered ? is_in_member_set(core->inherited.at_base_share, peer)
                         : coordinator_is_unknown(peer) || (!at_reserve && lead->ended != 0);
-            const int64_t since =
-                covered ? core->inherited.since : (int64_t)core_later(lead->ended, core->since);
+            const int64_t since = offline_member_since(core, peer);
             note.at_base_share |= base_share ? peer->bit : 0;
             note.age = core_earlier(note.age, (uint64_t)((int64_t)now - since));
             note.reported = note.reported && (covered ? core->inherited.reported

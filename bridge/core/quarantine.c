@@ -148,9 +148,7 @@ static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) 
 /* Return how long ago the member can last have used more than its reserve, or less. */
 static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
                                       const struct peer *peer) {
-    const int64_t ended = offline_note_covers_member(core, peer)
-                              ? core->inherited.since
-                              : (int64_t)core_later(peer->lead.ended, core->since);
+    const int64_t ended = offline_member_since(core, peer);
     const int64_t age = (int64_t)now - ended - (int64_t)core_drain_timeout_ms(core);
 
     return age > 0 ? (uint64_t)(age - age / 25) : 0; /* for clock drift, twice over */
