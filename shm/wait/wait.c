@@ -189,7 +189,7 @@ static void wake_waiter_if_any(const struct segment *segment, struct counter *co
     const enum priority_turn turn = priority_whose_turn(counter);
     while (value & WAIT_SLEEPERS) {
         /* Claim the slot first, because the waiter can run at once. */
-        wait_save_slot_for_waiter(counter);
+        wait_claim_slot_for_waiter(counter);
         if (wake_next_binding(segment, counter, turn) ||
             (turn == PRIORITY_ANYBODY && wake_next_waiter(counter, value))) {
             return;
@@ -220,7 +220,7 @@ static void wake_queues_and_bridge(const struct segment *segment, const struct c
 COLD void wait_wake_slow(const struct segment *segment, struct counter *counter) {
     uint32_t bits = clear_wake_flags(counter, ALL_BITS, WAIT_SLEEPERS);
     if (next_slot_is_for_queue(bits)) {
-        wait_save_slot_for_waiter(counter);
+        wait_claim_slot_for_waiter(counter);
     } else {
         wake_waiter_if_any(segment, counter, bits);
     }
@@ -260,7 +260,7 @@ void wait_wake_all_of_segment(const struct segment *segment) {
  */
 enum { CLAIM_MS = 150 }; /* longer than REAP_EVERY_MS, so that a queue tries again in time */
 
-void wait_save_slot_for_waiter(struct counter *counter) {
+void wait_claim_slot_for_waiter(struct counter *counter) {
     uint32_t until = ((uint32_t)clock_coarse() + CLAIM_MS) << 1;
     atomic_store_explicit(&counter->yield, until != 0 ? until : 2, memory_order_relaxed);
 }

@@ -98,8 +98,8 @@ static inline void wait_wake_one(const struct segment *segment, struct counter *
     }
 }
 
-/** Save a released slot for the waiter that is woken, or for the next queue. */
-void wait_save_slot_for_waiter(struct counter *counter);
+/** Claim a released slot for the waiter that is woken, or for the next queue. */
+void wait_claim_slot_for_waiter(struct counter *counter);
 
 /**
  * End a wait, with or without a slot. If there is a free slot, wake the next waiter, because a

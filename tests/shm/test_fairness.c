@@ -154,7 +154,7 @@ PLACE_TEST(a_claimed_slot_is_for_waiters, limits) {
         wait_register(entry, WAIT_QUEUES); /* the next release starts a round */
         assert_int_equal(try_at(handle, &counter, 0), SLOTSHARE_OK);
         start = clock_boot();
-        wait_save_slot_for_waiter(entry);
+        wait_claim_slot_for_waiter(entry);
         once = try_at(handle, &counter, 0);
         again = try_at(handle, &counter, 0);
         waits = try_at(handle, &counter, 1);
@@ -235,7 +235,7 @@ PLACE_TEST(a_queue_has_its_turn, limits) {
     assert_int_equal(slotshare_queue_open(handle, &queue), SLOTSHARE_OK);
     do {
         start = clock_boot();
-        wait_save_slot_for_waiter(entry);
+        wait_claim_slot_for_waiter(entry);
         assert_int_equal(slotshare_queue_add(queue, &one, NULL, -1), SLOTSHARE_OK);
         for (int i = 0; i < 30; i++) {
             nap();

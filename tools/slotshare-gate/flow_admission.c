@@ -445,7 +445,7 @@ static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *s
     }
 }
 
-/* Until a SYN has passed, SNAT chooses anew for each one, and some hosts rotate their addresses. */
+/* SNAT picks an address for each repeated SYN until one passes, and some hosts rotate them. */
 static bool has_other_source(const struct flow *flow, const struct packet *syn) {
     return memcmp(ip_bytes(&flow->state.outer.any), ip_bytes(&syn->tuple.from.any),
                   ip_size(syn->tuple.from.any.sa_family)) != 0;
