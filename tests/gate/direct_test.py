@@ -40,6 +40,9 @@ class Path(Case):
     def queued_syns(self) -> int:
         return int(self.host.shell("awk '$1 == 7925 { print $3 }' /proc/net/netfilter/nfnetlink_queue"))
 
+    def counters_in_use(self) -> list[str]:
+        return [name for name, counter in self.host.counters().items() if counter["in_use"]]
+
     def test_a_program_can_try_its_next_address(self) -> None:
         self.host.configure(limit(1, 'limit "both"') + f"hosts = {MX} 198.18.5.1\n")
         self.host.gate()
@@ -73,11 +76,9 @@ class Path(Case):
         container = self.host.container()
         self.host.configure(limit(1) + "count_per = binding\n")
         self.host.gate()
-        def used() -> list[str]:
-            return [name for name, counter in self.host.counters().items() if counter["in_use"]]
         for network, loses_held_syn in ((self.host, False), (container, False), (container, True)):
             with self.subTest(is_local=network is self.host, loses_held_syn=loses_held_syn):
-                eventually("all slots are free", lambda: not used())
+                eventually("all slots are free", lambda: not self.counters_in_use())
                 self.host.shell("nft 'table ip turns; flush table ip turns'")
                 busy = self.greeted()
                 self.host.shell(f"""nft 'table ip turns {{ chain c {{ type nat hook postrouting priority 90
@@ -88,8 +89,30 @@ class Path(Case):
                         self.host.shell("nft 'table ip gone { chain c { type filter hook input priority 0; }; }'; nft delete table ip gone")
                     finish(busy)
                     self.assertEqual(client.recv(100), GREETING)
-                    eventually("one slot is in use", lambda: len(used()) == 1)
-                    self.assertIn(self.receiver.peers[-1], used()[0])
+                    eventually("one slot is in use", lambda: len(self.counters_in_use()) == 1)
+                    self.assertIn(self.receiver.peers[-1], self.counters_in_use()[0])
+
+    def test_a_syn_that_crosses_the_admitted_one_changes_nothing(self) -> None:
+        """A guest has repeated its SYN before the first one passes, and SNAT has given it another address or port."""
+        container = self.host.container()
+        self.host.configure(limit(1) + "count_per = binding\ncluster_outbound_throttle_recipients = 1/1\n")
+        gate = self.host.gate()
+        for port, later_address in ((2000, self.host.second), (3000, self.host.address)):
+            with self.subTest(later_address=later_address):
+                eventually("all slots are free", lambda: not self.counters_in_use())
+                self.host.shell(f"""nft 'table ip turns; flush table ip turns; table ip turns {{ chain c {{
+                    type nat hook postrouting priority 90; tcp dport 25 quota until 90 bytes snat to {self.host.address}:{port}
+                    tcp dport 25 snat to {later_address}:{port + 1}; }}; }}'""")
+                gate.send_signal(signal.SIGSTOP)
+                with self.begin(network=container) as client:
+                    eventually("two SYNs wait", lambda: self.queued_syns() >= 2)
+                    gate.send_signal(signal.SIGCONT)
+                    self.assertEqual((client.recv(100), self.receiver.peers[-1]), (GREETING, self.host.address))
+                    self.assertEqual([self.host.address in name for name in self.counters_in_use()], [True])
+                    for command in (b"MAIL FROM:<a>", b"RCPT TO:<b>", b"RCPT TO:<c>", b"DATA"):
+                        client.sendall(command + b"\r\n")
+                        reply = client.recv(1000)
+                    self.assertIn(b"421 4.4.2", reply)  # the gate needs the right port for that
 
     def test_inbound_mail_for_a_container_needs_no_slot(self) -> None:
         self.host.configure(limit(0, "global") + limit(0, 'host "172.17.0.3"'))

@@ -451,6 +451,16 @@ static bool has_other_source(const struct flow *flow, const struct packet *syn) 
                   ip_size(syn->tuple.from.any.sa_family)) != 0;
 }
 
+/* A guest can repeat its SYN just before the held one passes. SNAT has then given it an address and
+ * a port of its own, but the connection has those of the SYN that conntrack has recorded. */
+static bool is_overtaken_by_passed_syn(const struct flow *flow, const struct packet *syn) {
+    const struct flow_state *state = &flow->state;
+    struct tracked entry;
+    return state->stage == FLOW_CONNECTING && state->isn == syn->seq &&
+           memcmp(&state->outer.any, &syn->tuple.from.any, address_size(&state->outer)) != 0 &&
+           conntrack_find(&state->tuple, state->zone, &entry);
+}
+
 /* The slot must be for the address from which the SYN leaves. */
 static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
     const bool has_moved = has_other_source(flow, &queued->packet);
@@ -481,6 +491,10 @@ void admission_handle_syn(struct queued *queued) {
     /* The log has overflowed, or another zone has the same addresses and ports, which other logged
      * packets could not tell apart. TCP repeats the SYN. */
     if (logged == NULL || (flow != NULL && flow->state.zone != logged->zone)) {
+        packet_drop(&queued->ticket);
+        return;
+    }
+    if (flow != NULL && is_overtaken_by_passed_syn(flow, &queued->packet)) {
         packet_drop(&queued->ticket);
         return;
     }
