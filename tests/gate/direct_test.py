@@ -384,6 +384,17 @@ class Ending(Case):
         self.greeted()
         self.assertEqual(within.rcpt("b@slow.example")[0], 250)
 
+    def test_a_pool_that_sends_noop_after_a_restart_is_idle(self) -> None:
+        """To count messages, the next gate must assume that one has begun. That must not make a connection look busy."""
+        self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
+        gate = self.host.gate("--idle", "5")
+        within, between = (self.stack.enter_context(contextlib.closing(connect(self.host))) for _ in range(2))
+        gate.send_signal(signal.SIGHUP)
+        eventually("it is on again", lambda: self.host.log().count(": on;") == 2)
+        self.assertEqual((within.mail("a@sender.example")[0], between.noop()[0], between.noop()[0]), (250, 250, 250))
+        self.greeted()
+        self.assertEqual(within.rcpt("b@slow.example")[0], 250)
+
     def test_only_one_idle_connection_ends_for_one_waiter(self) -> None:
         self.host.gate("--idle", "0.1")
         def spares_one() -> bool:

@@ -152,7 +152,7 @@ static void pass_admitted_commands(struct flow *flow) {
         if (at > old) {
             inspection->paused_at = 0;
             flow->reports = 0;
-            flow->state.in_message = inspection->smtp.in_mail;
+            flow->state.in_message = smtp_tracker_is_in_seen_message(&inspection->smtp);
             flow->state.is_answered = false; /* also if a reply has come while this was held */
             flow->state.active_at = clock_ms();
         }

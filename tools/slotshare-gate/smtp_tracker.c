@@ -55,7 +55,7 @@ static void track_doubtful_line(struct smtp_tracker *smtp) {
         smtp->doubtful = (struct doubtful_commands){0};
         smtp->in_mail = false;
     } else if (begins_with(text, "MAIL FROM")) {
-        smtp->doubtful.mail = smtp->in_mail = true;
+        smtp->doubtful.mail = smtp->in_mail = smtp->has_seen_mail = true;
         smtp->recipients = 0;
     } else if (begins_with(text, "RCPT TO")) {
         smtp->recipients += smtp->recipients < UINT32_MAX;
@@ -86,7 +86,7 @@ static void track_command(struct smtp_tracker *smtp) {
         smtp->is_unique = smtp->is_unique || line->text[line->length - 1] != '\n';
         smtp->in_mail = false;
     } else if (is_smtp_verb(line->text, "MAIL")) {
-        smtp->in_mail = true;
+        smtp->in_mail = smtp->has_seen_mail = true;
         smtp->messages++;
         smtp->recipients = 0;
     } else if (is_smtp_verb(line->text, "RCPT")) {
@@ -221,6 +221,10 @@ enum smtp_phase smtp_phase(const struct smtp_tracker *smtp) {
         return SMTP_BUSY;
     }
     return smtp->in_mail || smtp->command.length > 0 ? SMTP_IN_MAIL : SMTP_IDLE;
+}
+
+bool smtp_tracker_is_in_seen_message(const struct smtp_tracker *smtp) {
+    return smtp->in_mail && (smtp->has_seen_mail || smtp->recipients > 0);
 }
 
 bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp) {

@@ -33,6 +33,7 @@ struct smtp_tracker {
     uint32_t until_354;  /**< awaited replies up to that to DATA; 0: it has come */
     int code;            /**< of the last reply */
     bool in_mail;        /**< after MAIL, until the message is sent or given up */
+    bool has_seen_mail;  /**< else `in_mail` is only what smtp_tracker_join() assumes */
     bool in_data;        /**< the program sends the text of a message */
     bool asks_tls;       /**< the program has sent STARTTLS */
     bool in_tls;         /**< neither side can be followed any more */
@@ -81,6 +82,9 @@ void smtp_tracker_on_reply(struct smtp_tracker *smtp, const char *data, size_t s
                            void (*report)(void *arg, const char *line), void *arg);
 
 enum smtp_phase smtp_phase(const struct smtp_tracker *smtp);
+
+/** Is the session within a message of which the tracker has seen a MAIL or RCPT command? */
+bool smtp_tracker_is_in_seen_message(const struct smtp_tracker *smtp);
 
 /** Can the session continue on a new connection, after replaying `hello`? */
 bool smtp_tracker_can_reconnect(const struct smtp_tracker *smtp);
