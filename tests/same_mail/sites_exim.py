@@ -240,7 +240,7 @@ def beside_closed_backup(t, rules, deferrals):
         return "450 4.2.0 greylisted" if len(attempts) <= deferrals else None
     t.receiver("mx1.one.example", "one.example", refuse=refuse)
     t.receiver("mx2.one.example", "one.example", preference=20, refuse=lambda _: "450 4.2.0 greylisted")
-    t.limit(host="mx2.one.example", closed=True)
+    t.limit(host="mx2.one.example", connections=2, closed=True)
     t.start(files={"conf.d/retry/30_exim4-config": rules})
     return attempts, t.send(to("one.example", 1))
 
@@ -266,6 +266,17 @@ def forced_after_deferral(t):
 def rule_for_sender(t):
     """The operator's rule for one sender and recipient has a shorter interval than all others."""
     beside_closed_backup(t, f"u0@one.example rcpt_4xx senders={SENDER} F,4d,5s\n* * F,4d,1h\n", deferrals=1)
+    t.finish()
+
+
+@site(*EXIM)
+def deferred_until_bounce(t):
+    """Both MX hosts defer a recipient for longer than the retry rule lasts. The backup opens just after the primary was asked, so
+    their intervals end at different times. The recipient still bounces."""
+    attempts, _ = beside_closed_backup(t, "* * F,10s,15s\n", deferrals=math.inf)
+    t.until("the primary is asked again", lambda: len(attempts) > 1)
+    time.sleep(5)
+    t.open(*t.limits)
     t.finish()
 
 
