@@ -310,6 +310,9 @@ static void force_deferring_host(void) {
 static void pass_deferring_host(void) {
     MUST(strstr(connect_after_deferral(), "retry time") != NULL);
     MUST(strcmp(CALL(retry_ip, "one.example"), "no") == 0);
+    MUST(strcmp(CALL(retry_ip, "one.example", "192.0.2.1"), "no") == 0);
+    MUST(strcmp(CALL(retry_ip, "one.example", "192.0.2.2"), "yes") == 0);
+    MUST(strcmp(CALL(retry_ip, "two.example", "192.0.2.1"), "yes") == 0);
     MUST(strcmp(connect_for("", "two.example"), "") == 0);
 }
 

@@ -2,6 +2,7 @@
 """Sites with settings that only Exim has, and hosts with a history."""
 
 import math
+import threading
 import time
 
 from sites import EXIM, greylist, service_stalls
@@ -277,6 +278,34 @@ def deferred_until_bounce(t):
     t.until("the primary is asked again", lambda: len(attempts) > 1)
     time.sleep(5)
     t.open(*t.limits)
+    t.finish()
+
+
+@site(*EXIM)
+def second_address_after_deferral(t):
+    """One address of the primary greylists each message, and then there is no slot for its other address. Later deliveries pass
+    over the first address, but must not skip the second one for the backup. Exim picks the order at random, hence ten messages."""
+    rule, count = greylist(), 10
+
+    def close():
+        primary.closed_from = primary.closed_until = math.inf  # as t.close(), but these connections may stay
+        t.reload_limits()
+    all_connected = threading.Barrier(count, close)
+
+    def refuse(recipient):
+        if reply := rule(recipient):
+            all_connected.wait()
+        return reply
+    t.receiver("mx1.one.example", "one.example", refuse=refuse)
+    t.receiver("mx1.one.example", refuse=refuse)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    primary = t.limit(host="mx1.one.example", connections=count)
+    t.start(macros="smtp_accept_queue_per_connection = 0\n")
+    sent = t.send(to("one.example", count))
+    if t.with_slotshare:
+        log = "/var/log/exim4/mainlog"
+        t.until("the mail is deferred", lambda: all(f"{one.queue_id} == " in t.servers[0].host.read(log) for one in sent))
+    t.open(primary)
     t.finish()
 
 

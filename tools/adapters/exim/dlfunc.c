@@ -128,7 +128,7 @@ static const char *on_tcp_connect(const struct settings *settings,
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
     const bool is_forced = recipient_count_get(&looks, NULL, connection->domain) == 0;
     if (settings->deferred && !is_forced) {
-        refused_hosts_pass_over(connection->host);
+        refused_hosts_pass_over(connection->host, ends);
         return "slotshare: retry time not reached for this host";
     }
     if (!settings->equal && waits_for_other_host(connection->host, recipient)) {
@@ -199,11 +199,15 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, "false");
 }
 
-/* retry_include_ip_address: {HOST} -> "no" after a refusal. Then the retry record has another key
- * than those of real failures, and Exim never looks it up. */
+/* retry_include_ip_address: {HOST}{ADDRESS} -> "no" after a refusal. Then the retry record has
+ * another key than those of real failures, and Exim never looks it up. The same holds for an
+ * address that was passed over, but not for the host's other addresses: under that key Exim could
+ * find the record of another message, skip them, and deliver to the backup. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    return set_expansion_result(yield,
-                                host_was_refused(argument_or_empty(argc, argv, 0)) ? "no" : "yes");
+    const char *host = argument_or_empty(argc, argv, 0);
+    const bool unasked =
+        host_was_refused(host) || address_was_passed_over(host, argument_or_empty(argc, argv, 1));
+    return set_expansion_result(yield, unasked ? "no" : "yes");
 }
 
 /* Return the host for which this process was refused a slot, or "". */

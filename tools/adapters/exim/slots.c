@@ -37,7 +37,8 @@ static struct refusals *shared = &own;
 static pid_t parent;
 static char message[64];    /* that the parent delivers */
 static char of_domains[64]; /* a second key for it, whose rows have domains in place of hosts */
-static char of_passed[64];  /* a third one, for the hosts that were passed over */
+static char of_passed[64];  /* a third one, for the IP addresses that were passed over */
+static char of_unasked[64]; /* a fourth one, for the hosts that were refused or passed over */
 static char skipped[HOST_BYTES]; /* mail of this process waits for this host; empty: none */
 
 static char first_refusal[HOST_BYTES]; /* of this process, if it is a child; empty: none */
@@ -55,6 +56,7 @@ void refused_hosts_init(void) {
     (void)snprintf(message, sizeof message, "%d %" PRId64, parent, clock_ms());
     (void)snprintf(of_domains, sizeof of_domains, "@%.62s", message);
     (void)snprintf(of_passed, sizeof of_passed, "!%.62s", message);
+    (void)snprintf(of_unasked, sizeof of_unasked, "?%.62s", message);
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -71,24 +73,43 @@ static const struct refusal *find_refusal(const char *key, const char *host) {
     return refusal;
 }
 
+static void record_once(const char *key, const char *name) {
+    if (find_refusal(key, name) == NULL) {
+        refused_hosts_record(shared, key, NULL, name, DAY_S);
+    }
+}
+
 void refused_hosts_add(const char *host, const char *recipient) {
     if (parent == 0) {
         refused_hosts_init();
     }
     /* Call-outs run in the parent, and may ask the backup. */
     refused_hosts_record(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
+    record_once(of_unasked, host);
     const char *at = recipient != NULL ? strrchr(recipient, '@') : NULL;
-    if (is_transport_process() && at != NULL && find_refusal(of_domains, at + 1) == NULL) {
-        refused_hosts_record(shared, of_domains, NULL, at + 1, DAY_S);
+    if (is_transport_process() && at != NULL) {
+        record_once(of_domains, at + 1);
     }
     if (is_transport_process() && first_refusal[0] == '\0') {
         (void)snprintf(first_refusal, sizeof first_refusal, "%s", host);
     }
 }
 
-void refused_hosts_pass_over(const char *host) {
-    refused_hosts_record(shared, of_passed, NULL, host, DAY_S);
-    refused_hosts_record(shared, message, NULL, host, DAY_S);
+/* Return the last two of the words "LOCAL PORT REMOTE PORT". The first can be empty. */
+static const char *find_remote_endpoint(const char *ends) {
+    for (int i = 0; i < 2; i++) {
+        ends += strcspn(ends, " ");
+        ends += *ends == ' ';
+    }
+    return ends;
+}
+
+void refused_hosts_pass_over(const char *host, const char *ends) {
+    const char *remote = find_remote_endpoint(ends);
+    char address[HOST_BYTES];
+    (void)snprintf(address, sizeof address, "%.*s", (int)strcspn(remote, " "), remote);
+    record_once(of_passed, address);
+    record_once(of_unasked, host);
 }
 
 const char *first_refused_host(void) {
@@ -97,10 +118,15 @@ const char *first_refused_host(void) {
 
 bool host_was_refused(const char *host) {
     const bool refused = find_refusal(message, host) != NULL;
-    if (refused && skipped[0] == '\0' && find_refusal(of_passed, host) == NULL) {
+    if (refused && skipped[0] == '\0') {
         (void)snprintf(skipped, sizeof skipped, "%s", host);
     }
     return refused;
+}
+
+bool address_was_passed_over(const char *host, const char *address) {
+    return find_refusal(of_unasked, host) != NULL &&
+           (address[0] == '\0' || find_refusal(of_passed, address) != NULL);
 }
 
 bool waits_for_other_host(const char *host, const char *recipient) {
@@ -144,7 +170,7 @@ static const char *regex_of_refusals(const char *key, const char *before, const 
 
 const char *refused_hosts_retry_regex(void) {
     /* Exim adds "/" and the interface, if one is configured. */
-    return regex_of_refusals(message, "^\\*@(?:", ")(?![^/])");
+    return regex_of_refusals(of_unasked, "^\\*@(?:", ")(?![^/])");
 }
 
 const char *refused_domains_retry_regex(void) {
@@ -227,15 +253,6 @@ static void clear_stashed_descriptor(void) {
     if (box_maker != getpid()) {
         (void)recv(box[0], &byte, 1, MSG_DONTWAIT);
     }
-}
-
-/* Return the last two of the words "LOCAL PORT REMOTE PORT". The first can be empty. */
-static const char *find_remote_endpoint(const char *ends) {
-    for (int i = 0; i < 2; i++) {
-        ends += strcspn(ends, " ");
-        ends += *ends == ' ';
-    }
-    return ends;
 }
 
 /* Log when mail can leave. A process delivers one message, so it does that once. */
