@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* Create the segment of a cluster with the data that a bridge would store, and serve it until the
- * end of standard input. Usage: cluster_segment CONFIG DIRECTORY COUNTER. The members are sorted by
- * name: the first is this node, the second the coordinator, and the third has been silent for
- * long. */
+ * end of standard input. Usage: cluster_segment CONFIG DIRECTORY COUNTER [SHARE]. The members are
+ * sorted by name: the first is this node, the second the coordinator, and the third has been silent
+ * for long. */
 #include "tests/control_open.h"
 #include <inttypes.h>
 #include <stdio.h>
@@ -11,7 +11,7 @@
 
 enum { SESSION_MS = 3600000, LONG_AGO_MS = 10000, SHARE = 1, IN_CLUSTER = 2, GRANT = 5 };
 
-static int store(struct control *control, const char *counter) {
+static int store(struct control *control, const char *counter, int share) {
     struct core_persistent memory;
     uint32_t index = 0;
     uint64_t now = control_now();
@@ -21,7 +21,7 @@ static int store(struct control *control, const char *counter) {
     memory.session_end = now + SESSION_MS;
     control_persistent_store(control, &memory);
     if (control_counter_find_or_create(control, counter, &index) != SLOTSHARE_OK ||
-        control_share_set(control, index, SHARE, GRANT) < 0) {
+        control_share_set(control, index, share, GRANT) < 0) {
         fprintf(stderr, "cluster_segment: cannot set the share of '%s'\n", counter);
         return EXIT_FAILURE;
     }
@@ -40,8 +40,9 @@ int main(int argc, char **argv) {
     char error[1024] = "";
     char end;
 
-    if (argc != 4 || conf_load(argv[1], &conf, &errors) != 0) {
-        fputs("usage: cluster_segment CONFIG DIRECTORY COUNTER, with a good CONFIG\n", stderr);
+    if (argc < 4 || argc > 5 || conf_load(argv[1], &conf, &errors) != 0) {
+        fputs("usage: cluster_segment CONFIG DIRECTORY COUNTER [SHARE], with a good CONFIG\n",
+              stderr);
         return EXIT_FAILURE;
     }
     conf_errors_free(&errors);
@@ -51,7 +52,7 @@ int main(int argc, char **argv) {
         fprintf(stderr, "cluster_segment: %s\n", error);
         return EXIT_FAILURE;
     }
-    int status = store(control, argv[3]);
+    int status = store(control, argv[3], argc == 5 ? (int)strtol(argv[4], NULL, 10) : SHARE);
     if (status == EXIT_SUCCESS) {
         puts("ready");
         (void)fflush(stdout);

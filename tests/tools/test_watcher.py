@@ -36,14 +36,15 @@ def refusal(service="smtp", domain="a.example", host=MX):
 
 
 class WatcherCase(Case):
-    def begin(self, limits, settings="wait=600000", deferred=(), main_cf="", shared=""):
+    def begin(self, limits, settings="wait=600000", deferred=(), main_cf="", shared="", share=1):
         """No job gives up during a test, unless its settings say so. deferred: see list_queue(); shared: a counter of which
-        this host has a share of 1, as a member of a cluster"""
+        this host has that share, as a member of a cluster"""
         if shared:
             members = "".join(f"member mta{n} = tcp://192.0.2.{n}:4802\n" for n in (1, 2, 3))
             config = self.config(f"[node]\nname = mta1\n{SIZES}[cluster]\nreplicate = outbound_domains\ntls = off\n"
                                  f"insecure = yes\n{members}{limits}")
-            self.start(CLUSTER_SEGMENT, config, self.folder, shared, stdin=subprocess.PIPE, stdout=subprocess.PIPE).stdout.readline()
+            self.start(CLUSTER_SEGMENT, config, self.folder, shared, str(share), stdin=subprocess.PIPE,
+                       stdout=subprocess.PIPE).stdout.readline()
         else:
             self.make_segment(f"[node]\n{SIZES}{limits}")
         self.server = socket.create_server(("127.0.0.1", 0))
@@ -337,6 +338,23 @@ class WatcherTest(WatcherCase):
         self.assertEqual(set(eventually("a retry", self.retried)), {"FREE"})
         eventually("the bridge can see the demand", lambda: self.counter(rate)["refusals"] >= 3)
         self.assertNotIn("LARGE", self.retried())
+
+    def test_a_request_for_a_share_counts_no_message(self):
+        """Small messages keep passing a large one, so the library claims capacity for it. Deferred mail then seems to lack
+        a share, although the limit would admit the watcher's own call."""
+        rate, sent = f"{COUNTER},recipients", 0
+        large, small = ("LARGE", *[refusal()] * 6), ("SMALL", refusal(domain="b.example"))
+        self.begin(f'[host "{MX}"]\ncluster_outbound_throttle_recipients = 30/2\n', "wait=1", shared=rate, share=6,
+                   main_cf="smtp_destination_recipient_limit = 6\n")
+        while sent < 10:
+            client = self.job(domain="own.example", name="NEW")
+            client.recv(9)
+            if self.connect(client, domain="own.example")[1] and self.ask(client, "send 1") == "y":
+                sent += 1
+                self.list_queue([large, small] if sent > 5 else [large])
+            client.close()
+            time.sleep(0.8)
+        self.assertEqual(self.counter(rate)["takes"], sent)
 
     def test_a_drained_host_retries_nothing(self):
         self.begin(ONE)

@@ -444,13 +444,21 @@ static bool retry_needs_larger_share(const struct bound *bound) {
 }
 
 /* The share may never come, and each retry also asks the message's other receivers again. So the
- * watcher provokes the refusal from which the bridge learns of the demand. Should the share have
- * grown since the snapshot, a message is counted that is not sent. */
-static void request_larger_share(const struct route *route, unsigned recipients) {
+ * watcher provokes the refusal from which the bridge learns of the demand.
+ *
+ * If the call succeeds, a message is counted that is not sent. So it is not made if only the
+ * watcher's own claim may stand in the way. That leaves the microseconds since the snapshot, in
+ * which the share can have grown. */
+static void request_larger_share(const struct route *route, const struct bound *bound,
+                                 unsigned recipients) {
     const struct slotshare_connection names = route_names(route);
     slotshare_slot slot;
-    if (segment_note_result(slotshare_acquire_for(segment.handle, &names, recipients, &slot, 0,
-                                                  -1)) == SLOTSHARE_OK) {
+    if (bound->unit == SLOTSHARE_UNIT_RECIPIENTS && segment_may_have_own_claim() &&
+        bound->in_use + (int)recipients <= bound->share) {
+        return;
+    }
+    const int result = slotshare_acquire_for(segment.handle, &names, recipients, &slot, 0, -1);
+    if (segment_note_message_result(result, recipients) == SLOTSHARE_OK) {
         (void)slotshare_release(segment.handle, slot);
     }
 }
@@ -519,7 +527,7 @@ static bool may_retry(struct parked *entry) {
             !retry_fits_process_budget(bound, ahead, processes)) {
             if (ahead.count == 0 && retry_needs_larger_share(bound) &&
                 !route_has_full_limit(route)) {
-                request_larger_share(route, entry->recipients);
+                request_larger_share(route, bound, entry->recipients);
             }
             mark_limit_full(bound->line);
             destination->look_at =

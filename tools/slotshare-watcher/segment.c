@@ -3,7 +3,12 @@
  * the watcher finishes its connections and exits, while the next one serves new deliveries. */
 #include <sys/epoll.h>
 
+#include "shm/system/clock.h"
 #include "tools/slotshare-watcher/watcher.h"
+
+enum { CLAIM_MS = 1100 }; /* a claim lapses a second after its message was last refused */
+
+static int64_t claim_lapses_at;
 
 /* The scheduler fetches the results in each pass. */
 static void on_queue_ready(struct event_source *source) {
@@ -65,4 +70,15 @@ int segment_note_result(int result) {
         supervisor_retire_segment(&segment, result, now);
     }
     return result;
+}
+
+int segment_note_message_result(int result, unsigned recipients) {
+    if (result == SLOTSHARE_FULL && recipients > 1) {
+        claim_lapses_at = clock_ms() + CLAIM_MS;
+    }
+    return segment_note_result(result);
+}
+
+bool segment_may_have_own_claim(void) {
+    return now < claim_lapses_at;
 }
