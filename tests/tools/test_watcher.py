@@ -273,6 +273,24 @@ class WatcherTest(WatcherCase):
             client.recv(9)
             self.assertEqual(self.connect(client, host=with_address)[0][0], verdict)
 
+    def test_no_mail_is_sent_on_to_a_host_that_puts_it_off(self):
+        """Postfix does not come back to the full host, so the message would wait for its next retry."""
+        self.begin(ONE, "wait=0")
+        self.connected()
+        equal = f"10:{MX} 10:other.example"
+        for replies, verdict in ((["451 4.3.0 lookup failure"], "d"), ([], "e")):
+            direct = self.job(hosts=equal)
+            direct.recv(9)
+            ours = self.connect(direct, host=f"10:other.example 10:{MX}")[1]
+            self.assertEqual(self.ask(direct, "send 1"), "y")
+            for reply in replies:
+                direct.send(f"reply {reply}".encode())
+            self.leave(direct, "quit", ours)
+            self.ask(direct, "status")
+            client = self.job(hosts=equal)
+            client.recv(9)
+            self.assertEqual(self.connect(client, host=equal)[0][0], verdict)
+
     def test_a_message_counts_once(self):
         """However many addresses fail, and however its recipients come."""
         self.begin(ONE + "cluster_outbound_throttle_messages = 100/1\ncluster_outbound_throttle_recipients = 5/1\n")
