@@ -420,6 +420,22 @@ def status_filter(t):
 
 
 @site(*POSTFIX)
+def status_filter_beside_deferring_mx(t):
+    """A filter turns each deferral into a bounce, and one of two equal MX hosts says "later". Postfix then tries the other
+    one, so mail that was sent on from that one must not bounce."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 temporary lookup failure")
+    t.receiver("mx2.one.example", "one.example")
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(default_delivery_status_filter="regexp:/etc/postfix/no_retries", quick_retries=True)
+    for server in t.servers:
+        server.host.write("/etc/postfix/no_retries", "/^4(.*)/ 5$1\n")
+    t.send(to("one.example", 30))
+    time.sleep(4)
+    t.open(closed)
+    t.finish()
+
+
+@site(*POSTFIX)
 def unfit_equal_mx(t):
     """Mail needs SMTPUTF8, which only the full one of two equal MX hosts offers. Since 3.11, Postfix tries both before it
     gives up. With earlier releases, both hosts offer it. Unknown recipients still bounce."""
