@@ -310,6 +310,22 @@ def second_address_after_deferral(t):
 
 
 @site(*EXIM)
+def backup_skipped_after_deferral(t):
+    """A closed host is the only one of two.example, and the backup of one.example, whose primary defers. After its refusal for one
+    recipient, Exim skips it for the other without an event. That one waits for the slot, too, and not for Exim's next retry."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\nremote_sort_domains = two.example\nSLOTSHARE_OWN_ROUTERS = yes\n")
+    t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(8)])
+    t.until("the mail is deferred", lambda: len(t.ledger.refusals) >= 8)
+    time.sleep(2)
+    t.open(closed)
+    t.finish()
+    t.facts["deferrals"] = len(t.ledger.refusals)
+
+
+@site(*EXIM)
 def deferred_in_large_message(t):
     """Most of the 102 recipients of a message are accepted elsewhere. The primary that has deferred two is not asked again."""
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")

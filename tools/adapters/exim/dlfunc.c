@@ -199,14 +199,14 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, "false");
 }
 
-/* retry_include_ip_address: {HOST}{ADDRESS} -> "no" after a refusal. Then the retry record has
- * another key than those of real failures, and Exim never looks it up. The same holds for an
+/* retry_include_ip_address: {HOST}{ADDRESS}{DOMAIN} -> "no" after a refusal. Then the retry record
+ * has another key than those of real failures, and Exim never looks it up. The same holds for an
  * address that was passed over, but not for the host's other addresses: under that key Exim could
  * find the record of another message, skip them, and deliver to the backup. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
     const char *host = argument_or_empty(argc, argv, 0);
-    const bool unasked =
-        host_was_refused(host) || address_was_passed_over(host, argument_or_empty(argc, argv, 1));
+    const bool unasked = host_was_refused(host, argument_or_empty(argc, argv, 2)) ||
+                         address_was_passed_over(host, argument_or_empty(argc, argv, 1));
     return set_expansion_result(yield, unasked ? "no" : "yes");
 }
 

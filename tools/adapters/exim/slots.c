@@ -116,10 +116,13 @@ const char *first_refused_host(void) {
     return first_refusal;
 }
 
-bool host_was_refused(const char *host) {
+bool host_was_refused(const char *host, const char *domain) {
     const bool refused = find_refusal(message, host) != NULL;
     if (refused && skipped[0] == '\0') {
         (void)snprintf(skipped, sizeof skipped, "%s", host);
+    }
+    if (refused && domain[0] != '\0') {
+        record_once(of_domains, domain);
     }
     return refused;
 }
