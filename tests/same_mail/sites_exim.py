@@ -136,13 +136,14 @@ def deleted_in_burst(t):
 def locked_in_burst(t):
     """New mail that waits for a slot is locked as in a slow delivery, but only for `burst` seconds, although slots keep turning
     over. Then -Mf and -Mrm work, with the limit as it is."""
-    receiver = t.receiver("mx.one.example", "one.example", message_s=4)
+    receiver = t.receiver("mx.one.example", "one.example", message_s=4.7)
     t.limit(host="mx.one.example", connections=1)
     t.start(macros="SLOTSHARE_SETTINGS = wait=0 burst=10\nSLOTSHARE_BURST_S = 10\nSLOTSHARE_WAIT_S = 0\n")
     if not t.with_slotshare:
         receiver.flowing.clear()
     t.send(to("one.example", 4))
-    t.until("the first delivery has begun", lambda: t.ledger.messages)  # simultaneous deliveries ask for slots in any order
+    t.until("the first delivery has begun", lambda: t.ledger.messages)
+    time.sleep(1)  # for the others to get in line, because simultaneous deliveries ask for slots in any order
     host, last = t.servers[0].host, t.send(to("one.example", 2))
     t.ignored += [one.identity for one in last]  # without slotshare, they cannot be stopped
     if t.with_slotshare:
