@@ -120,24 +120,22 @@ def ufw(t):
     send_with_all(t, 3, port=587)
 
 
-@site(*GATE)
+@site(*BOTH)
 def forbidden_user(t):
     """The firewall lets only root connect to port 25."""
     relay(t)
     t.start(script=chain("filter", "output", 0, "tcp dport 25 meta skuid != 0 reject with tcp reset"))
-    t.send(to("far.example", 2), host=RELAY, wrapper=NOBODY, client="curl")
     t.send(to("far.example", 4), host=RELAY)
-    finish(t)
+    send_with_all(t, 1, wrapper=NOBODY)
 
 
-@site(*GATE)
+@site(*BOTH)
 def address_by_user(t):
     """One user's mail leaves from another address, by policy routing."""
     relay(t)
     t.start(script="ip route add default via {net}.1 src {net}.5 table 5; ip rule add uidrange 65534-65534 table 5")
-    t.send(to("far.example", 3), host=RELAY, wrapper=NOBODY, client="curl")
     t.send(to("far.example", 3), host=RELAY)
-    finish(t)
+    send_with_all(t, 3, wrapper=NOBODY)
 
 
 @site(*GATE)
@@ -161,12 +159,11 @@ def marked_mail(t):
 
 def from_container(t, script):
     t.start(script=CONTAINER + script)
-    t.send(to("far.example", 4), host=RELAY, wrapper=IN_CONTAINER)
     t.send(to("far.example", 4), host=RELAY)
-    finish(t)
+    send_with_all(t, 4, wrapper=IN_CONTAINER)
 
 
-@site(*GATE)
+@site(*BOTH)
 def container_snat(t):
     """A container on a bridge has a public address of its own."""
     relay(t)
