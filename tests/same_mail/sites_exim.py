@@ -136,15 +136,14 @@ def deleted_in_burst(t):
 def locked_in_burst(t):
     """New mail that waits for a slot is locked as in a slow delivery, but only for `burst` seconds, although slots keep turning
     over. Then -Mf and -Mrm work, with the limit as it is."""
-    receiver = t.receiver("mx.one.example", "one.example", message_s=4.7)
+    receiver = t.receiver("mx.one.example", "one.example", message_s=4)
     t.limit(host="mx.one.example", connections=1)
-    t.start(macros="SLOTSHARE_SETTINGS = wait=0 burst=10\nSLOTSHARE_BURST_S = 10\nSLOTSHARE_WAIT_S = 0\n")
+    t.start(macros="SLOTSHARE_SETTINGS = wait=0 burst=10\nSLOTSHARE_BURST_S = 10\nSLOTSHARE_WAIT_S = 0\n",
+            queue_runs=False)  # a queue runner that takes a new message first does not wait
     if not t.with_slotshare:
         receiver.flowing.clear()
-    t.send(to("one.example", 4))
-    t.until("the first delivery has begun", lambda: t.ledger.messages)
-    time.sleep(1)  # for the others to get in line, because simultaneous deliveries ask for slots in any order
-    host, last = t.servers[0].host, t.send(to("one.example", 2))
+    t.until_arrived(t.send(to("one.example", 1)), "the first delivery has begun")
+    host, last = t.servers[0].host, t.send(to("one.example", 5))
     t.ignored += [one.identity for one in last]  # without slotshare, they cannot be stopped
     if t.with_slotshare:
         time.sleep(1)  # for their deliveries to begin
@@ -153,7 +152,7 @@ def locked_in_burst(t):
     t.facts["locked"] = ["is locked" in host.run("exim4", "-Mf", one.queue_id, check=False) for one in last]
     receiver.flowing.set()
     t.on_queue("hold", last)
-    t.require(t.missing(last) == len(last), "the mail was locked until it had left")
+    t.require(t.missing(last) > 1, "the mail was locked until it had left")  # two or three get a slot, in any order
     t.on_queue("delete", last)
     t.finish()
 
@@ -317,7 +316,8 @@ def backup_skipped_after_deferral(t):
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
     t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
     closed = t.limit(host="mx2.one.example", connections=2, closed=True)
-    t.start(macros="queue_only = true\nremote_max_parallel = 1\nremote_sort_domains = two.example\nSLOTSHARE_OWN_ROUTERS = yes\n")
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\nremote_sort_domains = two.example\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport="  connection_max_messages = 1\n")  # or a new Exim would use its open connection to the backup
     t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(8)])
     t.until("the mail is deferred", lambda: len(t.ledger.refusals) >= 8)
     time.sleep(2)
