@@ -642,7 +642,7 @@ def large_queue(t):
     while Postfix runs through its deferred queue, and the limit stays in use. --scale 100 queues 50,000 messages, with
     Postfix's default size of the active queue. The log has the delays of the other mail."""
     count, steps = t.scaled(500), 10
-    slow = t.receiver("mx.one.example", "one.example", message_s=max(0.3, 2000 / count), tls="none")
+    slow = t.receiver("mx.one.example", "one.example", message_s=max(4, 2000 / count), tls="none")
     t.receiver("mx.free.example", "free.example", message_s=0)
     t.limit(host="mx.one.example", connections=12)
     t.start(qmgr_message_active_limit=count * 2 // 5, qmgr_clog_warn_time=0)
