@@ -407,6 +407,21 @@ class WatcherTest(WatcherCase):
         eventually("a deferral", lambda: not (self.counter(COUNTER) or {}).get("in_use") and verdict(MX) == "d")
         self.assertEqual(verdict("free.example"), "y")
 
+    def test_a_slow_listing_is_repeated_while_the_active_queue_can_fill(self):
+        """The usual pause, ten times as long as the listing, would outlast this test's patience."""
+        self.begin(ONE + '[host "closed.example"]\ncluster_max_outbound_connections = 0\n', main_cf="qmgr_message_active_limit = 8\n",
+                   deferred=[(f"C{n}", refusal(host="closed.example")) for n in range(5)])
+        self.connected()
+        os.chmod(self.write("slow", f"#!/bin/sh\necho listing >>retried; sleep {PATIENCE / 9}; cat listing\n"), 0o755)
+        os.rename(self.path("slow"), self.path("postqueue"))
+
+        def count_listings():
+            with self.job() as client:
+                self.assertTrue(self.is_waiting(client))
+            return len(self.retried())
+        eventually("a listing", count_listings)
+        eventually("the next one", lambda: count_listings() > 1)
+
     def test_no_slot_is_idle_during_slow_lookups(self):
         self.begin(ONE)
         slow = self.job(domain="slow.example")

@@ -363,9 +363,11 @@ static void scan_if_due(void) {
     if (may_clog && ms_until_active_queue_can_fill() < pause) {
         pause = ms_until_active_queue_can_fill();
     }
+    /* A large backlog takes seconds to list, so the active queue could fill in the usual pause. */
+    const int64_t duty = may_clog && pressure == PRESSURE_LATENT ? 1 : SCAN_DUTY;
     if (is_scanning || (!may_grow && !may_clog && entry_count == 0) ||
         now - scan_ended_at < pause ||
-        now - scan_ended_at < SCAN_DUTY * (scan_ended_at - scan_began_at)) {
+        now - scan_ended_at < duty * (scan_ended_at - scan_began_at)) {
         return;
     }
     scan_began_at = now;
