@@ -60,10 +60,7 @@ class Host:
 
     def delivering(self):
         """Find the mail server's processes with an open connection to port 25."""
-        return self.connected(self.pids(self.programs[0]))
-
-    def connected(self, pids: list[int]) -> list[int]:
-        """Return those of these processes that have an open connection to port 25."""
+        pids = self.pids(self.programs[0])
         sockets = {f"socket:[{inode}]" for inode in world.port_25()}
         return [pid for pid in pids if sockets & self.files(pid)]
 
