@@ -22,6 +22,7 @@
 #include <unistd.h>
 
 #include "tests/kernel.h"
+#include "tools/lib/refused_hosts.h"
 
 typedef int exim_function(unsigned char **yield, int argc, unsigned char *argv[]);
 
@@ -294,6 +295,77 @@ static void order(void) {
 static void test_order(void **state) {
     (void)state;
     assert_true(in_child(order));
+}
+
+static const char *connect_to_address(const char *host, const char *ip) {
+    char ends[64];
+    (void)snprintf(ends, sizeof ends, " 0 %s 25", ip);
+    (void)CALL(retry_ip, host, ip, "example.org");
+    return connect_event(host, ends);
+}
+
+static void skip_first_address(void) {
+    MUST(strcmp(CALL(retry_ip, "two.example", "192.0.2.1", "example.org"), "no") == 0);
+    MUST(strstr(connect_to_address("two.example", "192.0.2.2"), "waits") != NULL);
+    MUST(strstr(connect_to_address("three.example", "192.0.2.3"), "waits") != NULL);
+}
+
+static void fail_at_each_address(void) {
+    MUST(strcmp(connect_to_address("two.example", "192.0.2.1"), "") == 0);
+    (void)CALL(retry_ip, "two.example", "192.0.2.1", "example.org");
+    MUST(strcmp(connect_to_address("two.example", "192.0.2.2"), "") == 0);
+    (void)CALL(retry_ip, "two.example", "192.0.2.2", "example.org");
+    MUST(strcmp(connect_to_address("four.example", "192.0.2.4"), "") == 0);
+}
+
+static void use_other_host(void) {
+    MUST(strcmp(connect_event("five.example", " 0 192.0.2.5 25"), "") == 0);
+}
+
+static void keep_from_other_host(void) {
+    MUST(strstr(connect_event("five.example", " 0 192.0.2.5 25"), "waits") != NULL);
+}
+
+/* Exim's parent expands multi_domain with the first host of each child. */
+static bool in_child_for(const char *host, const char *ip, const char *domain, void (*run)(void)) {
+    (void)CALL(begin, host, ip, domain);
+    return in_child(run);
+}
+
+static void children(void) {
+    MUST(in_child_for("five.example", "", "example.org", use_other_host));
+    MUST(strcmp(connect_event("one.example", " 0 192.0.2.1 25"), "") == 0);
+    MUST(in_child_for("one.example", "192.0.2.1", "example.org", next_host));
+    MUST(in_child_for("two.example", "192.0.2.1", "example.org", skip_first_address));
+    MUST(in_child_for("two.example", "192.0.2.1", "example.org", fail_at_each_address));
+    MUST(in_child_for("five.example", "192.0.2.5", "example.org", use_other_host));
+    MUST(in_child_for("five.example", "", "example.org", keep_from_other_host));
+    MUST(in_child_for("five.example", "", "example.net", use_other_host));
+}
+
+/* A refusal holds up the child that it concerns, and the fallback hosts of its domain. */
+static void test_children(void **state) {
+    (void)state;
+    assert_true(in_child(children));
+}
+
+static void be_refused_often(void) {
+    for (int i = 0; i < REFUSALS_MAX; i++) {
+        (void)connect_event("one.example", " 0 192.0.2.1 25");
+    }
+}
+
+static void overflow(void) {
+    (void)CALL(begin, "");
+    MUST(strcmp(connect_event("one.example", " 0 192.0.2.1 25"), "") == 0);
+    MUST(in_child_for("one.example", "192.0.2.1", "example.org", be_refused_often));
+    MUST(in_child_for("five.example", "", "example.net", keep_from_other_host));
+}
+
+/* When the table of refusals has lost rows, no mail goes to a fallback host. */
+static void test_overflow(void **state) {
+    (void)state;
+    assert_true(in_child(overflow));
 }
 
 static const char *connect_after_deferral(void) {
@@ -734,6 +806,8 @@ int main(void) {
         cmocka_unit_test_setup(test_refusal, fresh),
         cmocka_unit_test_setup(test_deferral, fresh),
         cmocka_unit_test_setup(test_order, fresh),
+        cmocka_unit_test_setup(test_children, fresh),
+        cmocka_unit_test_setup(test_overflow, fresh),
         cmocka_unit_test_setup(test_passed_on, fresh),
         cmocka_unit_test_setup(test_returned, fresh),
         cmocka_unit_test_setup(test_late_rate, fresh),

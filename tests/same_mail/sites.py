@@ -251,6 +251,37 @@ def primary_recovers(t):
     t.finish()
 
 
+def beside_bad_address(t, **behaviour):
+    t.receiver("mx1.one.example", "one.example", message_s=0.5)
+    if behaviour:
+        t.receiver("mx1.one.example", **behaviour)
+    else:
+        t.address("mx1.one.example")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.limit(host="mx1.one.example", connections=1)
+    t.start()
+    t.send(to("one.example", 24))
+    t.finish()
+
+
+@site(*POSTFIX, *EXIM)
+def one_address_defers(t):
+    """One of the primary's two addresses defers each recipient. Mail waits for a slot at the other one, and avoids the backup."""
+    beside_bad_address(t, refuse=lambda _: "451 4.3.0 try again later")
+
+
+@site(*POSTFIX, *EXIM)
+def one_address_busy(t):
+    """The same with an address that greets with 421."""
+    beside_bad_address(t, greeting="421 4.3.2 down for maintenance")
+
+
+@site(*ALL)
+def one_address_down(t):
+    """The same with an address that refuses connections."""
+    beside_bad_address(t)
+
+
 @site(*ALL)
 def dead_primary(t):
     """The primary MX host drops SYNs. Mail must not queue for its slots, one time-out after the other."""

@@ -9,6 +9,11 @@ from sites import EXIM, greylist, service_stalls
 from trial import SENDER, mixed, site, to
 
 
+def until_deferred(t, messages):
+    t.until("the mail is deferred",
+            lambda: all(f"{sent.queue_id} == " in sent.server.host.read("/var/log/exim4/mainlog") for sent in messages))
+
+
 @site(*EXIM)
 def refused_days_ago(t):
     """One delivery got no slot five days ago, and left later. A new message that gets none today must not bounce."""
@@ -259,7 +264,7 @@ def own_retry_rule(t):
 def forced_after_deferral(t):
     """A forced delivery asks the primary at once."""
     _, sent = beside_closed_backup(t, "* * F,4d,1h\n", deferrals=1)
-    t.until("the mail is deferred", lambda: f"{sent[0].queue_id} == " in t.servers[0].host.read("/var/log/exim4/mainlog"))
+    until_deferred(t, sent)
     t.finish(flush=True)
 
 
@@ -303,8 +308,7 @@ def second_address_after_deferral(t):
     t.start(macros="smtp_accept_queue_per_connection = 0\n")
     sent = t.send(to("one.example", count))
     if t.with_slotshare:
-        log = "/var/log/exim4/mainlog"
-        t.until("the mail is deferred", lambda: all(f"{one.queue_id} == " in t.servers[0].host.read(log) for one in sent))
+        until_deferred(t, sent)
     t.open(primary)
     t.finish()
 
@@ -391,6 +395,109 @@ def one_recipient_each(t):
 def several_recipients_each(t):
     """The same with two recipients in each connection."""
     beside_full_mailbox(t, 9, max_rcpt=2)
+
+
+@site(*EXIM)
+def two_addresses_two_domains(t):
+    """A greylisting primary with two addresses and one slot serves both domains of each message. The backup gets nothing."""
+    rule = greylist()
+    t.receiver("mx1.one.example", "one.example", "two.example", refuse=rule, message_s=0.5)
+    t.receiver("mx1.one.example", refuse=rule, message_s=0.5)
+    t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
+    t.limit(host="mx1.one.example", connections=1)
+    t.start()
+    t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(24)])
+    t.finish()
+
+
+@site(*EXIM)
+def slot_for_deferring_address(t):
+    """The primary has no slot at its working address, and has one when Exim gets to its other address, after a slow lookup. That
+    one defers, which is no reason to use the backup. Exim picks the order at random, hence ten messages."""
+    t.receiver("mx1.one.example", "one.example")
+    deferring = t.address("mx1.one.example")
+    t.receiver("mx1.one.example", address=deferring, refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    closed = t.limit(host="mx1.one.example", connections=10, closed=True)
+    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n",
+            transport="  interface = ${if eq{$host_address}{" + deferring + "}{${run{/bin/sleep 5}{}{}}}}\n")
+    t.send(to("one.example", 10))
+    time.sleep(2)
+    t.open(closed)
+    t.finish()
+
+
+def parts_before_fallback(t, max_rcpt):
+    """A message leaves in parts. The primary refuses the first one, so Exim skips it for the others, without an event. It then
+    groups all recipients anew for the fallback host."""
+    t.receiver("mx1.one.example", "one.example")
+    t.receiver("mx2.one.example")
+    closed = t.limit(host="mx1.one.example", connections=2, closed=True)
+    t.start(macros="remote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport=f"  max_rcpt = {max_rcpt}\n  fallback_hosts = mx2.one.example\n  connection_max_messages = 1\n")
+    sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(count)]) for count in (3, 4, 5)])
+    if t.with_slotshare:
+        until_deferred(t, sent)
+    t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def fallback_for_each_recipient(t):
+    """Each recipient has a connection of its own, and none goes to the fallback host while the primary has no slot."""
+    parts_before_fallback(t, max_rcpt=1)
+
+
+@site(*EXIM)
+def fallback_for_pairs(t):
+    """The same with two recipients in each connection."""
+    parts_before_fallback(t, max_rcpt=2)
+
+
+@site(*EXIM)
+def split_domain(t):
+    """Some mailboxes of a domain are on a hub. They get their mail while the MX host of the others is closed."""
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("inside.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    routers = ("hub:\n  driver = manualroute\n  local_parts = ^hub\n  route_list = * inside.example\n  transport = remote_smtp\n"
+               "others:\n  driver = dnslookup\n  transport = remote_smtp\n")  # Debian's would copy its route to the whole domain
+    t.start(macros="remote_max_parallel = 1\n", files={"conf.d/router/100_hub": routers})
+    recipients = ["u@one.example", "v@one.example", "hub1@one.example", "hub2@one.example"]
+    sent = t.send([(SENDER, recipients), (SENDER, recipients[::-1])])
+    t.until("the hub has its mail", lambda: t.missing(sent) <= 4)
+    t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def backup_beside_closed_domain(t):
+    """Two domains have the same dead primary, and one of them is closed. The other recipient of the message goes to the backup."""
+    t.mx("mx1.one.example", ["one.example", "two.example"])
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
+    closed = t.limit(domain="one.example", connections=2, closed=True)
+    t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport="  connection_max_messages = 1\n")
+    sent = t.send([(SENDER, ["u@one.example", "u@two.example"])])
+    t.until("the open domain has its mail", lambda: t.missing(sent) <= 1)
+    t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def fallback_in_next_delivery(t):
+    """The primary is dead, and has no slot. Once it has one, the next delivery reaches the fallback host, also if it is forced."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example")
+    closed = t.limit(host="mx1.one.example", connections=2, closed=True)
+    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n", queue_runs=False)
+    sent = t.send([(SENDER, ["u@one.example", "v@one.example"])])
+    if t.with_slotshare:
+        until_deferred(t, sent)
+    t.open(closed)
+    t.finish(flush=True)
 
 
 @site("exim-light")

@@ -127,11 +127,12 @@ static const char *on_tcp_connect(const struct settings *settings,
                                   const char *local_part) {
     (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
     const bool is_forced = recipient_count_get(&looks, NULL, connection->domain) == 0;
+    refused_hosts_on_connect(connection->host, ends);
     if (settings->deferred && !is_forced) {
-        refused_hosts_pass_over(connection->host, ends);
+        refused_hosts_pass_over();
         return "slotshare: retry time not reached for this host";
     }
-    if (!settings->equal && waits_for_other_host(connection->host, recipient)) {
+    if (must_wait_for_earlier_refusal(connection->host, recipient, settings->equal != 0)) {
         refused_hosts_add(connection->host, NULL);
         return "slotshare: mail waits for a slot of another host";
     }
@@ -141,9 +142,6 @@ static const char *on_tcp_connect(const struct settings *settings,
             slot_acquire(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
         refused_hosts_add(connection->host, recipient);
         return no_slot;
-    }
-    if (!settings->equal) {
-        refused_hosts_clear_awaited(recipient);
     }
     return "";
 }
@@ -189,12 +187,13 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, "");
 }
 
-/* multi_domain: -> "false". Exim expands this in the process that will write the retry database,
- * before it forks the deliveries. So this process can learn which hosts they were refused. */
+/* multi_domain: {HOST}{ADDRESS}{DOMAIN} -> "false". Exim expands this in the process that will
+ * write the retry database, before it forks the deliveries. So this process can learn which hosts
+ * they were refused. */
 int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
-    (void)argc;
-    (void)argv;
     refused_hosts_init();
+    refused_hosts_prepare_child(argument_or_empty(argc, argv, 0), argument_or_empty(argc, argv, 1),
+                                argument_or_empty(argc, argv, 2));
     slots_prepare_for_fork();
     return set_expansion_result(yield, "false");
 }
@@ -204,17 +203,17 @@ int slotshare_begin(unsigned char **yield, int argc, unsigned char *argv[]) {
  * address that was passed over, but not for the host's other addresses: under that key Exim could
  * find the record of another message, skip them, and deliver to the backup. */
 int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
-    const char *host = argument_or_empty(argc, argv, 0);
-    const bool unasked = host_was_refused(host, argument_or_empty(argc, argv, 2)) ||
-                         address_was_passed_over(host, argument_or_empty(argc, argv, 1));
+    const bool unasked = refused_hosts_on_retry_check(argument_or_empty(argc, argv, 0),
+                                                      argument_or_empty(argc, argv, 1),
+                                                      argument_or_empty(argc, argv, 2));
     return set_expansion_result(yield, unasked ? "no" : "yes");
 }
 
-/* Return the host for which this process was refused a slot, or "". */
+/* Return the host that the mail of this process waits for, or "". */
 int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
     (void)argc;
     (void)argv;
-    return set_expansion_result(yield, first_refused_host());
+    return set_expansion_result(yield, awaited_host());
 }
 
 /* {DOMAIN} -> the number of its addresses that hold_domains was expanded for. */

@@ -29,9 +29,26 @@ static char message[64];    /* that the parent delivers */
 static char of_domains[64]; /* a second key for it, whose rows have domains in place of hosts */
 static char of_passed[64];  /* a third one, for the IP addresses that were passed over */
 static char of_unasked[64]; /* a fourth one, for the hosts that were refused or passed over */
-static char skipped[HOST_BYTES]; /* mail of this process waits for this host; empty: none */
 
-static char first_refusal[HOST_BYTES]; /* of this process, if it is a child; empty: none */
+/* What the parent knows of its next child. */
+static enum {
+    CHILD_UNKNOWN, /* an older copy of the configuration does not tell */
+    CHILD_FREE,
+    CHILD_HELD /* it has fallback hosts, but mail of its domain waits for a slot */
+} next_child;
+
+struct address {
+    char host[HOST_BYTES]; /* empty: none */
+    char ip[HOST_BYTES];   /* empty: not known */
+};
+
+/* A child's way through its list of hosts. */
+static struct {
+    char awaited[HOST_BYTES]; /* the first host that was refused or skipped; empty: none */
+    char refused[HOST_BYTES]; /* the last host that was refused */
+    struct address tried;     /* of the last tcp:connect */
+    struct address doubtful;  /* its host was refused to another child, so Exim may skip it */
+} child;
 
 bool is_transport_process(void) {
     return parent != 0 && parent != getpid();
@@ -68,6 +85,27 @@ static void record_once(const char *key, const char *name) {
     }
 }
 
+/* Is there such a refusal, or can it have been overwritten? */
+static bool may_have_refusal(const char *key, const char *name) {
+    return find_refusal(key, name) != NULL || atomic_load(&shared->count) > REFUSALS_MAX;
+}
+
+/* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
+ * transport. Exim groups the recipients anew for these, so the whole domain waits. */
+void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
+    memset(&child, 0, sizeof child); /* a call-out can have used it */
+    const bool is_fallback = host[0] != '\0' && ip[0] == '\0';
+    next_child = domain[0] == '\0'                                     ? CHILD_UNKNOWN
+                 : is_fallback && may_have_refusal(of_domains, domain) ? CHILD_HELD
+                                                                       : CHILD_FREE;
+}
+
+static void await_host(const char *host) {
+    if (child.awaited[0] == '\0') {
+        (void)snprintf(child.awaited, sizeof child.awaited, "%s", host);
+    }
+}
+
 void refused_hosts_add(const char *host, const char *recipient) {
     if (parent == 0) {
         refused_hosts_init();
@@ -78,9 +116,8 @@ void refused_hosts_add(const char *host, const char *recipient) {
     const char *at = recipient != NULL ? strrchr(recipient, '@') : NULL;
     if (is_transport_process() && at != NULL) {
         record_once(of_domains, at + 1);
-    }
-    if (is_transport_process() && first_refusal[0] == '\0') {
-        (void)snprintf(first_refusal, sizeof first_refusal, "%s", host);
+        await_host(host);
+        (void)snprintf(child.refused, sizeof child.refused, "%s", host);
     }
 }
 
@@ -92,46 +129,68 @@ const char *find_remote_endpoint(const char *ends) {
     return ends;
 }
 
-void refused_hosts_pass_over(const char *host, const char *ends) {
-    const char *remote = find_remote_endpoint(ends);
-    char address[HOST_BYTES];
-    (void)snprintf(address, sizeof address, "%.*s", (int)strcspn(remote, " "), remote);
-    record_once(of_passed, address);
-    record_once(of_unasked, host);
+/* ip: ends at a space */
+static struct address make_address(const char *host, const char *ip) {
+    struct address address;
+    (void)snprintf(address.host, sizeof address.host, "%s", host);
+    (void)snprintf(address.ip, sizeof address.ip, "%.*s", (int)strcspn(ip, " "), ip);
+    return address;
 }
 
-const char *first_refused_host(void) {
-    return first_refusal;
+/* Is `address` this one? If its IP address is not known, the host decides. */
+static bool is_address(const struct address *address, const struct address *other) {
+    return strcasecmp(address->host, other->host) == 0 &&
+           (address->ip[0] == '\0' || strcmp(address->ip, other->ip) == 0);
 }
 
-bool host_was_refused(const char *host, const char *domain) {
-    const bool refused = find_refusal(message, host) != NULL;
-    if (refused && skipped[0] == '\0') {
-        (void)snprintf(skipped, sizeof skipped, "%s", host);
+/* Exim has got to this address. If it has not tried the doubtful one before, it has skipped it. */
+static void settle_doubt(const struct address *next) {
+    if (child.doubtful.host[0] != '\0' && !is_address(&child.doubtful, next)) {
+        await_host(child.doubtful.host);
     }
-    if (refused && domain[0] != '\0') {
-        record_once(of_domains, domain);
+    child.doubtful.host[0] = '\0';
+}
+
+void refused_hosts_on_connect(const char *host, const char *ends) {
+    child.tried = make_address(host, find_remote_endpoint(ends));
+    settle_doubt(&child.tried);
+}
+
+void refused_hosts_pass_over(void) {
+    record_once(of_passed, child.tried.ip);
+    record_once(of_unasked, child.tried.host);
+}
+
+const char *awaited_host(void) {
+    return child.awaited;
+}
+
+bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain) {
+    const struct address address = make_address(host, ip);
+    const bool refused = may_have_refusal(message, host);
+    settle_doubt(&address);
+    /* Exim asks again after a failed attempt. */
+    if (refused && is_transport_process() &&
+        (ip[0] == '\0' || !is_address(&address, &child.tried))) {
+        child.doubtful = address;
+        if (domain[0] != '\0') {
+            record_once(of_domains, domain);
+        }
     }
-    return refused;
+    return refused || (find_refusal(of_unasked, host) != NULL &&
+                       (ip[0] == '\0' || find_refusal(of_passed, ip) != NULL));
 }
 
-bool address_was_passed_over(const char *host, const char *address) {
-    return find_refusal(of_unasked, host) != NULL &&
-           (address[0] == '\0' || find_refusal(of_passed, address) != NULL);
-}
-
-bool waits_for_other_host(const char *host, const char *recipient) {
-    const struct refusal *refusal = refused_hosts_find_awaited(shared, message, recipient);
-    const char *awaited = refusal != NULL ? refusal->host : skipped;
-    return awaited[0] != '\0' && strcasecmp(awaited, host) != 0;
-}
-
-void refused_hosts_clear_awaited(const char *recipient) {
-    struct refusal *refusal = refused_hosts_find_awaited(shared, message, recipient);
-    if (refusal != NULL) {
-        refusal->recipient = 0;
+bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool is_equal) {
+    if (!is_transport_process()) {
+        return false;
     }
-    skipped[0] = first_refusal[0] = '\0';
+    const struct refusal *of_recipient =
+        next_child == CHILD_UNKNOWN ? refused_hosts_find_awaited(shared, message, recipient) : NULL;
+    const bool waits = child.awaited[0] != '\0' ||
+                       (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
+    return next_child == CHILD_HELD ||
+           (waits && (!is_equal || strcasecmp(child.refused, host) == 0));
 }
 
 /* Return a regular expression that has the names of all rows with this key between two texts. */
