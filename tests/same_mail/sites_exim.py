@@ -8,6 +8,8 @@ import time
 from sites import EXIM, greylist, service_stalls
 from trial import SENDER, mixed, site, to
 
+NO_WAIT = "SLOTSHARE_SETTINGS = wait=0\nSLOTSHARE_WAIT_S = 0\n"
+
 
 def until_deferred(t, messages):
     t.until("the mail is deferred",
@@ -500,6 +502,97 @@ def fallback_in_next_delivery(t):
     t.finish(flush=True)
 
 
+@site(*EXIM)
+def own_hosts(t):
+    """The transport names its hosts and a fallback host, and the router names none."""
+    t.receiver("relay.example")
+    t.receiver("fallback.example")
+    closed = t.limit(host="relay.example", connections=2, closed=True)
+    t.start(transport="  hosts = relay.example\n  fallback_hosts = fallback.example\n",
+            files={"conf.d/router/100_all": "all:\n  driver = accept\n  transport = remote_smtp\n"})
+    sent = t.send([(SENDER, ["u@one.example", "u@two.example"])])
+    if t.with_slotshare:
+        until_deferred(t, sent)
+    t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def parts_for_dead_primary(t):
+    """One part of a message has the only slot of a dead primary until its time-out, so the other part gets none. Both go to the
+    fallback host."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.drop_syns(t.address("mx1.one.example"))
+    t.receiver("mx2.one.example")
+    t.limit(host="mx1.one.example", connections=1)
+    t.start(macros=NO_WAIT, transport="  fallback_hosts = mx2.one.example\n  connection_max_messages = 1\n", connect_timeout=3)
+    t.send([(SENDER, [f"u{n}@one.example" for n in range(150)])])
+    t.finish()
+
+
+@site(*EXIM)
+def fallback_for_full_mailbox(t):
+    """The primary defers one recipient, has no slot for the next one, and has a dead backup. Only the first goes to the fallback
+    host."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda recipient: "452 4.2.2 mailbox full" if "full" in recipient else None)
+    t.mx("mx2.one.example", ["one.example"], preference=20)
+    t.address("mx2.one.example")
+    t.receiver("fallback.example")
+    t.limit(host="mx1.one.example", messages=(1, 6))
+    t.start(macros=NO_WAIT + "remote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport="  max_rcpt = 1\n  fallback_hosts = fallback.example\n  connection_max_messages = 1\n")
+    time.sleep(7)  # a new segment has no room in a rate
+    t.send([(SENDER, ["full@one.example", "u@one.example"])])
+    t.finish()
+
+
+@site(*EXIM)
+def open_beside_closed_domain(t):
+    """Each message has recipients in a closed and in an open domain of one host. The retry records of the refusals hold up none of
+    the latter."""
+    count = 20
+    t.receiver("mx.one.example", "one.example", "two.example", message_s=0)
+    closed = t.limit(domain="one.example", connections=2, closed=True)
+    t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\nSLOTSHARE_OWN_ROUTERS = yes\nqueue_only = true\n",
+            transport="  connection_max_messages = 1\n", queue_runs=False)
+    sent = t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(count)])
+    t.servers[0].host.run("exim4", "-q")
+    t.require(t.missing(sent) == count, "one queue run did not deliver all mail of the open domain")
+    t.open(closed)
+    t.finish(flush=True)
+
+
+@site(*EXIM)
+def broken_hints(t):
+    """Exim's database "seen" is corrupt. Mail for a dead primary still goes to the fallback host, and waiting mail does not."""
+    t.mx("mx.dead.example", ["dead.example"])
+    t.address("mx.dead.example")
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("fallback.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = fallback.example\n")
+    t.servers[0].host.run("sh", "-ec", "cd /var/spool/exim4; mkdir -p db; seq 9999 >db/seen; chown -R Debian-exim: db")
+    waiting = t.send(to("one.example", 1))
+    t.until_arrived(t.send(to("dead.example", 1)), "the fallback host has its mail")
+    if t.with_slotshare:
+        until_deferred(t, waiting)
+    t.open(closed)
+    t.finish(flush=True)
+
+
+@site(*EXIM)
+def callout_holds_connection(t):
+    """Exim delivers through the connection of its call-out, but not if that has gone to the backup for want of a slot."""
+    t.receiver("mx1.one.example", "one.example")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    closed = t.limit(host="mx1.one.example", connections=2, closed=True)
+    t.start(macros="MAIN_ACL_CHECK_RCPT = accept verify = recipient/callout=use_sender,no_cache,hold\n")
+    t.send(to("one.example", 3))
+    time.sleep(3)
+    t.open(closed)
+    t.finish()
+
+
 @site("exim-light")
 def stall_before_fallback(t):
     """slotshare-socket stands still during a delivery. That is no reason to use a fallback host."""
@@ -531,6 +624,7 @@ def restart_before_fallback(t):
 def cutthrough(t):
     """Exim passes mail on while it receives it. A message without a slot is queued instead of being refused."""
     t.receiver("mx.one.example", "one.example")
+    t.receiver("mx2.one.example", "one.example", preference=20)
     closed = t.limit(host="mx.one.example", connections=2, closed=True)
     t.start(macros="MAIN_ACL_CHECK_RCPT = accept control = cutthrough_delivery\n")
     t.send(to("one.example", 2))

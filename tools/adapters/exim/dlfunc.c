@@ -169,6 +169,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
     }
+    refused_hosts_on_event(event, connection.domain);
     const struct slotshare_connection to = names_for_limits(&settings, &connection);
     if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
         result_without_segment(&settings, slot_on_smtp_greeting(&settings, &to))) {
@@ -209,11 +210,11 @@ int slotshare_retry_ip(unsigned char **yield, int argc, unsigned char *argv[]) {
     return set_expansion_result(yield, unasked ? "no" : "yes");
 }
 
-/* Return the host that the mail of this process waits for, or "". */
+/* Return the host that the mail of this process waits for, or "". {doubtful}: doubtful_host()
+ * instead. */
 int slotshare_awaited(unsigned char **yield, int argc, unsigned char *argv[]) {
-    (void)argc;
-    (void)argv;
-    return set_expansion_result(yield, awaited_host());
+    const bool doubtful = strcmp(argument_or_empty(argc, argv, 0), "doubtful") == 0;
+    return set_expansion_result(yield, doubtful ? doubtful_host() : awaited_host());
 }
 
 /* {DOMAIN} -> the number of its addresses that hold_domains was expanded for. */

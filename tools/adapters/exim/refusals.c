@@ -29,6 +29,7 @@ static char message[64];    /* that the parent delivers */
 static char of_domains[64]; /* a second key for it, whose rows have domains in place of hosts */
 static char of_passed[64];  /* a third one, for the IP addresses that were passed over */
 static char of_unasked[64]; /* a fourth one, for the hosts that were refused or passed over */
+static char of_failed[64];  /* a fifth one, for the domains whose hosts have all failed */
 
 /* What the parent knows of its next child. */
 static enum {
@@ -48,6 +49,7 @@ static struct {
     char refused[HOST_BYTES]; /* the last host that was refused */
     struct address tried;     /* of the last tcp:connect */
     struct address doubtful;  /* its host was refused to another child, so Exim may skip it */
+    bool is_selective;        /* a host has deferred some recipient, so it may accept others */
 } child;
 
 bool is_transport_process(void) {
@@ -63,6 +65,7 @@ void refused_hosts_init(void) {
     (void)snprintf(of_domains, sizeof of_domains, "@%.62s", message);
     (void)snprintf(of_passed, sizeof of_passed, "!%.62s", message);
     (void)snprintf(of_unasked, sizeof of_unasked, "?%.62s", message);
+    (void)snprintf(of_failed, sizeof of_failed, "-%.62s", message);
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -91,13 +94,15 @@ static bool may_have_refusal(const char *key, const char *name) {
 }
 
 /* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
- * transport. Exim groups the recipients anew for these, so the whole domain waits. */
+ * transport. Exim groups the recipients anew for these, so the whole domain waits. That ends if all
+ * hosts have failed for a part of its mail, whose connections can be the very reason for the
+ * refusal. */
 void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
     memset(&child, 0, sizeof child); /* a call-out can have used it */
     const bool is_fallback = host[0] != '\0' && ip[0] == '\0';
-    next_child = domain[0] == '\0'                                     ? CHILD_UNKNOWN
-                 : is_fallback && may_have_refusal(of_domains, domain) ? CHILD_HELD
-                                                                       : CHILD_FREE;
+    const bool is_held = is_fallback && may_have_refusal(of_domains, domain) &&
+                         find_refusal(of_failed, domain) == NULL;
+    next_child = domain[0] == '\0' ? CHILD_UNKNOWN : is_held ? CHILD_HELD : CHILD_FREE;
 }
 
 static void await_host(const char *host) {
@@ -159,6 +164,20 @@ void refused_hosts_on_connect(const char *host, const char *ends) {
 void refused_hosts_pass_over(void) {
     record_once(of_passed, child.tried.ip);
     record_once(of_unasked, child.tried.host);
+    child.is_selective = true;
+}
+
+void refused_hosts_on_event(const char *event, const char *domain) {
+    child.is_selective = child.is_selective || strcmp(event, "msg:rcpt:host:defer") == 0;
+    /* Exim raises msg:defer when the last host has failed for the whole connection. */
+    if (strcmp(event, "msg:defer") == 0 && is_transport_process() && next_child == CHILD_FREE &&
+        child.awaited[0] == '\0' && !child.is_selective) {
+        record_once(of_failed, domain);
+    }
+}
+
+const char *doubtful_host(void) {
+    return child.doubtful.host;
 }
 
 const char *awaited_host(void) {
