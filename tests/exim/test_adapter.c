@@ -31,13 +31,11 @@ static char folder[] = "/tmp/slotshare-exim-XXXXXX";
 static char settings[1200];
 static int *logged; /* lines, in this process and its children */
 
-/* As Exim exports it. */
-SLOTSHARE_API void log_write(unsigned selector, int flags, const char *format, ...);
-void log_write(unsigned selector, int flags, const char *format, ...) {
-    (void)selector;
-    (void)flags;
-    (void)format;
-    ++*logged;
+/* As Exim exports it. The adapter logs with it. */
+SLOTSHARE_API const char *expand_string(const char *text);
+const char *expand_string(const char *text) {
+    *logged += strstr(text, "logwrite") != NULL;
+    return "";
 }
 
 static const char *call(exim_function *function, int argc, const char *const *argv) {

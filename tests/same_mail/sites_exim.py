@@ -16,12 +16,10 @@ def until_deferred(t, messages):
             lambda: all(f"{sent.queue_id} == " in sent.server.host.read("/var/log/exim4/mainlog") for sent in messages))
 
 
-@site(*EXIM)
-def refused_days_ago(t):
-    """One delivery got no slot five days ago, and left later. A new message that gets none today must not bounce."""
+def refused_twice(t, **settings):
     t.receiver("mx.one.example", "one.example")
     limit = t.limit(host="mx.one.example", connections=2, closed=True)
-    t.start(days_ago=5)
+    t.start(days_ago=5, **settings)
     for again in (False, True):
         if again:
             t.close(limit)
@@ -31,6 +29,19 @@ def refused_days_ago(t):
         time.sleep(10)
         t.open(limit)
         t.finish()
+
+
+@site(*EXIM)
+def refused_days_ago(t):
+    """One delivery got no slot five days ago, and left later. A new message that gets none today must not bounce."""
+    refused_twice(t)
+
+
+@site(*EXIM)
+def transport_host_days_ago(t):
+    """The same with a host that the transport names."""
+    refused_twice(t, transport="  hosts = mx.one.example\n",
+                  files={"conf.d/router/100_one": "one:\n  driver = accept\n  domains = one.example\n  transport = remote_smtp\n"})
 
 
 @site(*EXIM)
@@ -454,6 +465,18 @@ def fallback_for_each_recipient(t):
 def fallback_for_pairs(t):
     """The same with two recipients in each connection."""
     parts_before_fallback(t, max_rcpt=2)
+
+
+@site("exim-heavy")
+def logged_wait(t):
+    """The adapter logs that mail waits for a rate limit. The delivery survives that, or the mail would go to the fallback host."""
+    t.receiver("mx1.one.example", "one.example")
+    t.receiver("mx2.one.example")
+    t.limit(host="mx1.one.example", messages=(2, 5))
+    t.start(macros=NO_WAIT + "SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n")
+    t.send(to("one.example", 4))
+    t.finish()
+    t.require("slotshare: mail waits for " in t.servers[0].host.read("/var/log/exim4/mainlog"), "the wait is not in the log")
 
 
 @site(*EXIM)

@@ -14,14 +14,25 @@
 #include "tools/adapters/exim/exim.h"
 #include "tools/lib/safe_call.h"
 
-/* Exim's own, exported for its local_scan(); LOG_MAIN is 1. */
-extern void log_write(unsigned selector, int flags, const char *format, ...)
-    __attribute__((weak, format(printf, 3, 4)));
-enum { EXIM_LOG_MAIN = 1 };
+/* Exim exports one of these for its local_scan(), depending on its version. */
+extern const char *expand_string(const char *text) __attribute__((weak));
+extern const char *expand_string_2(const char *text, void *is_plain) __attribute__((weak));
 
+/* Log through an ACL, because the parameters of Exim's log_write() differ between versions, and a
+ * wrong call ends the process. */
 void exim_log(const char *text) {
-    if (log_write != NULL) {
-        log_write(0, EXIM_LOG_MAIN, "slotshare: %s", text);
+    enum { ESCAPE_BYTES = sizeof "\\x00" - 1, END_BYTES = sizeof "}}" };
+    char item[12 * TEXT_BYTES] = "${acl{accept logwrite = slotshare: \\$acl_arg1}{";
+    size_t length = strlen(item);
+    for (const char *at = text; *at != '\0' && length + ESCAPE_BYTES + END_BYTES <= sizeof item;
+         at++) {
+        length += (size_t)snprintf(item + length, ESCAPE_BYTES + 1, "\\x%02x", (unsigned char)*at);
+    }
+    memcpy(item + length, "}}", END_BYTES);
+    if (expand_string_2 != NULL) {
+        (void)expand_string_2(item, NULL);
+    } else if (expand_string != NULL) {
+        (void)expand_string(item);
     } else {
         (void)fprintf(stderr, "slotshare: %s\n", text);
     }
