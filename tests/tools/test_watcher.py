@@ -172,6 +172,40 @@ class WatcherTest(WatcherCase):
         self.leave(client, "idle", ours)
         self.assertEqual(theirs.recv(9), b"QUIT\r\n")
 
+    def test_a_session_through_tlsproxy_ends_as_without_slotshare(self):
+        """The proxy and then the receiver get an end of file, although all descriptors of Postfix are still open here. The
+        slot lasts until the receiver has closed, too."""
+        self.begin(ONE, main_cf="connection_cache_ttl_limit = 1s\n")
+        for how, last in (("quit", b""), ("idle", b"QUIT\r\n")):
+            client, ours, theirs = self.connected()
+            plain, proxy = socket.socketpair()
+            with plain, proxy:
+                proxy.settimeout(PATIENCE)
+                socket.send_fds(client, [b"alias 0"], [ours.fileno()])
+                client.send(b"left other")
+                client.send(f"alias {self.cookie(plain)}".encode())
+                self.leave(client, how, plain)
+                with proxy.makefile("rb") as stream:
+                    self.assertEqual(stream.read(), last)
+                closed_at = time.monotonic()
+            self.assertEqual(theirs.recv(9), b"")
+            self.assertTrue(self.in_use(COUNTER) == 1 or time.monotonic() - closed_at >= 1)  # a receiver has two seconds
+            theirs.close()
+            eventually("the slot is free", lambda: self.in_use(COUNTER) == 0)
+
+    def test_no_copy_keeps_a_failed_session_of_tlsproxy_open(self):
+        """Whatever the delivery does next, and also if it hangs."""
+        self.begin(ONE)
+        for requests in (["done"], [f"connect 1 127.0.0.1 {self.port} own.example 10:{MX}"], ["alias 1", "left other"], []):
+            client, ours, theirs = self.connected()
+            socket.send_fds(client, [b"alias 0"], [ours.fileno()])
+            ours.close()
+            for request in ("left other", *requests):
+                client.send(request.encode())
+            self.assertEqual(theirs.recv(9), b"")
+            client.close()
+            theirs.close()
+
     def test_a_binding_that_goes_first_ends_a_connection(self):
         self.begin(f'[limit "a"]\nhosts = {MX}\nfirst = bulk\ncluster_max_outbound_connections = 1\n')
         first, ours, theirs = self.connected()
@@ -554,6 +588,34 @@ class ShimTest(WatcherCase):
                     smtp("hear()")
                 smtp("kept['socket'].close()")
                 self.assertEqual(theirs.recv(9), last)
+
+    def test_the_watcher_gets_a_connection_that_tlsproxy_may_have(self):
+        """After STARTTLS and in wrapper mode, but not after a command without a reply. The test plays the watcher."""
+        os.mkdir(self.path("slotshare"))
+        with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as listener, socket.create_server(("127.0.0.1", 0)) as server:
+            listener.bind(self.path("slotshare/socket"))
+            listener.listen()
+            listener.settimeout(PATIENCE)
+            for commands, reply, is_passed in ((["STARTTLS"], True, True), ([], False, True), (["STARTTLS"], False, False)):
+                smtp = self.smtp()
+                smtp("socket.getaddrinfo('192.0.2.1', None) and None")  # asks for its turn
+                with listener.accept()[0] as watcher:
+                    watcher.settimeout(PATIENCE)
+                    for _ in ("turn", "connect"):
+                        watcher.send(b"y")
+                    self.assertIsNone(smtp(f"connect('127.0.0.1', {server.getsockname()[1]})"))
+                    with server.accept()[0] as theirs:
+                        for command in commands:
+                            smtp(rf"say('{command}\r\n')")
+                        if reply:
+                            theirs.sendall(b"220 ok\r\n")
+                            smtp("hear()")
+                        smtp("kept['socket'].close()")
+                        copies = {}
+                        while b"left other" not in copies:
+                            request, attached = socket.recv_fds(watcher, 9000, 1)[:2]
+                            copies[request] = len([os.close(fd) for fd in attached])
+                        self.assertEqual({request for request, count in copies.items() if count}, {b"alias 0"} if is_passed else set())
 
     def test_recipients_are_counted_and_content_is_not(self):
         self.begin('[host "127.0.0.1"]\ncluster_outbound_throttle_recipients = 4/1\n')

@@ -3,7 +3,11 @@
  *
  * After QUIT, and while a connection is in Postfix's cache, the watcher has a copy of the socket
  * and sees the receiver's FIN on it. Otherwise it polls the kernel's state (sock_diag), which works
- * whichever of Postfix's processes has the connection. */
+ * whichever of Postfix's processes has the connection.
+ *
+ * With tlsproxy(8), that socket leads only to the proxy, so the watcher also keeps a copy of the
+ * TCP socket. It ends the two in turn, and so the receiver sees QUIT, close_notify and FIN without
+ * a pause, as it does without slotshare. */
 #include <errno.h>
 #include <netinet/tcp.h>
 #include <stdlib.h>
@@ -16,7 +20,8 @@
 
 enum {
     RESET_GRACE_MS = 250, /* a receiver has this time to notice that our side has reset it */
-    PROXY_QUIT_MS = 500,  /* then tlsproxy closes it, for a receiver that waits for that */
+    PROXY_QUIT_MS = 500,  /* tlsproxy has this time to end a session after QUIT */
+    HANDSHAKE_MS = 2000,  /* after a longer one of tlsproxy, the connection's end is polled */
     POLL_MIN_MS = 5,
     POLL_MAX_MS = 100,
     STATE_GONE = 0,
@@ -27,6 +32,7 @@ struct connections connections = TAILQ_HEAD_INITIALIZER(connections);
 
 void connection_forget(struct connection *connection) {
     events_close(&connection->copy);
+    events_close(&connection->tcp_copy);
     keeper_remove_connection(connection->kept);
     TAILQ_REMOVE(&connections, connection, link);
     free(connection);
@@ -37,6 +43,30 @@ static void release_connection(struct connection *connection) {
     connection_forget(connection);
 }
 
+/* Send the end of file that Postfix's close() would have sent. But if tlsproxy closed the last
+ * descriptor of the TCP socket, the reply to QUIT would reset it, and hide the receiver's FIN. */
+static void shut_down_copy(const struct connection *connection) {
+    if (connection->alias == 0 || connection->tcp_copy >= 0) {
+        (void)shutdown(connection->copy, SHUT_WR);
+    }
+}
+
+/* Close the socket to tlsproxy, and go on with the TCP socket, as if there had been no proxy.
+ * @return false: the watcher has no copy of that */
+static bool end_without_proxy(struct connection *connection) {
+    events_close(&connection->copy);
+    if (connection->tcp_copy < 0 ||
+        !events_add(connection->tcp_copy, EPOLLRDHUP, &connection->source)) {
+        return false;
+    }
+    connection->copy = connection->tcp_copy;
+    connection->tcp_copy = -1;
+    connection->alias = 0;
+    connection->left_at = now;
+    shut_down_copy(connection);
+    return true;
+}
+
 /* The other end of the copy has closed. If that is tlsproxy, the receiver may not have yet. */
 static void on_socket_copy_closed(struct event_source *source) {
     struct connection *connection = (struct connection *)source;
@@ -44,9 +74,10 @@ static void on_socket_copy_closed(struct event_source *source) {
         release_connection(connection);
         return;
     }
-    events_close(&connection->copy);
-    connection->receiver_has_ended =
-        connection->use == USE_ENDING; /* else tlsproxy may be killed */
+    if (!end_without_proxy(connection)) {
+        connection->receiver_has_ended =
+            connection->use == USE_ENDING; /* else tlsproxy may be killed */
+    }
     connection->use = USE_ENDING;
     connection->promised_to = NULL;
     connection->poll_at = now;
@@ -65,6 +96,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
                                       .cookie = connect->cookie,
                                       .kept = -1,
                                       .copy = -1,
+                                      .tcp_copy = -1,
                                       .opened_at = now};
     memcpy(connection->address, connect->address, sizeof connection->address);
     memcpy(connection->host, connect->host[0].name, sizeof connection->host);
@@ -101,6 +133,11 @@ void connection_set_endpoints(struct connection *connection, const struct connec
     }
 }
 
+void connection_keep_tcp_copy(struct connection *connection, int copy) {
+    events_close(&connection->tcp_copy);
+    connection->tcp_copy = copy;
+}
+
 void connection_assign_to_job(struct connection *connection, struct job *job) {
     struct connection *earlier = connection_of_job(job);
     if (earlier != NULL && earlier != connection) {
@@ -125,8 +162,8 @@ void connection_on_smtp_client_close(struct connection *connection, enum ending 
             events_add(copy, EPOLLRDHUP, &connection->source)) {
             connection->copy = copy;
             connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
-            if (connection->use == USE_ENDING && connection->alias == 0) {
-                (void)shutdown(copy, SHUT_WR); /* the FIN that Postfix's close() would have sent */
+            if (connection->use == USE_ENDING) {
+                shut_down_copy(connection);
             }
             return;
         }
@@ -144,9 +181,7 @@ void connection_send_quit(struct connection *connection) {
         return;
     }
     (void)send(connection->copy, quit, strlen(quit), MSG_DONTWAIT | MSG_NOSIGNAL);
-    if (connection->alias == 0) {
-        (void)shutdown(connection->copy, SHUT_WR);
-    }
+    shut_down_copy(connection);
     connection->use = USE_ENDING;
     connection->promised_to = NULL;
     connection->left_at = now;
@@ -233,7 +268,8 @@ static bool connection_has_ended(struct connection *connection) {
     }
     if (connection->copy >= 0) {
         if (connection->use == USE_ENDING && connection->alias != 0 && past >= PROXY_QUIT_MS) {
-            events_close(&connection->copy);
+            (void)end_without_proxy(connection);
+            return false;
         }
         return connection->use == USE_ENDING && connection->alias == 0 && past >= CLOSE_MS;
     }
@@ -252,11 +288,24 @@ static bool connection_has_ended(struct connection *connection) {
     return linger >= 0 && now - connection->closed_at >= linger;
 }
 
+/* The copy keeps the connection open, so it may last only while the watcher would notice that
+ * tlsproxy closes. After a failed handshake, the job makes its next request, or ends. */
+static bool may_keep_tcp_copy(const struct connection *connection) {
+    const bool is_in_handshake =
+        connection->use == USE_LOOSE && connection->alias == 0 && connection->job != NULL &&
+        connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
+    return connection->route.bounds > 0 &&
+           (connection->use == USE_BUSY || connection->copy >= 0 || is_in_handshake);
+}
+
 bool connections_sweep(void) {
     bool is_urgent = false;
     for (struct connection *connection = TAILQ_FIRST(&connections), *next; connection != NULL;
          connection = next) {
         next = TAILQ_NEXT(connection, link);
+        if (!may_keep_tcp_copy(connection)) {
+            events_close(&connection->tcp_copy);
+        }
         if (connection_has_ended(connection)) {
             release_connection(connection);
         } else {

@@ -145,6 +145,13 @@ static enum ending classify_session_end(bool is_connected) {
     return is_idle ? ENDING_IDLE : ENDING_OTHER;
 }
 
+/* smtp(8) passes a connection to tlsproxy after the reply to STARTTLS, or at once in wrapper mode.
+ */
+static bool may_be_passed_to_proxy(void) {
+    return session.may_continue && session_is_limited() && !session.is_encrypted &&
+           !session.dialogue.may_begin_mail && session.dialogue.unanswered == 0;
+}
+
 /* Postfix closes without reading the reply to QUIT. The kernel would then reset the connection and
  * forget it, while the receiver still counts it. With a copy, the watcher sees the receiver's FIN.
  * It also needs the copy to end an idle connection. */
@@ -155,10 +162,13 @@ void session_before_close(int fd) {
     }
     const enum ending ending = classify_session_end(
         getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
+    session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
+    if (may_be_passed_to_proxy()) {
+        (void)watcher_tell(fd, "alias 0");
+    }
     if (session.verdict != VERDICT_UNCOUNTED) {
         (void)watcher_tell(ending == ENDING_QUIT || ending == ENDING_IDLE ? fd : -1, "left %s",
                            session_ending_name(ending));
     }
-    session.may_continue &= ending == ENDING_OTHER && !session.dialogue.has_mail;
     session.fd = -1;
 }
