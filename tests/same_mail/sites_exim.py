@@ -11,9 +11,12 @@ from trial import SENDER, mixed, site, to
 NO_WAIT = "SLOTSHARE_SETTINGS = wait=0\nSLOTSHARE_WAIT_S = 0\n"
 
 
+def is_deferred(sent):
+    return f"{sent.queue_id} == " in sent.server.host.read("/var/log/exim4/mainlog")
+
+
 def until_deferred(t, messages):
-    t.until("the mail is deferred",
-            lambda: all(f"{sent.queue_id} == " in sent.server.host.read("/var/log/exim4/mainlog") for sent in messages))
+    t.until("the mail is deferred", lambda: all(map(is_deferred, messages)))
 
 
 def refused_twice(t, **settings):
@@ -211,6 +214,30 @@ def equal_mx_expired(t):
 def fallback_after_expiry(t):
     """The same with a fallback host."""
     beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
+
+
+@site(*EXIM)
+def recovered_without_slot(t):
+    """The only MX host is back after five days, and has no slot for a message in several parts. With the setting that the manual
+    names, none of them bounces."""
+    t.mx("mx.one.example", ["one.example"])
+    address = t.address("mx.one.example")
+    limit = t.limit(host="mx.one.example", connections=2)
+    t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n", quick_retries=True,
+            transport="  connection_max_messages = 1\n  delay_after_cutoff = false\n")
+    until_deferred(t, t.send(to("one.example", 1)))
+    t.each("today")
+    t.until_ready()
+    t.finish()
+    t.receiver("mx.one.example", address=address)
+    time.sleep(4)  # for the next retry time
+    if t.with_slotshare:
+        t.close(limit)
+    sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(150)])])
+    if t.with_slotshare:
+        until_deferred(t, sent)
+    t.open(limit)
+    t.finish()
 
 
 def beside_deferring_host(t, preference=20, **settings):
@@ -479,18 +506,36 @@ def logged_wait(t):
     t.require("slotshare: mail waits for " in t.servers[0].host.read("/var/log/exim4/mainlog"), "the wait is not in the log")
 
 
+SPLIT_ROUTERS = {  # Debian's own router would copy its route to the whole domain
+    "conf.d/router/100_hub": "hub:\n  driver = manualroute\n  local_parts = ^hub\n  route_list = * inside.example\n"
+                             "  transport = remote_smtp\nothers:\n  driver = dnslookup\n  transport = remote_smtp\n"}
+
+
 @site(*EXIM)
 def split_domain(t):
     """Some mailboxes of a domain are on a hub. They get their mail while the MX host of the others is closed."""
     t.receiver("mx.one.example", "one.example")
     t.receiver("inside.example")
     closed = t.limit(host="mx.one.example", connections=2, closed=True)
-    routers = ("hub:\n  driver = manualroute\n  local_parts = ^hub\n  route_list = * inside.example\n  transport = remote_smtp\n"
-               "others:\n  driver = dnslookup\n  transport = remote_smtp\n")  # Debian's would copy its route to the whole domain
-    t.start(macros="remote_max_parallel = 1\n", files={"conf.d/router/100_hub": routers})
+    t.start(macros="remote_max_parallel = 1\n", files=SPLIT_ROUTERS)
     recipients = ["u@one.example", "v@one.example", "hub1@one.example", "hub2@one.example"]
     sent = t.send([(SENDER, recipients), (SENDER, recipients[::-1])])
     t.until("the hub has its mail", lambda: t.missing(sent) <= 4)
+    t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def split_domain_dead_hub(t):
+    """The hub is down. That sends no waiting mail of the other mailboxes to the fallback host."""
+    t.receiver("mx.one.example", "one.example")
+    t.address("inside.example")
+    t.receiver("fallback.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(transport="  fallback_hosts = fallback.example\n", files=SPLIT_ROUTERS)
+    sent = t.send([(SENDER, ["u@one.example", "hub1@one.example"])])
+    if t.with_slotshare:
+        t.until("the mail is deferred or gone", lambda: is_deferred(sent[0]) or not t.missing(sent))
     t.open(closed)
     t.finish()
 
@@ -583,6 +628,19 @@ def open_beside_closed_domain(t):
     t.require(t.missing(sent) == count, "one queue run did not deliver all mail of the open domain")
     t.open(closed)
     t.finish(flush=True)
+
+
+@site(*EXIM)
+def reuse_before_fallback(t):
+    """A new Exim delivers several messages in one process, and skips a host that was refused for an earlier one. That is no reason
+    to use the backup or the fallback host."""
+    t.receiver("mx1.one.example", "one.example", "two.example", message_s=0.2)
+    t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
+    t.receiver("fallback.example")
+    t.limit(host="mx1.one.example", connections=1)
+    t.start(macros="SLOTSHARE_REUSE = 10\n" + NO_WAIT, transport="  fallback_hosts = fallback.example\n  max_rcpt = 2\n")
+    t.send([(SENDER, [f"u{n}@one.example" for n in range(5)] + ["u@two.example", "v@two.example"])] * 10)
+    t.finish()
 
 
 @site(*EXIM)

@@ -25,11 +25,15 @@ enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
 static struct refusals own; /* used if there is no memory to share */
 static struct refusals *shared = &own;
 static pid_t parent;
-static char message[64];    /* that the parent delivers */
-static char of_domains[64]; /* a second key for it, whose rows have domains in place of hosts */
-static char of_passed[64];  /* a third one, for the IP addresses that were passed over */
-static char of_unasked[64]; /* a fourth one, for the hosts that were refused or passed over */
-static char of_failed[64];  /* a fifth one, for the domains whose hosts have all failed */
+
+/* The table has several lists for the parent's message, each with a key of its own. */
+enum { KEY_BYTES = 64 };
+static char message[KEY_BYTES]; /* hosts that were refused, also for the sake of an earlier one */
+static char of_full[KEY_BYTES]; /* hosts that had no slot */
+static char of_domains[KEY_BYTES]; /* domains whose mail waits */
+static char of_passed[KEY_BYTES];  /* IP addresses that were passed over */
+static char of_unasked[KEY_BYTES]; /* hosts that were refused or passed over */
+static char of_down[KEY_BYTES];    /* hosts of a child for which all have failed */
 
 /* What the parent knows of its next child. */
 static enum {
@@ -43,6 +47,8 @@ struct address {
     char ip[HOST_BYTES];   /* empty: not known */
 };
 
+enum { TRIED_MAX = 50 }; /* Exim's hosts_max_try_hardlimit; further hosts never count as down */
+
 /* A child's way through its list of hosts. */
 static struct {
     char awaited[HOST_BYTES]; /* the first host that was refused or skipped; empty: none */
@@ -50,6 +56,8 @@ static struct {
     struct address tried;     /* of the last tcp:connect */
     struct address doubtful;  /* its host was refused to another child, so Exim may skip it */
     bool is_selective;        /* a host has deferred some recipient, so it may accept others */
+    size_t host_count;
+    char hosts[TRIED_MAX][HOST_BYTES]; /* of each tcp:connect */
 } child;
 
 bool is_transport_process(void) {
@@ -65,7 +73,8 @@ void refused_hosts_init(void) {
     (void)snprintf(of_domains, sizeof of_domains, "@%.62s", message);
     (void)snprintf(of_passed, sizeof of_passed, "!%.62s", message);
     (void)snprintf(of_unasked, sizeof of_unasked, "?%.62s", message);
-    (void)snprintf(of_failed, sizeof of_failed, "-%.62s", message);
+    (void)snprintf(of_full, sizeof of_full, "+%.62s", message);
+    (void)snprintf(of_down, sizeof of_down, "-%.62s", message);
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -88,20 +97,28 @@ static void record_once(const char *key, const char *name) {
     }
 }
 
-/* Is there such a refusal, or can it have been overwritten? */
-static bool may_have_refusal(const char *key, const char *name) {
-    return find_refusal(key, name) != NULL || atomic_load(&shared->count) > REFUSALS_MAX;
+static bool has_lost_rows(void) {
+    return atomic_load(&shared->count) > REFUSALS_MAX;
+}
+
+static bool are_full_hosts_down(void) {
+    const struct refusal *full = refused_hosts_next(shared, of_full, NULL);
+    while (full != NULL && find_refusal(of_down, full->host) != NULL) {
+        full = refused_hosts_next(shared, of_full, full);
+    }
+    return full == NULL;
 }
 
 /* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
  * transport. Exim groups the recipients anew for these, so the whole domain waits. That ends if all
- * hosts have failed for a part of its mail, whose connections can be the very reason for the
- * refusal. */
+ * refused hosts are down for another part of the message, whose connections can be the very reason
+ * for the refusal. */
 void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
     memset(&child, 0, sizeof child); /* a call-out can have used it */
     const bool is_fallback = host[0] != '\0' && ip[0] == '\0';
-    const bool is_held = is_fallback && may_have_refusal(of_domains, domain) &&
-                         find_refusal(of_failed, domain) == NULL;
+    const bool is_held =
+        is_fallback &&
+        (has_lost_rows() || (find_refusal(of_domains, domain) != NULL && !are_full_hosts_down()));
     next_child = domain[0] == '\0' ? CHILD_UNKNOWN : is_held ? CHILD_HELD : CHILD_FREE;
 }
 
@@ -120,6 +137,7 @@ void refused_hosts_add(const char *host, const char *recipient) {
     record_once(of_unasked, host);
     const char *at = recipient != NULL ? strrchr(recipient, '@') : NULL;
     if (is_transport_process() && at != NULL) {
+        record_once(of_full, host);
         record_once(of_domains, at + 1);
         await_host(host);
         (void)snprintf(child.refused, sizeof child.refused, "%s", host);
@@ -159,6 +177,9 @@ static void settle_doubt(const struct address *next) {
 void refused_hosts_on_connect(const char *host, const char *ends) {
     child.tried = make_address(host, find_remote_endpoint(ends));
     settle_doubt(&child.tried);
+    if (child.host_count < TRIED_MAX) {
+        memcpy(child.hosts[child.host_count++], child.tried.host, HOST_BYTES);
+    }
 }
 
 void refused_hosts_pass_over(void) {
@@ -167,12 +188,14 @@ void refused_hosts_pass_over(void) {
     child.is_selective = true;
 }
 
-void refused_hosts_on_event(const char *event, const char *domain) {
+void refused_hosts_on_event(const char *event) {
     child.is_selective = child.is_selective || strcmp(event, "msg:rcpt:host:defer") == 0;
     /* Exim raises msg:defer when the last host has failed for the whole connection. */
     if (strcmp(event, "msg:defer") == 0 && is_transport_process() && next_child == CHILD_FREE &&
         child.awaited[0] == '\0' && !child.is_selective) {
-        record_once(of_failed, domain);
+        for (size_t i = 0; i < child.host_count; i++) {
+            record_once(of_down, child.hosts[i]);
+        }
     }
 }
 
@@ -186,7 +209,7 @@ const char *awaited_host(void) {
 
 bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain) {
     const struct address address = make_address(host, ip);
-    const bool refused = may_have_refusal(message, host);
+    const bool refused = has_lost_rows() || find_refusal(message, host) != NULL;
     settle_doubt(&address);
     /* Exim asks again after a failed attempt. */
     if (refused && is_transport_process() &&
