@@ -637,15 +637,30 @@ def large_message(t):
 
 
 @site(*POSTFIX)
-def large_queue(t):
-    """The backlog of one limit is 2.5 times as large as the active queue. Other mail passes it while it builds up, and
-    while Postfix runs through its deferred queue, and the limit stays in use. --scale 100 queues 50,000 messages, with
-    Postfix's default size of the active queue. The log has the delays of the other mail."""
+def after_a_deferral(t):
+    """A destination has the five deliveries that Postfix allows it at first, and a limit defers one. Other mail leaves while
+    the rest are still running."""
+    slow = t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.free.example", "free.example")
+    t.limit(host="mx.one.example", connections=4)
+    t.start(on=["--set", "wait=1"])
+    slow.flowing.clear()
+    t.send(to("one.example", 5 * len(t.servers)))
+    for server in t.servers * t.with_slotshare:
+        t.until("a message is deferred", lambda server=server: "status=deferred" in server.host.read(server.logs[0]))
+    t.until_arrived(t.send(to("free.example", len(t.servers))), "mail without a limit has arrived")
+    slow.flowing.set()
+    t.finish()
+
+
+def beside_backlog(t, **settings):
+    """Other mail passes the backlog of one limit while it builds up, and while Postfix runs through its deferred queue, and the
+    limit stays in use. --scale 100 queues 50,000 messages. The log has the delays of the other mail."""
     count, steps = t.scaled(500), 10
     slow = t.receiver("mx.one.example", "one.example", message_s=max(4, 2000 / count), tls="none")
     t.receiver("mx.free.example", "free.example", message_s=0)
     t.limit(host="mx.one.example", connections=12)
-    t.start(qmgr_message_active_limit=count * 2 // 5, qmgr_clog_warn_time=0)
+    t.start(qmgr_clog_warn_time=0, **settings)
     backlog = []
 
     def send_other_mail(step):
@@ -664,6 +679,20 @@ def large_queue(t):
     arrived = len(t.ledger.messages)
     t.require(arrived < count / 2, f"mail without a limit waited until {arrived} messages had left")
     t.until("the backlog flows", lambda: not backlog or len(t.ledger.messages) > arrived + 24)
+
+
+@site(*POSTFIX)
+def large_queue(t):
+    """Other mail passes a backlog, with the active queue that 'on' sets up."""
+    beside_backlog(t)
+    limit = t.servers[0].host.run("postconf", "-xh", "qmgr_message_active_limit")
+    t.require(int(limit) >= 100000, "the active queue has no room for twice a backlog of 50,000")
+
+
+@site(*POSTFIX)
+def small_active_queue(t):
+    """The same with a backlog that is 2.5 times as large as the active queue."""
+    beside_backlog(t, qmgr_message_active_limit=t.scaled(200))
 
 
 @site(*POSTFIX)

@@ -81,6 +81,13 @@ class OnTest(Case):
                 answers["smtp_destination_concurrency_limit"] = each
                 self.assertRegex(command.concurrency_advice(f"directory={self.folder}"), advice)
 
+    def test_advice_on_feedback(self) -> None:
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        name = "slow_destination_concurrency_negative_feedback"
+        for value, is_named in (("1", True), ("0.7", True), ("3/4", True), ("1/2", False), ("0", False), ("1/concurrency", False)):
+            command.postconf = lambda *_, value=value: f"{command.FEEDBACK} = 1/2\n{name} = {value}\nsoft_bounce = no"
+            self.assertRegex(command.feedback_advice(), f"postconf -e {name}=1/2;" if is_named else "^$")
+
     def test_what_could_bounce(self) -> None:
         """A rate needs no window, a warm-up lowers it, and a lifetime without a unit is in days."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
