@@ -687,6 +687,7 @@ def large_queue(t):
     beside_backlog(t)
     limit = t.servers[0].host.run("postconf", "-xh", "qmgr_message_active_limit")
     t.require(int(limit) >= 100000, "the active queue has no room for twice a backlog of 50,000")
+    t.require("warning: qmgr_" not in t.servers[0].host.read(t.servers[0].logs[0]), "the queue manager warns about its settings")
 
 
 @site(*POSTFIX)
