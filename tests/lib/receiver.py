@@ -83,6 +83,7 @@ class Receiver:
     size: int = 0  # announce this as the size of the largest message
     hangs: bool = False  # never answer RCPT, and reset the connection when the client leaves
     refuse: object = None  # refuse(recipient) returns a reply, or None to accept
+    refuse_text: object = None  # the same after the final dot, with all recipients
 
     def __post_init__(self):
         self.flowing = threading.Event()  # while it is clear, the final dot gets no reply
@@ -219,6 +220,9 @@ class Dialogue:
         latest = time.monotonic()
         self.say("354 go ahead")
         text = b"".join(line.removeprefix(b".") for line in iter(self.line, b".\r\n"))
+        if reply := self.receiver.refuse_text and self.receiver.refuse_text(self.recipients):
+            self.smtp_rset("")
+            return reply
         self.session.messages += 1
         self.receiver.ledger.messages.append(Message(dataclasses.replace(self.session), self.session, self.receiver.port,
                                                      self.sender, self.recipients, text, self.earliest, latest))

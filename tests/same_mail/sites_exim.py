@@ -541,6 +541,19 @@ def split_domain_dead_hub(t):
 
 
 @site(*EXIM)
+def fallback_for_other_domain(t):
+    """A host defers the text for one domain, which uses up its rate. The waiting mail of another domain stays with that host."""
+    t.receiver("mx.one.example", "one.example", "two.example",
+               refuse_text=lambda recipients: "451 4.7.1 greylisted" if "u@two.example" in recipients else None)
+    t.receiver("fallback.example")
+    t.limit(host="mx.one.example", messages=(1, 8))
+    t.start(macros=NO_WAIT + "SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n",
+            transport="  fallback_hosts = fallback.example\n  max_rcpt = 1\n  connection_max_messages = 1\n")
+    t.send([(SENDER, ["u@two.example", "u@one.example"])])
+    t.finish()
+
+
+@site(*EXIM)
 def backup_beside_closed_domain(t):
     """Two domains have the same dead primary, and one of them is closed. The other recipient of the message goes to the backup."""
     t.mx("mx1.one.example", ["one.example", "two.example"])
@@ -671,6 +684,17 @@ def callout_holds_connection(t):
     t.send(to("one.example", 3))
     time.sleep(3)
     t.open(closed)
+    t.finish()
+
+
+@site(*EXIM)
+def sender_callout(t):
+    """The call-out for a sender gets no slot. Mail for another domain needs no queue run for that."""
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.free.example", "free.example")
+    t.limit(host="mx.one.example", connections=2, closed=True)
+    t.start(queue_runs=False, macros="MAIN_ACL_CHECK_RCPT = accept verify = sender/callout=no_cache,defer_ok\n")
+    t.send(to("free.example", 1, "news@one.example"))
     t.finish()
 
 

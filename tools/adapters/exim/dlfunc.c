@@ -169,7 +169,7 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
     }
-    refused_hosts_on_event(event);
+    refused_hosts_on_event(event, connection.domain);
     const struct slotshare_connection to = names_for_limits(&settings, &connection);
     if ((strcmp(event, "smtp:connect") == 0 || strcmp(event, "smtp:ehlo") == 0) &&
         result_without_segment(&settings, slot_on_smtp_greeting(&settings, &to))) {

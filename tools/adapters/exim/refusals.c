@@ -34,6 +34,7 @@ static char of_domains[KEY_BYTES]; /* domains whose mail waits */
 static char of_passed[KEY_BYTES];  /* IP addresses that were passed over */
 static char of_unasked[KEY_BYTES]; /* hosts that were refused or passed over */
 static char of_down[KEY_BYTES];    /* hosts of a child for which all have failed */
+static char of_failed[KEY_BYTES];  /* the domain of such a child */
 
 /* What the parent knows of its next child. */
 static enum {
@@ -75,6 +76,7 @@ void refused_hosts_init(void) {
     (void)snprintf(of_unasked, sizeof of_unasked, "?%.62s", message);
     (void)snprintf(of_full, sizeof of_full, "+%.62s", message);
     (void)snprintf(of_down, sizeof of_down, "-%.62s", message);
+    (void)snprintf(of_failed, sizeof of_failed, "=%.62s", message);
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -101,24 +103,25 @@ static bool has_lost_rows(void) {
     return atomic_load(&shared->count) > REFUSALS_MAX;
 }
 
-static bool are_full_hosts_down(void) {
+/* A host that has failed only for another domain may have deferred just that text. */
+static bool are_full_hosts_down(const char *domain) {
     const struct refusal *full = refused_hosts_next(shared, of_full, NULL);
     while (full != NULL && find_refusal(of_down, full->host) != NULL) {
         full = refused_hosts_next(shared, of_full, full);
     }
-    return full == NULL;
+    return full == NULL && find_refusal(of_failed, domain) != NULL;
 }
 
 /* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
  * transport. Exim groups the recipients anew for these, so the whole domain waits. That ends if all
- * refused hosts are down for another part of the message, whose connections can be the very reason
- * for the refusal. */
+ * hosts have failed for a part of its mail, whose connections can be the very reason for the
+ * refusal, and if all refused hosts are down. */
 void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
     memset(&child, 0, sizeof child); /* a call-out can have used it */
     const bool is_fallback = host[0] != '\0' && ip[0] == '\0';
     const bool is_held =
-        is_fallback &&
-        (has_lost_rows() || (find_refusal(of_domains, domain) != NULL && !are_full_hosts_down()));
+        is_fallback && (has_lost_rows() ||
+                        (find_refusal(of_domains, domain) != NULL && !are_full_hosts_down(domain)));
     next_child = domain[0] == '\0' ? CHILD_UNKNOWN : is_held ? CHILD_HELD : CHILD_FREE;
 }
 
@@ -188,11 +191,12 @@ void refused_hosts_pass_over(void) {
     child.is_selective = true;
 }
 
-void refused_hosts_on_event(const char *event) {
+void refused_hosts_on_event(const char *event, const char *domain) {
     child.is_selective = child.is_selective || strcmp(event, "msg:rcpt:host:defer") == 0;
     /* Exim raises msg:defer when the last host has failed for the whole connection. */
     if (strcmp(event, "msg:defer") == 0 && is_transport_process() && next_child == CHILD_FREE &&
         child.awaited[0] == '\0' && !child.is_selective) {
+        record_once(of_failed, domain);
         for (size_t i = 0; i < child.host_count; i++) {
             record_once(of_down, child.hosts[i]);
         }
