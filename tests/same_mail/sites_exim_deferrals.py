@@ -1,0 +1,207 @@
+# SPDX-License-Identifier: MIT
+"""Sites of Exim in which a host defers some mail, and a slot is refused beside that."""
+
+import math
+import threading
+import time
+
+from sites import EXIM, greylist
+from sites_exim import until_deferred
+from trial import SENDER, site, to
+
+
+def beside_deferring_host(t, preference=20, **settings):
+    """mx1.one.example defers each recipient, and mx2.one.example would accept it. The only host of later.example defers, too."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", *([] if settings else ["one.example"]), preference=preference)
+    t.receiver("mx.later.example", "later.example", refuse=lambda _: "451 4.7.1 come back later")
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\n", **settings)  # a late immediate delivery would ignore the retry times of a queue run
+    sent = t.send([(SENDER, [f"u{n}@one.example", f"u{n}@later.example", *[f"v{n}@one.example"] * (n % 2)]) for n in range(4)])
+    if t.with_slotshare:
+        time.sleep(16)  # for a retry that still finds no slot
+    t.open(closed)
+    t.until("the other host has the mail", lambda: t.missing(sent) == len(sent))
+    time.sleep(4)  # for another queue run
+    t.facts["attempts at the receiver that said later"] = sum("@later" in recipient for recipient, _ in t.ledger.refusals)
+    t.facts["recipients that a host has deferred twice"] = len(t.ledger.refusals) - len(set(t.ledger.refusals))
+
+
+@site(*EXIM)
+def primary_defers(t):
+    """The primary MX host defers a recipient, and the backup has no slot. The mail waits for the slot, not for Exim's next retry,
+    and the primary is not asked again."""
+    beside_deferring_host(t)
+
+
+@site(*EXIM)
+def equal_mx_defers(t):
+    """The same with MX hosts of equal priority."""
+    beside_deferring_host(t, preference=10)
+
+
+@site(*EXIM)
+def fallback_after_deferral(t):
+    """The same with a fallback host."""
+    beside_deferring_host(t, files={"conf.d/router/150_one": "one:\n  driver = dnslookup\n  domains = one.example\n"
+                                    "  transport = remote_smtp\n  fallback_hosts = mx2.one.example\n"})
+
+
+def beside_closed_backup(t, rules, deferrals):
+    """mx1.one.example defers so many attempts, and its backup takes no mail. Return the times of the attempts, and the message."""
+    attempts = []
+
+    def refuse(_):
+        attempts.append(time.monotonic())
+        return "450 4.2.0 greylisted" if len(attempts) <= deferrals else None
+    t.receiver("mx1.one.example", "one.example", refuse=refuse)
+    t.receiver("mx2.one.example", "one.example", preference=20, refuse=lambda _: "450 4.2.0 greylisted")
+    t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(files={"conf.d/retry/30_exim4-config": rules})
+    return attempts, t.send(to("one.example", 1))
+
+
+@site(*EXIM)
+def own_retry_rule(t):
+    """While the backup stays closed, the primary is asked at the intervals of the operator's rule for its reply."""
+    attempts, _ = beside_closed_backup(t, "one.example rcpt_450 F,10s,15s; F,4d,25s\n* * F,4d,1h\n", deferrals=2)
+    t.options.patience = max(t.options.patience, 120)
+    t.finish()
+    t.facts["the intervals are kept"] = [later - earlier > least - 1 for earlier, later, least in zip(attempts, attempts[1:], (15, 25))]
+
+
+@site(*EXIM)
+def forced_after_deferral(t):
+    """A forced delivery asks the primary at once."""
+    _, sent = beside_closed_backup(t, "* * F,4d,1h\n", deferrals=1)
+    until_deferred(t, sent)
+    t.finish(flush=True)
+
+
+@site(*EXIM)
+def rule_for_sender(t):
+    """The operator's rule for one sender and recipient has a shorter interval than all others."""
+    beside_closed_backup(t, f"u0@one.example rcpt_4xx senders={SENDER} F,4d,5s\n* * F,4d,1h\n", deferrals=1)
+    t.finish()
+
+
+@site(*EXIM)
+def deferred_until_bounce(t):
+    """Both MX hosts defer a recipient for longer than the retry rule lasts. The backup opens just after the primary was asked, so
+    their intervals end at different times. The recipient still bounces."""
+    attempts, _ = beside_closed_backup(t, "* * F,10s,15s\n", deferrals=math.inf)
+    t.until("the primary is asked again", lambda: len(attempts) > 1)
+    time.sleep(5)
+    t.open(*t.limits)
+    t.finish()
+
+
+@site(*EXIM)
+def second_address_after_deferral(t):
+    """One address of the primary greylists each message, and then there is no slot for its other address. Later deliveries pass
+    over the first address, but must not skip the second one for the backup. Exim picks the order at random, hence ten messages."""
+    rule, count = greylist(), 10
+
+    def close():
+        primary.closed_from = primary.closed_until = math.inf  # as t.close(), but these connections may stay
+        t.reload_limits()
+    all_connected = threading.Barrier(count, close)
+
+    def refuse(recipient):
+        if reply := rule(recipient):
+            all_connected.wait()
+        return reply
+    t.receiver("mx1.one.example", "one.example", refuse=refuse)
+    t.receiver("mx1.one.example", refuse=refuse)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    primary = t.limit(host="mx1.one.example", connections=count)
+    t.start(macros="smtp_accept_queue_per_connection = 0\n")
+    sent = t.send(to("one.example", count))
+    if t.with_slotshare:
+        until_deferred(t, sent)
+    t.open(primary)
+    t.finish()
+
+
+@site(*EXIM)
+def backup_skipped_after_deferral(t):
+    """A closed host is the only one of two.example, and the backup of one.example, whose primary defers. After its refusal for one
+    recipient, Exim skips it for the other without an event. That one waits for the slot, too, and not for Exim's next retry."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\nremote_sort_domains = two.example\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport="  connection_max_messages = 1\n")  # or a new Exim would use its open connection to the backup
+    t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(8)])
+    t.until("the mail is deferred", lambda: len(t.ledger.refusals) >= 8)
+    time.sleep(2)
+    t.open(closed)
+    t.finish()
+    t.facts["deferrals"] = len(t.ledger.refusals)
+
+
+@site(*EXIM)
+def deferred_in_large_message(t):
+    """Most of the 102 recipients of a message are accepted elsewhere. The primary that has deferred two is not asked again."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.receiver("mx.two.example", "two.example")
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\n")
+    t.send([(SENDER, ["u@one.example", "v@one.example", *(f"u{n}@two.example" for n in range(100))])])
+    if t.with_slotshare:
+        time.sleep(20)  # for a retry that still finds no slot
+    t.open(closed)
+    t.finish()
+    t.facts["deferrals"] = len(t.ledger.refusals)
+
+
+@site(*EXIM)
+def deferred_phone_number(t):
+    """The primary defers a recipient that begins with a plus sign, for which Exim finds the retry rule by another key."""
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\n")
+    t.send([(SENDER, "+15550100@one.example")])
+    t.until("the recipient is deferred", lambda: t.ledger.refusals)
+    time.sleep(3)
+    t.open(closed)
+    t.finish()
+
+
+def beside_full_mailbox(t, recipients, max_rcpt):
+    """A message leaves in parts. The primary defers only the first recipient, whose backup is closed, and then has no slot for
+    the other parts. These belong at the primary, also while deliveries pass over it for the first recipient."""
+    full = []
+
+    def refuse(recipient):
+        if not full:
+            full.append(recipient)
+            primary.closed_from = primary.closed_until = math.inf  # as t.close(), but this connection may stay
+            t.reload_limits()
+        return "452 4.2.2 mailbox full" if recipient in full else None
+    t.receiver("mx1.one.example", "one.example", refuse=refuse)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    primary = t.limit(host="mx1.one.example", connections=1)
+    backup = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+            transport=f"  max_rcpt = {max_rcpt}\n  connection_max_messages = 1\n")
+    t.send([(SENDER, [f"u{n}@one.example" for n in range(recipients)])])
+    t.until("the first recipient is deferred", lambda: t.ledger.refusals)
+    if t.with_slotshare:
+        time.sleep(12)  # until that recipient is retried
+    t.open(primary, backup)
+    t.finish()
+
+
+@site(*EXIM)
+def one_recipient_each(t):
+    """Each recipient has a connection of its own, and the primary has deferred only one of them."""
+    beside_full_mailbox(t, 5, max_rcpt=1)
+
+
+@site(*EXIM)
+def several_recipients_each(t):
+    """The same with two recipients in each connection."""
+    beside_full_mailbox(t, 9, max_rcpt=2)
