@@ -50,8 +50,9 @@ class Limits(Case):
             code, out, _ = a.ask("reload", "--wait", "0")
             self.assertEqual(code, WAITS)
             self.assertIn('limit of [host "mx.example.com"] 12 -> 6', out)
-            self.assertIn("mta3 (has another file)", out)
             self.assertIn("host:mx.example.com, 4 in use here", out)
+            # A session needs only the coordinator, so mta1 may not have heard of mta3 yet.
+            wait_for("mta3 is named", lambda: "mta3 (has another file)" in a.ask("reload", "--wait", "0")[1])
             b.process.send_signal(signal.SIGHUP)
             wait_for("the proposal", lambda: b.says("event=config_proposed"))
             # On every node that knows the file: no more than the new opening deal, at once.
