@@ -42,7 +42,7 @@ def slot_for_deferring_address(t):
 
 def parts_before_fallback(t, max_rcpt):
     """A message leaves in parts. The primary refuses the first one, so Exim skips it for the others, without an event. It then
-    groups all recipients anew for the fallback host."""
+    regroups all recipients for the fallback host."""
     t.receiver("mx1.one.example", "one.example")
     t.receiver("mx2.one.example")
     closed = t.limit(host="mx1.one.example", connections=2, closed=True)

@@ -113,7 +113,7 @@ static bool are_full_hosts_down(const char *domain) {
 }
 
 /* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
- * transport. Exim groups the recipients anew for these, so the whole domain waits. That ends if all
+ * transport. Exim regroups the recipients for these, so the whole domain waits. That ends if all
  * hosts have failed for a part of its mail, whose connections can be the very reason for the
  * refusal, and if all refused hosts are down. */
 void refused_hosts_prepare_child(const char *host, const char *ip, const char *domain) {
