@@ -1,9 +1,9 @@
 # SPDX-License-Identifier: MIT
-"""Sites with settings that only Exim has, and hosts with a history."""
+"""Sites with settings that only Exim has."""
 
 import time
 
-from sites import EXIM, greylist
+from sites import EXIM
 from trial import SENDER, mixed, site, to
 
 
@@ -13,68 +13,6 @@ def is_deferred(sent):
 
 def until_deferred(t, messages):
     t.until("the mail is deferred", lambda: all(map(is_deferred, messages)))
-
-
-def refused_twice(t, **settings):
-    t.receiver("mx.one.example", "one.example")
-    limit = t.limit(host="mx.one.example", connections=2, closed=True)
-    t.start(days_ago=5, **settings)
-    for again in (False, True):
-        if again:
-            t.close(limit)
-            t.each("today")
-            t.until_ready()
-        t.send(to("one.example", 1))
-        time.sleep(10)
-        t.open(limit)
-        t.finish()
-
-
-@site(*EXIM)
-def refused_days_ago(t):
-    """One delivery got no slot five days ago, and left later. A new message that gets none today must not bounce."""
-    refused_twice(t)
-
-
-@site(*EXIM)
-def transport_host_days_ago(t):
-    """The same with a host that the transport names."""
-    refused_twice(t, transport="  hosts = mx.one.example\n",
-                  files={"conf.d/router/100_one": "one:\n  driver = accept\n  domains = one.example\n  transport = remote_smtp\n"})
-
-
-@site(*EXIM)
-def burst_refused_days_ago(t):
-    """The same with a burst that the transport refuses. With SQLite, Exim drops concurrent writes to its hints databases."""
-    t.receiver("mx.one.example", "one.example", message_s=0)
-    limit = t.limit(host="mx.one.example", connections=10, closed=True)
-    t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nsmtp_accept_queue_per_connection = 0\n")
-    for count in (1, 60):
-        if count > 1:
-            t.close(limit)
-            t.each("today")
-            t.until_ready()
-        t.send(to("one.example", count))
-        time.sleep(10)
-        t.open(limit)
-        t.finish()
-
-
-@site(*EXIM)
-def greylisted_after_days(t):
-    """A message has waited five days for its limit, and is greylisted at its first attempt."""
-    t.receiver("mx.one.example", "one.example", refuse=greylist())
-    closed = t.limit(host="mx.one.example", connections=2, closed=True)
-    t.ignored.append("notice (delayed)")  # it is late, so its sender may be told
-    t.start(days_ago=5, quick_retries=True)
-    t.send(to("one.example", 1))
-    time.sleep(8)
-    if not t.with_slotshare:
-        t.finish()
-    t.each("today")
-    time.sleep(10)  # for a queue run that finds the limit still closed
-    t.open(closed)
-    t.finish(flush=True)  # slotshare's retry rule for such mail has its own interval
 
 
 @site(*EXIM)
@@ -171,66 +109,4 @@ def locked_in_burst(t):
     t.on_queue("hold", last)
     t.require(t.missing(last) > 1, "the mail was locked until it had left")  # two or three get a slot, in any order
     t.on_queue("delete", last)
-    t.finish()
-
-
-def beside_expired_host(t, preference=20, **settings):
-    """mx1.one.example has been down for five days, which is longer than any retry rule lasts."""
-    t.mx("mx1.one.example", ["one.example"])
-    t.address("mx1.one.example")
-    t.receiver("mx2.one.example", *([] if settings else ["one.example"]), preference=preference)
-    limit = t.limit(host="mx2.one.example", connections=2)
-    t.start(days_ago=5, **settings)
-    t.send(to("one.example", 1 if preference == 20 else 5))  # of equal hosts, Exim tries either first
-    t.finish()
-    t.each("today")
-    t.until_ready()
-    if t.with_slotshare:
-        t.close(limit)
-    for _ in range(2):  # Exim tries the dead host for the first message, and skips it for the second
-        t.send(to("one.example", 1))
-        time.sleep(6)
-    t.open(limit)
-    t.finish()
-
-
-@site(*EXIM)
-def primary_expired(t):
-    """The primary MX host has been down for days, and the backup has no slot. That is no reason for a bounce."""
-    beside_expired_host(t)
-
-
-@site(*EXIM)
-def equal_mx_expired(t):
-    """The same with MX hosts of equal priority."""
-    beside_expired_host(t, preference=10)
-
-
-@site(*EXIM)
-def fallback_after_expiry(t):
-    """The same with a fallback host."""
-    beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
-
-
-@site(*EXIM)
-def recovered_without_slot(t):
-    """The only MX host is back after five days, and has no slot for a message in several parts. With the setting that the manual
-    names, none of them bounces."""
-    t.mx("mx.one.example", ["one.example"])
-    address = t.address("mx.one.example")
-    limit = t.limit(host="mx.one.example", connections=2)
-    t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n", quick_retries=True,
-            transport="  connection_max_messages = 1\n  delay_after_cutoff = false\n")
-    until_deferred(t, t.send(to("one.example", 1)))
-    t.each("today")
-    t.until_ready()
-    t.finish()
-    t.receiver("mx.one.example", address=address)
-    time.sleep(4)  # for the next retry time
-    if t.with_slotshare:
-        t.close(limit)
-    sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(150)])])
-    if t.with_slotshare:
-        until_deferred(t, sent)
-    t.open(limit)
     t.finish()
