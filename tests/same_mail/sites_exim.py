@@ -15,6 +15,12 @@ def until_deferred(t, messages):
     t.until("the mail is deferred", lambda: all(map(is_deferred, messages)))
 
 
+def until_refused(t, messages):
+    """Wait for a deferral that happens only with slotshare."""
+    if t.with_slotshare:
+        until_deferred(t, messages)
+
+
 @site(*EXIM)
 def address_per_sender(t):
     """The source address and the HELO name depend on the sender."""

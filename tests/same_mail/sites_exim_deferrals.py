@@ -6,7 +6,7 @@ import threading
 import time
 
 from sites import EXIM, greylist
-from sites_exim import until_deferred
+from sites_exim import until_deferred, until_refused
 from trial import SENDER, site, to
 
 
@@ -117,8 +117,7 @@ def second_address_after_deferral(t):
     primary = t.limit(host="mx1.one.example", connections=count)
     t.start(macros="smtp_accept_queue_per_connection = 0\n")
     sent = t.send(to("one.example", count))
-    if t.with_slotshare:
-        until_deferred(t, sent)
+    until_refused(t, sent)
     t.open(primary)
     t.finish()
 

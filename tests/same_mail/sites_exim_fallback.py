@@ -4,7 +4,7 @@
 import time
 
 from sites import EXIM, greylist, service_stalls
-from sites_exim import is_deferred, until_deferred
+from sites_exim import is_deferred, until_refused
 from trial import SENDER, site, to
 
 NO_WAIT = "SLOTSHARE_SETTINGS = wait=0\nSLOTSHARE_WAIT_S = 0\n"
@@ -49,8 +49,7 @@ def parts_before_fallback(t, max_rcpt):
     t.start(macros="remote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
             transport=f"  max_rcpt = {max_rcpt}\n  fallback_hosts = mx2.one.example\n  connection_max_messages = 1\n")
     sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(count)]) for count in (3, 4, 5)])
-    if t.with_slotshare:
-        until_deferred(t, sent)
+    until_refused(t, sent)
     t.open(closed)
     t.finish()
 
@@ -150,8 +149,7 @@ def fallback_in_next_delivery(t):
     closed = t.limit(host="mx1.one.example", connections=2, closed=True)
     t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n", queue_runs=False)
     sent = t.send([(SENDER, ["u@one.example", "v@one.example"])])
-    if t.with_slotshare:
-        until_deferred(t, sent)
+    until_refused(t, sent)
     t.open(closed)
     t.finish(flush=True)
 
@@ -165,8 +163,7 @@ def own_hosts(t):
     t.start(transport="  hosts = relay.example\n  fallback_hosts = fallback.example\n",
             files={"conf.d/router/100_all": "all:\n  driver = accept\n  transport = remote_smtp\n"})
     sent = t.send([(SENDER, ["u@one.example", "u@two.example"])])
-    if t.with_slotshare:
-        until_deferred(t, sent)
+    until_refused(t, sent)
     t.open(closed)
     t.finish()
 
@@ -241,8 +238,7 @@ def broken_hints(t):
     t.servers[0].host.run("sh", "-ec", "cd /var/spool/exim4; mkdir -p db; seq 9999 >db/seen; chown -R Debian-exim: db")
     waiting = t.send(to("one.example", 1))
     t.until_arrived(t.send(to("dead.example", 1)), "the fallback host has its mail")
-    if t.with_slotshare:
-        until_deferred(t, waiting)
+    until_refused(t, waiting)
     t.open(closed)
     t.finish(flush=True)
 

@@ -4,7 +4,7 @@
 import time
 
 from sites import EXIM, greylist
-from sites_exim import until_deferred
+from sites_exim import until_deferred, until_refused
 from trial import SENDER, site, to
 
 
@@ -126,7 +126,6 @@ def recovered_without_slot(t):
     if t.with_slotshare:
         t.close(limit)
     sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(150)])])
-    if t.with_slotshare:
-        until_deferred(t, sent)
+    until_refused(t, sent)
     t.open(limit)
     t.finish()
