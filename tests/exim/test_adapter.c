@@ -244,13 +244,36 @@ static void refusal(void) {
     MUST(in_child(be_refused)); /* the parent learns of it */
     MUST(strcmp(CALL(retry_ip, "one.example"), "no") == 0);
     MUST(strcmp(CALL(retry_ip, "two.example"), "yes") == 0);
-    MUST(strcmp(CALL(refused, ""), "^\\*@(?:one\\.example)(?![^/])") == 0);
+    MUST(strcmp(CALL(refused, ""), "^\\*@\\[?(?:one\\.example)\\]?(?![^/])") == 0);
     MUST(strcmp(CALL(refused, "domains"), "^.*@(?:example\\.org)(?!.)|^(?:\\*@)?<") == 0);
 }
 
 static void test_refusal(void **state) {
     (void)state;
     assert_true(in_child(refusal));
+}
+
+static void be_refused_many_hosts(void) {
+    char host[64];
+    be_refused();
+    for (int i = 0; i < 300; i++) {
+        (void)snprintf(host, sizeof host, "%055d.example", i);
+        MUST(strcmp(connect_event(host, " 0 192.0.2.2 25"), "") != 0);
+        MUST(i != 200 || strstr(CALL(refused, ""), "200\\.example") != NULL);
+    }
+}
+
+static void many_names(void) {
+    (void)CALL(begin, "");
+    MUST(strcmp(connect_event("one.example", " 0 192.0.2.1 25"), "") == 0);
+    MUST(in_child(be_refused_many_hosts));
+    MUST(strcmp(CALL(refused, ""), "^\\*@") == 0);
+}
+
+/* The rule for refusals applies to all hosts if their names do not fit in its pattern. */
+static void test_many_names(void **state) {
+    (void)state;
+    assert_true(in_child(many_names));
 }
 
 static const char *connect_for(const char *recipient, const char *host) {
@@ -393,7 +416,7 @@ static void deferral(void) {
     MUST(strcmp(CALL(pending, "example.org"), "1") == 0);
     MUST(strcmp(CALL(pending, "example.net"), "0") == 0);
     MUST(in_child(pass_deferring_host));
-    MUST(strcmp(CALL(refused, ""), "^\\*@(?:one\\.example)(?![^/])") == 0);
+    MUST(strcmp(CALL(refused, ""), "^\\*@\\[?(?:one\\.example)\\]?(?![^/])") == 0);
     MUST(strcmp(CALL(refused, "domains"), "^(?!)") == 0);
 }
 
@@ -802,6 +825,7 @@ int main(void) {
         cmocka_unit_test_setup(test_take_and_give, fresh),
         cmocka_unit_test_setup(test_report_refusals, fresh),
         cmocka_unit_test_setup(test_refusal, fresh),
+        cmocka_unit_test_setup(test_many_names, fresh),
         cmocka_unit_test_setup(test_deferral, fresh),
         cmocka_unit_test_setup(test_order, fresh),
         cmocka_unit_test_setup(test_children, fresh),

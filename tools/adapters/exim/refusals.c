@@ -27,14 +27,18 @@ static struct refusals *shared = &own;
 static pid_t parent;
 
 /* The table has several lists for the parent's message, each with a key of its own. */
+enum list {
+    REFUSED, /* hosts that were refused, also for the sake of an earlier one */
+    FULL,    /* hosts that had no slot */
+    DOMAINS, /* domains whose mail waits */
+    PASSED,  /* IP addresses that were passed over */
+    UNASKED, /* hosts that were refused or passed over */
+    DOWN,    /* hosts of a child for which all have failed */
+    FAILED,  /* the domain of such a child */
+    LISTS
+};
 enum { KEY_BYTES = 64 };
-static char message[KEY_BYTES]; /* hosts that were refused, also for the sake of an earlier one */
-static char of_full[KEY_BYTES]; /* hosts that had no slot */
-static char of_domains[KEY_BYTES]; /* domains whose mail waits */
-static char of_passed[KEY_BYTES];  /* IP addresses that were passed over */
-static char of_unasked[KEY_BYTES]; /* hosts that were refused or passed over */
-static char of_down[KEY_BYTES];    /* hosts of a child for which all have failed */
-static char of_failed[KEY_BYTES];  /* the domain of such a child */
+static char keys[LISTS][KEY_BYTES];
 
 /* What the parent knows of its next child. */
 static enum {
@@ -70,13 +74,9 @@ void refused_hosts_init(void) {
         return;
     }
     parent = getpid();
-    (void)snprintf(message, sizeof message, "%d %" PRId64, parent, clock_ms());
-    (void)snprintf(of_domains, sizeof of_domains, "@%.62s", message);
-    (void)snprintf(of_passed, sizeof of_passed, "!%.62s", message);
-    (void)snprintf(of_unasked, sizeof of_unasked, "?%.62s", message);
-    (void)snprintf(of_full, sizeof of_full, "+%.62s", message);
-    (void)snprintf(of_down, sizeof of_down, "-%.62s", message);
-    (void)snprintf(of_failed, sizeof of_failed, "=%.62s", message);
+    for (int list = 0; list < LISTS; list++) {
+        (void)snprintf(keys[list], KEY_BYTES, "%d %d %" PRId64, list, parent, clock_ms());
+    }
     if (shared == &own) {
         void *made =
             mmap(NULL, sizeof *shared, PROT_READ | PROT_WRITE, MAP_SHARED | MAP_ANONYMOUS, -1, 0);
@@ -84,18 +84,21 @@ void refused_hosts_init(void) {
     }
 }
 
-/* Return the first refusal of this host; NULL: none. */
-static const struct refusal *find_refusal(const char *key, const char *host) {
-    const struct refusal *refusal = refused_hosts_next(shared, key, NULL);
-    while (refusal != NULL && strcasecmp(refusal->host, host) != 0) {
-        refusal = refused_hosts_next(shared, key, refusal);
-    }
-    return refusal;
+static const struct refusal *next_row(enum list list, const struct refusal *last) {
+    return refused_hosts_next(shared, keys[list], last);
 }
 
-static void record_once(const char *key, const char *name) {
-    if (find_refusal(key, name) == NULL) {
-        refused_hosts_record(shared, key, NULL, name, DAY_S);
+static bool is_listed(enum list list, const char *name) {
+    const struct refusal *row = next_row(list, NULL);
+    while (row != NULL && strcasecmp(row->host, name) != 0) {
+        row = next_row(list, row);
+    }
+    return row != NULL;
+}
+
+static void record_once(enum list list, const char *name) {
+    if (!is_listed(list, name)) {
+        refused_hosts_record(shared, keys[list], NULL, name, DAY_S);
     }
 }
 
@@ -105,11 +108,11 @@ static bool has_lost_rows(void) {
 
 /* A host that has failed only for another domain may have deferred just that text. */
 static bool are_full_hosts_down(const char *domain) {
-    const struct refusal *full = refused_hosts_next(shared, of_full, NULL);
-    while (full != NULL && find_refusal(of_down, full->host) != NULL) {
-        full = refused_hosts_next(shared, of_full, full);
+    const struct refusal *full = next_row(FULL, NULL);
+    while (full != NULL && is_listed(DOWN, full->host)) {
+        full = next_row(FULL, full);
     }
-    return full == NULL && find_refusal(of_failed, domain) != NULL;
+    return full == NULL && is_listed(FAILED, domain);
 }
 
 /* A router looks up the addresses of its hosts, but those of fallback hosts are left to the
@@ -120,8 +123,8 @@ void refused_hosts_prepare_child(const char *host, const char *ip, const char *d
     memset(&child, 0, sizeof child); /* a call-out can have used it */
     const bool is_fallback = host[0] != '\0' && ip[0] == '\0';
     const bool is_held =
-        is_fallback && (has_lost_rows() ||
-                        (find_refusal(of_domains, domain) != NULL && !are_full_hosts_down(domain)));
+        is_fallback &&
+        (has_lost_rows() || (is_listed(DOMAINS, domain) && !are_full_hosts_down(domain)));
     next_child = domain[0] == '\0' ? CHILD_UNKNOWN : is_held ? CHILD_HELD : CHILD_FREE;
 }
 
@@ -136,12 +139,13 @@ void refused_hosts_add(const char *host, const char *recipient) {
         refused_hosts_init();
     }
     /* Call-outs run in the parent, and may ask the backup. */
-    refused_hosts_record(shared, message, is_transport_process() ? recipient : NULL, host, DAY_S);
-    record_once(of_unasked, host);
+    refused_hosts_record(shared, keys[REFUSED], is_transport_process() ? recipient : NULL, host,
+                         DAY_S);
+    record_once(UNASKED, host);
     const char *at = recipient != NULL ? strrchr(recipient, '@') : NULL;
     if (is_transport_process() && at != NULL) {
-        record_once(of_full, host);
-        record_once(of_domains, at + 1);
+        record_once(FULL, host);
+        record_once(DOMAINS, at + 1);
         await_host(host);
         (void)snprintf(child.refused, sizeof child.refused, "%s", host);
     }
@@ -186,8 +190,8 @@ void refused_hosts_on_connect(const char *host, const char *ends) {
 }
 
 void refused_hosts_pass_over(void) {
-    record_once(of_passed, child.tried.ip);
-    record_once(of_unasked, child.tried.host);
+    record_once(PASSED, child.tried.ip);
+    record_once(UNASKED, child.tried.host);
     child.is_selective = true;
 }
 
@@ -196,9 +200,9 @@ void refused_hosts_on_event(const char *event, const char *domain) {
     /* Exim raises msg:defer when the last host has failed for the whole connection. */
     if (strcmp(event, "msg:defer") == 0 && is_transport_process() && next_child == CHILD_FREE &&
         child.awaited[0] == '\0' && !child.is_selective) {
-        record_once(of_failed, domain);
+        record_once(FAILED, domain);
         for (size_t i = 0; i < child.host_count; i++) {
-            record_once(of_down, child.hosts[i]);
+            record_once(DOWN, child.hosts[i]);
         }
     }
 }
@@ -213,18 +217,17 @@ const char *awaited_host(void) {
 
 bool refused_hosts_on_retry_check(const char *host, const char *ip, const char *domain) {
     const struct address address = make_address(host, ip);
-    const bool refused = has_lost_rows() || find_refusal(message, host) != NULL;
+    const bool refused = has_lost_rows() || is_listed(REFUSED, host);
     settle_doubt(&address);
     /* Exim asks again after a failed attempt. */
     if (refused && is_transport_process() &&
         (ip[0] == '\0' || !is_address(&address, &child.tried))) {
         child.doubtful = address;
         if (domain[0] != '\0') {
-            record_once(of_domains, domain);
+            record_once(DOMAINS, domain);
         }
     }
-    return refused || (find_refusal(of_unasked, host) != NULL &&
-                       (ip[0] == '\0' || find_refusal(of_passed, ip) != NULL));
+    return refused || (is_listed(UNASKED, host) && (ip[0] == '\0' || is_listed(PASSED, ip)));
 }
 
 bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool is_equal) {
@@ -232,23 +235,35 @@ bool must_wait_for_earlier_refusal(const char *host, const char *recipient, bool
         return false;
     }
     const struct refusal *of_recipient =
-        next_child == CHILD_UNKNOWN ? refused_hosts_find_awaited(shared, message, recipient) : NULL;
+        next_child == CHILD_UNKNOWN ? refused_hosts_find_awaited(shared, keys[REFUSED], recipient)
+                                    : NULL;
     const bool waits = child.awaited[0] != '\0' ||
                        (of_recipient != NULL && strcasecmp(of_recipient->host, host) != 0);
     return next_child == CHILD_HELD ||
            (waits && (!is_equal || strcasecmp(child.refused, host) == 0));
 }
 
-/* Return a regular expression that has the names of all rows with this key between two texts. */
-static const char *regex_of_refusals(const char *key, const char *before, const char *after) {
-    enum { HOSTS = 64 /* at least so many fit */, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
-    static char text[HOSTS * HOST_MAX + END];
+/* To find a retry rule, Exim cuts the key of a record at a colon. What is left is not the host's
+ * name if that is an IPv6 address, or begins with neither a letter nor a digit. */
+static bool is_name_garbled(const char *host) {
+    return !isalnum((unsigned char)host[0]) || strchr(host, ':') != NULL;
+}
+
+/* Return a regular expression that has the names of all rows of this list between two texts. If it
+ * cannot name them all, return `any`, because an early retry is better than a bounce. */
+static const char *regex_of_refusals(enum list list, const char *before, const char *after,
+                                     const char *any) {
+    /* PCRE needs two bytes for each character, and refuses more than 64 KiB. */
+    enum { REGEX_BYTES = 16384, HOST_MAX = 2 * HOST_BYTES + 1, END = 32 };
+    static char text[REGEX_BYTES];
+    if (has_lost_rows()) {
+        return any;
+    }
     size_t length = 0;
-    for (const struct refusal *refusal = refused_hosts_next(shared, key, NULL);
-         refusal != NULL && length + HOST_MAX + END < sizeof text;
-         refusal = refused_hosts_next(shared, key, refusal)) {
-        if (find_refusal(key, refusal->host) != refusal) {
-            continue; /* refused before */
+    for (const struct refusal *refusal = next_row(list, NULL); refusal != NULL;
+         refusal = next_row(list, refusal)) {
+        if (is_name_garbled(refusal->host) || length + HOST_MAX + END >= sizeof text) {
+            return any;
         }
         length += (size_t)snprintf(text + length, END, "%s", length == 0 ? before : "|");
         for (const char *host = refusal->host; *host != '\0'; host++) {
@@ -265,11 +280,11 @@ static const char *regex_of_refusals(const char *key, const char *before, const 
 }
 
 const char *refused_hosts_retry_regex(void) {
-    /* Exim adds "/" and the interface, if one is configured. */
-    return regex_of_refusals(of_unasked, "^\\*@(?:", ")(?![^/])");
+    /* A new Exim puts an IP address in brackets. "/" and the interface follow, if one is set. */
+    return regex_of_refusals(UNASKED, "^\\*@\\[?(?:", ")\\]?(?![^/])", "^\\*@");
 }
 
 const char *refused_domains_retry_regex(void) {
     /* If a recipient begins with neither a letter nor a digit, Exim matches "<SENDER>" instead. */
-    return regex_of_refusals(of_domains, "^.*@(?:", ")(?!.)|^(?:\\*@)?<");
+    return regex_of_refusals(DOMAINS, "^.*@(?:", ")(?!.)|^(?:\\*@)?<", "^");
 }
