@@ -1,6 +1,8 @@
 # SPDX-License-Identifier: MIT
 """Sites of Exim in which retry records matter: those of refusals, and those of hosts that have failed."""
 
+import datetime
+import re
 import time
 
 from sites import EXIM, greylist
@@ -8,9 +10,13 @@ from sites_exim import until_deferred, until_refused
 from trial import SENDER, site, to
 
 
-def refused_twice(t, **settings):
-    t.receiver("mx.one.example", "one.example")
-    limit = t.limit(host="mx.one.example", connections=2, closed=True)
+TO_TRANSPORT = {"conf.d/router/100_one": "one:\n  driver = accept\n  domains = one.example\n  transport = remote_smtp\n"}
+
+
+def refused_twice(t, address="", **settings):
+    t.receiver("mx.one.example", "one.example", address=address)
+    limit = t.limit(domain="one.example", connections=2, closed=True) if address else t.limit(
+        host="mx.one.example", connections=2, closed=True)
     t.start(days_ago=5, **settings)
     for again in (False, True):
         if again:
@@ -32,8 +38,24 @@ def refused_days_ago(t):
 @site(*EXIM)
 def transport_host_days_ago(t):
     """The same with a host that the transport names."""
-    refused_twice(t, transport="  hosts = mx.one.example\n",
-                  files={"conf.d/router/100_one": "one:\n  driver = accept\n  domains = one.example\n  transport = remote_smtp\n"})
+    refused_twice(t, transport="  hosts = mx.one.example\n", files=TO_TRANSPORT)
+
+
+def hub_without_name(t, ipv6):
+    address = t.address("hub.example", ipv6)
+    refused_twice(t, address, ipv6=ipv6, files={"hubbed_hosts": f"one.example: {address.replace(':', '::')}\n"})
+
+
+@site(*EXIM)
+def ipv4_hub_days_ago(t):
+    """The same with a host that is only an IPv4 address, which a new Exim puts in brackets to find its retry rule."""
+    hub_without_name(t, ipv6=False)
+
+
+@site(*EXIM)
+def ipv6_hub_days_ago(t):
+    """The same with an IPv6 address, which an old Exim cuts at the first colon."""
+    hub_without_name(t, ipv6=True)
 
 
 @site(*EXIM)
@@ -129,3 +151,43 @@ def recovered_without_slot(t):
     until_refused(t, sent)
     t.open(limit)
     t.finish()
+
+
+def retry_interval(t, key):
+    """Wait for a retry record whose key ends with this text. Return the seconds from its last failure to its next attempt."""
+    def find():
+        dump = t.servers[0].host.run("exim_dumpdb", "/var/spool/exim4", "retry", check=False)
+        return re.search(rf":{re.escape(key)} .*\n\S+ \S+ +(\S+ \S+) +(\S+ \S+)", dump)
+    t.until("the failure is recorded", find)
+    last, due = (datetime.datetime.strptime(text, "%d-%b-%Y %H:%M:%S") for text in find().groups())
+    return (due - last).total_seconds()
+
+
+@site(*EXIM)
+def named_host_is_busy(t):
+    """The first host that a transport names answers 421, and the second has no slot. The first keeps its retry time."""
+    busy = t.address("a.relay.example")
+    t.receiver("a.relay.example", address=busy, greeting="421 4.3.2 busy")
+    t.receiver("b.relay.example")
+    closed = t.limit(host="b.relay.example", connections=1, closed=True)
+    t.start(macros="queue_only = true\nsplit_spool_directory = true\n", files=TO_TRANSPORT,
+            transport="  hosts = a.relay.example : b.relay.example\n")
+    t.send(to("one.example", 1))
+    t.facts["retry interval"] = retry_interval(t, busy)
+    t.open(closed)
+    t.finish()
+    t.facts["sessions"] = len(t.ledger.sessions)
+
+
+@site(*EXIM)
+def router_defers_beside_refusal(t):
+    """A router defers one domain of a message, and another domain has no slot. The first keeps its retry time."""
+    t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=1, closed=True)
+    t.start(macros="queue_only = true\n", files={"conf.d/router/100_later": (
+        "later:\n  driver = manualroute\n  route_list = later.example nowhere.example\n  host_find_failed = defer\n"
+        "  transport = remote_smtp\n")})
+    t.send([(SENDER, ["u@one.example", "u@later.example"])])
+    t.facts["retry interval"] = retry_interval(t, "later.example")
+    t.open(closed)
+    t.until("the other domain has the mail", lambda: t.ledger.messages)
