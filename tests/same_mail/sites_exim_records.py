@@ -130,26 +130,81 @@ def fallback_after_expiry(t):
     beside_expired_host(t, transport="  fallback_hosts = mx2.one.example\n")
 
 
-@site(*EXIM)
-def recovered_without_slot(t):
-    """The only MX host is back after five days, and has no slot for a message in several parts. With the setting that the manual
-    names, none of them bounces."""
+def expired_host(t, rules="* * F,4d,2s\n", macros="", **limit):
+    """The only MX host has been down for five days, which is longer than the retry rule lasts. Return its address and limit."""
     t.mx("mx.one.example", ["one.example"])
     address = t.address("mx.one.example")
-    limit = t.limit(host="mx.one.example", connections=2)
-    t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n", quick_retries=True,
-            transport="  connection_max_messages = 1\n  delay_after_cutoff = false\n")
+    limit = t.limit(**({"host": "mx.one.example"} | limit))
+    t.start(days_ago=5, macros=f"SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n{macros}",
+            files={"conf.d/retry/30_exim4-config": rules}, transport="  connection_max_messages = 1\n")
     until_deferred(t, t.send(to("one.example", 1)))
     t.each("today")
     t.until_ready()
     t.finish()
-    t.receiver("mx.one.example", address=address)
     time.sleep(4)  # for the next retry time
+    return address, limit
+
+
+def in_parts(parts):
+    return [(SENDER, [f"u{n}@one.example" for n in range(100 * parts - 50)])]
+
+
+@site(*EXIM)
+def recovered_without_slot(t):
+    """An expired host is back, and has no slot for a message in two parts. None of them bounces."""
+    address, limit = expired_host(t, connections=2)
+    t.receiver("mx.one.example", address=address)
     if t.with_slotshare:
         t.close(limit)
-    sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(150)])])
+    until_refused(t, t.send(in_parts(2)))
+    t.open(limit)
+    t.finish()
+
+
+@site(*EXIM)
+def recovered_with_low_rate(t):
+    """The first part reaches the host, and the second is refused. Exim deletes the expired record only after the third."""
+    address, _ = expired_host(t, macros="SLOTSHARE_WAIT_S = 0\nSLOTSHARE_SETTINGS = wait=0\n", messages=(1, 5))
+    t.receiver("mx.one.example", address=address)
+    t.send(in_parts(3))
+    t.finish()
+
+
+@site(*EXIM)
+def recovered_and_forced(t):
+    """The operator forces the first attempt, hours before it is due, and there is no slot for it."""
+    address, limit = expired_host(t, "* * F,4d,6h\n", connections=2)
+    t.receiver("mx.one.example", address=address)
+    for server in t.servers:
+        server.host.write("/etc/exim4/conf.d/main/01_by_hand", "queue_only = true\n")
+        server.host.run("update-exim4.conf")
+        server.queue_runs = False
+    t.each("restart")
+    t.until_ready()
+    if t.with_slotshare:
+        t.close(limit)
+    sent = t.send(in_parts(2))
+    t.each("flush")
     until_refused(t, sent)
     t.open(limit)
+    t.finish(flush=True)
+
+
+@site(*EXIM)
+def expired_and_not_due(t):
+    """Mail for an expired host that Exim does not ask bounces at once, although its limit is closed."""
+    _, limit = expired_host(t, "* * F,4d,6h\n", connections=2)
+    if t.with_slotshare:
+        t.close(limit)
+    t.send(in_parts(2))
+    t.finish()
+
+
+@site(*EXIM)
+def expired_and_still_down(t):
+    """All parts bounce after a real failure."""
+    expired_host(t, connections=1)
+    t.send(in_parts(3))
     t.finish()
 
 

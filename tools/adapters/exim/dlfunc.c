@@ -121,6 +121,32 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
 static char recipient[TEXT_BYTES]; /* of the latest connection */
 static const char no_slot[] = "slotshare: no slot is free";
 
+/* @return "": this process has a slot; otherwise why not */
+static const char *acquire_or_refuse(const struct settings *settings,
+                                     const struct slotshare_connection *connection,
+                                     const char *ends, const char *local_part) {
+    const struct slotshare_connection to = names_for_limits(settings, connection);
+    if (result_without_segment(
+            settings,
+            slot_acquire(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
+        refused_hosts_add(connection->host, recipient);
+        return no_slot;
+    }
+    return "";
+}
+
+/* Acquire the slot of the next tcp:connect. No port is known, so this counts the message, too. */
+static const char *reserve(const struct settings *settings,
+                           const struct slotshare_connection *connection, const char *local_part) {
+    (void)snprintf(recipient, sizeof recipient, "%s@%s", local_part, connection->domain);
+    if (must_wait_for_earlier_refusal(connection->host, recipient, false)) {
+        return "";
+    }
+    const char *refusal = acquire_or_refuse(settings, connection, "", local_part);
+    slot_on_connection_failure(settings, connection); /* Exim may not open it after all */
+    return refusal;
+}
+
 /* @return "": connect; otherwise why not */
 static const char *on_tcp_connect(const struct settings *settings,
                                   const struct slotshare_connection *connection, const char *ends,
@@ -136,14 +162,7 @@ static const char *on_tcp_connect(const struct settings *settings,
         refused_hosts_add(connection->host, NULL);
         return "slotshare: mail waits for a slot of another host";
     }
-    const struct slotshare_connection to = names_for_limits(settings, connection);
-    if (result_without_segment(
-            settings,
-            slot_acquire(settings, &to, count_recipients(settings, to.domain, local_part), ends))) {
-        refused_hosts_add(connection->host, recipient);
-        return no_slot;
-    }
-    return "";
+    return acquire_or_refuse(settings, connection, ends, local_part);
 }
 
 /* Events with a reply, and the first digits of replies that are new in them. msg:host:defer: to the
@@ -156,7 +175,7 @@ static const char *const replies[][2] = {{"msg:host:defer", "45"},
 
 /* event_action: {EVENT}{BINDING}{DOMAIN}{HOST}{ENDS}{SETTINGS}{DATA} -> "": continue; otherwise do
  * not connect. ENDS: "LOCAL PORT REMOTE PORT". tcp:connect needs only the last two, and as DATA the
- * local part of the recipient. */
+ * local part of the recipient. The EVENT "reserve" is not Exim's: see reserve(). */
 int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     const char *event = argument_or_empty(argc, argv, 0);
     const struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 1),
@@ -168,6 +187,9 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     settings_read(&settings, argument_or_empty(argc, argv, 5));
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
+    }
+    if (strcmp(event, "reserve") == 0) {
+        return set_expansion_result(yield, reserve(&settings, &connection, data));
     }
     refused_hosts_on_event(event, connection.domain);
     const struct slotshare_connection to = names_for_limits(&settings, &connection);
