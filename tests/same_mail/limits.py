@@ -18,6 +18,7 @@ class Limit:
     per: str = ""  # count_per: "host", "domain" or "binding"
     connections: int | None = None
     messages: tuple | None = None  # (N, seconds)
+    connects: tuple | None = None  # a rate of connections, which excesses() does not check
     recipients: tuple | None = None
     scope: bool = True  # [host], [domain] or [global]; otherwise a [limit]
     canonical: str = ""  # the receiver's own name, if `host` is an alias
@@ -33,6 +34,7 @@ class Limit:
         connections = 0 if self.closed_until == math.inf else self.connections
         lines += [self.per and f"count_per = {self.per}",
                   connections is not None and f"cluster_max_outbound_connections = {connections}",
+                  self.connects and f"cluster_outbound_throttle_connections = {self.connects[0]}/{self.connects[1]}",
                   *(f"cluster_outbound_throttle_{unit} = {rate[0]}/{rate[1]}" for unit, rate in self.rates())]
         return "".join(f"{line}\n" for line in lines if line)
 

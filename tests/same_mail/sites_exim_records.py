@@ -246,3 +246,17 @@ def router_defers_beside_refusal(t):
     t.facts["retry interval"] = retry_interval(t, "later.example")
     t.open(closed)
     t.until("the other domain has the mail", lambda: t.ledger.messages)
+
+
+@site(*EXIM)
+def first_address_is_busy(t):
+    """The IPv6 address of a host answers 421, which uses up its rate of connections. The delivery waits for the next one, and so
+    the failure keeps its retry time."""
+    busy = t.address("mx.one.example", ipv6=True)
+    t.receiver("mx.one.example", address=busy, greeting="421 4.3.2 busy")
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connects=(1, 4))
+    t.start(ipv6=True, macros="queue_only = true\nSLOTSHARE_WAIT_S = 0\nSLOTSHARE_SETTINGS = wait=0\n")
+    t.send(to("one.example", 1))
+    t.finish()
+    t.facts["sessions"] = len(t.ledger.sessions)

@@ -39,11 +39,10 @@ static char reported[HOST_BYTES]; /* a host whose reply counts already; empty: n
 
 /* The message of a child, over its attempts: see tools/lib/attempt.h. */
 static struct {
-    struct slot *unused;      /* has had no connection yet; NULL: none */
-    char host[HOST_BYTES];    /* of that slot */
-    char greeted[HOST_BYTES]; /* the last host that has answered */
-    bool is_early;            /* PIPECONNECT: the event of the greeting precedes the connection */
-    bool is_open;             /* a connection has been greeted, and is not closed */
+    struct slot *unused;   /* has had no connection yet; NULL: none */
+    char host[HOST_BYTES]; /* of the last slot */
+    bool is_early;         /* PIPECONNECT: the event of the greeting precedes the connection */
+    bool is_open;          /* a connection has been greeted, and is not closed */
     unsigned recipients;
     uint64_t due, counted; /* keys of the rate limits that have yet to count it, and that have */
 } attempt;
@@ -210,19 +209,19 @@ static bool can_count_at_greeting(const char *ends) {
            (strcmp(port, " 25") == 0 || strcmp(port, " 587") == 0 || strcmp(port, " 2525") == 0);
 }
 
-/* Has this host answered an earlier connection of this delivery? */
-static bool host_has_greeted_before(const char *host) {
-    return host != NULL && host[0] != '\0' && strcmp(attempt.greeted, host) == 0;
+/* Was the last slot of this delivery for the same host? */
+static bool is_second_connection(const char *host) {
+    return host != NULL && host[0] != '\0' && strcmp(attempt.host, host) == 0;
 }
 
 /* Return how long a request for a slot can wait, in ms. why: its limits now */
 static int choose_wait_time_ms(const struct settings *settings, const struct call *look,
                                bool is_counted) {
-    /* Without a second connection, as after a failure of TLS, the next run would repeat the first.
-     */
+    /* Without a second connection, as after a failure of TLS or of the host's first address, the
+     * next run would repeat the first. */
     enum { AGAIN_MS = 60000 };
     const struct slotshare_explanation *why = &look->why;
-    const bool again = host_has_greeted_before(look->connection.host);
+    const bool again = is_second_connection(look->connection.host);
     const int64_t wait_ms = again ? AGAIN_MS : settings->wait_ms - waited_ms;
     const struct slotshare_limit *rate = is_counted ? NULL : find_rate_beyond_timeout(why, wait_ms);
     if (rate != NULL) {
@@ -277,8 +276,7 @@ static int acquire_slot_with_wait(const struct settings *settings, struct attemp
     slotshare *spare = !call->why.would_admit && call->wait_ms > 0 ? safe_call_take_spare() : NULL;
     const int64_t began = clock_ms();
     int (*function)(struct call *) = later || is_counted ? call_acquire_connection : call_acquire;
-    if (settings->immediate && call->wait_ms > 0 &&
-        !host_has_greeted_before(call->connection.host)) {
+    if (settings->immediate && call->wait_ms > 0 && !is_second_connection(call->connection.host)) {
         /* Without a wait first, because count_acquires() reads the whole table. */
         const int wait_ms = call->wait_ms;
         call->wait_ms = 0;
@@ -336,7 +334,8 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
     }
     send_slot_descriptor_to_parent(slot->held.keep);
     (void)snprintf(slot->remote, sizeof slot->remote, "%s", find_remote_endpoint(ends));
-    (void)snprintf(attempt.host, sizeof attempt.host, "%s", host);
+    /* A child must not inherit the host of a call-out. */
+    (void)snprintf(attempt.host, sizeof attempt.host, "%s", is_transport_process() ? host : "");
     attempt.unused = is_transport_process() ? slot : NULL;
     attempt.recipients = recipients;
     return SLOTSHARE_OK;
@@ -359,7 +358,6 @@ int slot_on_smtp_greeting(const struct settings *settings,
     attempt.unused = NULL;
     attempt.due = 0;
     attempt.is_open = true;
-    memcpy(attempt.greeted, attempt.host, sizeof attempt.greeted);
     while (due != 0 &&
            (result = call_segment_and_log_errors(settings, &count.call, call_count_message)) ==
                SLOTSHARE_FULL &&
