@@ -204,3 +204,32 @@ def one_recipient_each(t):
 def several_recipients_each(t):
     """The same with two recipients in each connection."""
     beside_full_mailbox(t, 9, max_rcpt=2)
+
+
+def before_second_address(t, **behaviour):
+    """The IPv6 address of a host, which Exim tries first, defers the mail, and the limit closes meanwhile. The next slot is for the
+    other address. Otherwise a low rate of connections would never let the mail leave."""
+    t.receiver("mx.one.example", address=t.address("mx.one.example", ipv6=True), greeting_s=3, **behaviour)
+    t.receiver("mx.one.example", "one.example")
+    limit = t.limit(host="mx.one.example", connections=1)
+    t.start(ipv6=True, macros="queue_only = true\n")
+    sent = t.send(to("one.example", 1))
+    t.until("the first address is asked", lambda: t.ledger.sessions)
+    limit.closed_from = limit.closed_until = math.inf  # as t.close(), but this connection may stay
+    t.reload_limits()
+    until_refused(t, sent)
+    t.open(limit)
+    t.finish()
+    t.facts["sessions"] = len(t.ledger.sessions)
+
+
+@site(*EXIM)
+def second_address_after_greeting(t):
+    """One address of a host answers 421, and there is no slot for the other. The first is not asked again."""
+    before_second_address(t, greeting="421 4.3.2 busy")
+
+
+@site(*EXIM)
+def second_address_after_text(t):
+    """The same if it defers the text."""
+    before_second_address(t, refuse_text=lambda _: "451 4.3.0 try again later")
