@@ -23,6 +23,7 @@
 
 enum {
     RECENT_MS = 1000, /* a refused caller is expected to try again for so long */
+    REJOIN_MS = 100,  /* after a long wait for a slot, the next caller is expected for so long */
     POLL_MS = 10000,  /* longest pause of a caller that polls */
     COUNT_EVERY_MS = 5,
     ASK_MS = 500, /* a turn to ask for all that a message needs */
@@ -159,6 +160,20 @@ static void track_new_refusals(struct sample *sample, uint64_t refusals, int32_t
     sample->pause = waiting ? 0 : sample->pause;
 }
 
+/* Waiters are refused again and again. If a long wait for a slot ends and no other one follows, the
+ * work has run out, so these refusals must not keep an idle slot from other nodes for RECENT_MS.
+ * Those of a short wait do, because its caller may have given up before a slot could arrive. */
+static void forget_refusals_of_ended_wait(struct sample *sample, bool waiting, uint64_t now) {
+    if (waiting) {
+        sample->waited_from = sample->was_waiting ? sample->waited_from : now;
+        sample->waited_until = now;
+    } else if (sample->grown >= sample->waited_from + RECENT_MS &&
+               sample->grown <= sample->waited_until && now - sample->waited_until > REJOIN_MS) {
+        sample->recent = 0;
+    }
+    sample->was_waiting = waiting;
+}
+
 /* Return how many more events of a rate limit this node wants, if its callers want `more`.
  *
  * A message needs capacity for all its recipients at once. If several nodes ask for that, each can
@@ -215,9 +230,13 @@ static int32_t estimate_counter_demand(struct control *control, uint32_t index, 
     if (sample->generation != generation) {
         sample->generation = generation;
         sample->refusals = sample->grown = sample->recent = 0;
+        sample->was_waiting = false;
     }
     int32_t waiting = sample->round == control->round ? (int32_t)sample->waiting : 0;
     track_new_refusals(sample, refusals, in_use, waiting > 0, now);
+    if (!counter_is_rate(&control->handle->segment, counter)) {
+        forget_refusals_of_ended_wait(sample, waiting > 0, now);
+    }
     int32_t most = in_use + 2;
     int32_t tried = (int32_t)sample->recent < most ? (int32_t)sample->recent : most;
     int32_t more = waiting > tried ? waiting : tried;

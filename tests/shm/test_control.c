@@ -266,6 +266,49 @@ PLACE_TEST(a_caller_that_polls_wants_a_slot_in_between, clustered) {
     assert_int_equal(wanted_after(control, 2000), 0); /* it has its slot */
 }
 
+/* Let a queue wait for this time, by the bridge's readings, and then give up its request. */
+static void wait_in_vain(struct control *control, slotshare *handle, uint64_t ms) {
+    const struct slotshare_connection edge = to_host("edge");
+    struct sample *sample = &control->sample[edge_of(control)];
+    slotshare_queue *queue;
+    slotshare_slot slot;
+    assert_int_equal(slotshare_queue_open(handle, &queue), SLOTSHARE_OK);
+    assert_int_equal(slotshare_queue_add(queue, &edge, NULL, -1), SLOTSHARE_OK);
+    while (!sample->was_waiting) {
+        nap();
+        (void)read_edge(control);
+    }
+    assert_int_equal(take_host(handle, "edge", &slot), SLOTSHARE_FULL);
+    assert_true(wanted_after(control, 0) > 0);
+    slotshare_queue_close(queue);
+    sample->refusals = stat_of(handle, "host:edge").refusals; /* as if read during the wait */
+    sample->waited_from = sample->grown - ms;
+    control->counted = 0;
+}
+
+/* As wanted_after(), for the time since the end of a wait. */
+static int32_t wanted_after_wait(struct control *control, uint64_t ms) {
+    control->sample[edge_of(control)].waited_from -= ms;
+    control->sample[edge_of(control)].waited_until -= ms;
+    return wanted_after(control, ms);
+}
+
+PLACE_TEST(the_demand_of_a_long_wait_ends_with_it, clustered) {
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    slotshare_slot slot[64];
+    const struct sample *sample = &control->sample[edge_of(control)];
+    session_until(control, control_now() + 600000);
+    assert_int_equal(take_all(handle, slot), 8);
+    wait_in_vain(control, handle, 500); /* its caller may poll */
+    assert_true(wanted_after_wait(control, 150) > 0 || control_now() - sample->grown > 1000);
+    wait_in_vain(control, handle, 5000);
+    assert_int_equal(wanted_after_wait(control, 150), 0);
+    assert_int_equal(take_all(handle, slot + 8), 0); /* a later refusal counts as usual */
+    assert_int_equal(wanted_after(control, 0), 1);
+    assert_true(wanted_after_wait(control, 150) > 0 || control_now() - sample->grown > 1000);
+}
+
 /* A slot above the share can be one that another node waits for. */
 PLACE_TEST(what_is_given_back_above_the_share_rings, clustered) {
     struct control *control = bridge_open(place);
