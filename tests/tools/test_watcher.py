@@ -172,6 +172,34 @@ class WatcherTest(WatcherCase):
         self.leave(client, "idle", ours)
         self.assertEqual(theirs.recv(9), b"QUIT\r\n")
 
+    def test_other_nodes_get_a_slot_when_no_more_mail_follows(self):
+        """That is decided at the end of a delivery, even if the connection then serves another one. The second slot hides from
+        later decisions that another node uses the limit."""
+        self.begin(ONE.replace("= 1", "= 2"), shared=COUNTER, share=2)
+        for mail_follows in (False, True):
+            first, ours, theirs = self.connected()
+            last = self.dial()
+            last.send(b"job 1 smtp A2")
+            self.leave(first, "idle", ours)
+            self.assertTrue(self.is_waiting(last))
+            if self.ask(last, f"reuse {self.cookie(ours)} 127.0.0.1 {self.port}")[0] == "x":
+                self.skipTest("the machine is so slow that the connection has ended already")
+            other = self.start(SLOTSHARE, "run", "--host", MX, "cat", stdin=subprocess.PIPE)
+            eventually("both slots are in use", lambda: self.in_use(COUNTER) == 2)
+            if mail_follows:
+                with self.job() as following:
+                    eventually("it waits", lambda: self.counter(COUNTER)["waiting"] == 1)
+                    self.assertTrue(self.is_waiting(following))
+                eventually("it has gone", lambda: self.counter(COUNTER)["waiting"] == 0)
+            self.leave(last, "idle", ours)
+            if mail_follows:
+                self.assertFalse(select.select([theirs], [], [], 0.5)[0])
+            else:
+                self.assertEqual(theirs.recv(9), b"QUIT\r\n")
+            theirs.close()
+            other.stdin.close()
+            eventually("the slots are free", lambda: self.in_use(COUNTER) == 0)
+
     def test_a_session_through_tlsproxy_ends_as_without_slotshare(self):
         """The proxy and then the receiver get an end of file, although all descriptors of Postfix are still open here. The
         slot lasts until the receiver has closed, too."""
