@@ -87,6 +87,9 @@ class OnTest(Case):
         for value, is_named in (("1", True), ("0.7", True), ("3/4", True), ("1/2", False), ("0", False), ("1/concurrency", False)):
             command.postconf = lambda *_, value=value: f"{command.FEEDBACK} = 1/2\n{name} = {value}\nsoft_bounce = no"
             self.assertRegex(command.feedback_advice(), f"postconf -e {name}=1/2;" if is_named else "^$")
+        for listed in (command.FEEDBACK.replace("negative", "positive"), command.FEEDBACK):  # main.cf has only this one
+            command.postconf = lambda *words, listed=listed: f"{listed if '-nx' in words else words[-1]} = 1"
+            self.assertIn(f"postconf -e {command.FEEDBACK}=1/2;", command.feedback_advice())
 
     def test_what_could_bounce(self) -> None:
         """A rate needs no window, a warm-up lowers it, and a lifetime without a unit is in days."""
