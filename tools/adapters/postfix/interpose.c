@@ -52,13 +52,20 @@ OPEN_CALL(open)   /* NOLINT(clang-analyzer-valist.Uninitialized): it has va_star
 OPEN_CALL(open64) /* NOLINT(clang-analyzer-valist.Uninitialized) */
 
 EXPORT int close(int fd) {
-    if (fd >= 0 && shim_is_active()) {
-        const int error = errno;
-        session_before_close(fd);
-        delivery_on_file_close(fd);
-        errno = error;
+    if (fd < 0 || !shim_is_active()) {
+        return NEXT(close)(fd);
     }
-    return NEXT(close)(fd);
+    int error = errno;
+    const bool passes_on = session_before_close(fd);
+    delivery_on_file_close(fd);
+    errno = error;
+    const int result = NEXT(close)(fd);
+    error = errno;
+    if (passes_on) {
+        delivery_give_way_to_next();
+    }
+    errno = error;
+    return result;
 }
 
 /* ---- lookups. A delivery asks for its turn in the first one that finds an address ---- */

@@ -155,10 +155,10 @@ static bool may_be_passed_to_proxy(void) {
 /* Postfix closes without reading the reply to QUIT. The kernel would then reset the connection and
  * forget it, while the receiver still counts it. With a copy, the watcher sees the receiver's FIN.
  * It also needs the copy to end an idle connection. */
-void session_before_close(int fd) {
+bool session_before_close(int fd) {
     struct sockaddr_storage peer;
     if (fd != session.fd) {
-        return;
+        return false;
     }
     const enum ending ending = classify_session_end(
         getpeername(fd, (struct sockaddr *)&peer, &(socklen_t){sizeof peer}) == 0);
@@ -166,9 +166,10 @@ void session_before_close(int fd) {
     if (may_be_passed_to_proxy()) {
         (void)watcher_tell(fd, "alias 0");
     }
+    const bool is_orderly = ending == ENDING_QUIT || ending == ENDING_IDLE;
     if (session.verdict != VERDICT_UNCOUNTED) {
-        (void)watcher_tell(ending == ENDING_QUIT || ending == ENDING_IDLE ? fd : -1, "left %s",
-                           session_ending_name(ending));
+        (void)watcher_tell(is_orderly ? fd : -1, "left %s", session_ending_name(ending));
     }
     session.fd = -1;
+    return is_orderly && session_is_limited();
 }
