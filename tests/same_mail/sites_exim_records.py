@@ -64,7 +64,7 @@ def burst_refused_days_ago(t):
     t.receiver("mx.one.example", "one.example", message_s=0)
     limit = t.limit(host="mx.one.example", connections=10, closed=True)
     t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nsmtp_accept_queue_per_connection = 0\n")
-    for count in (1, 60):
+    for count in (1, 150):
         if count > 1:
             t.close(limit)
             t.each("today")
