@@ -47,6 +47,21 @@ def fallback_after_deferral(t):
                                     "  transport = remote_smtp\n  fallback_hosts = mx2.one.example\n"})
 
 
+@site(*EXIM)
+def deferral_among_many_domains(t):
+    """The same for one domain in the middle of a message with many others."""
+    domains = [f"one-of-many-domains-with-a-long-name-{n}.example" for n in range(40)]
+    t.receiver("mx.many.example", *domains, message_s=0, tls="none")
+    t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    closed = t.limit(host="mx2.one.example", connections=2, closed=True)
+    t.start()
+    domains.insert(len(domains) // 2, "one.example")
+    until_refused(t, t.send([(SENDER, [f"u@{domain}" for domain in domains])]))
+    t.open(closed)
+    t.finish()
+
+
 def beside_closed_backup(t, rules, deferrals):
     """mx1.one.example defers so many attempts, and its backup takes no mail. Return the times of the attempts, and the message."""
     attempts = []

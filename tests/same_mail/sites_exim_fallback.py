@@ -294,6 +294,28 @@ def restart_before_fallback(t):
     t.finish()
 
 
+@site("exim-light")
+def restart_in_split_domain(t):
+    """slotshare-socket refuses the MX host of a domain, and forgets that in a restart. Then the dead hub of other mailboxes has
+    a slot for one part, and none for the next. Only the mail of the hub goes to the fallback host."""
+    t.receiver("mx.one.example", "one.example")
+    t.drop_syns(t.address("inside.example"))
+    t.receiver("fallback.example")
+    slow = t.receiver("mx.slow.example", "slow.example")
+    closed = t.limit(host="mx.one.example", connections=2, closed=True)
+    t.limit(host="inside.example", connections=1)
+    t.start(macros=NO_WAIT, files=SPLIT_ROUTERS, connect_timeout=4,
+            transport="  fallback_hosts = fallback.example\n  max_rcpt = 1\n  connection_max_messages = 1\n")
+    slow.flowing.clear()
+    sent = t.send([(SENDER, ["u@one.example", "u@slow.example", "v@slow.example", "hub1@one.example", "hub2@one.example"])])
+    t.until("the slow host has both processes", lambda: sum(m.session.host == slow.name for m in t.ledger.messages) == 2)
+    t.each("kill_slotshare")
+    slow.flowing.set()
+    t.until("the mail is deferred or gone", lambda: is_deferred(sent[0]) or not t.missing(sent))
+    t.open(closed)
+    t.finish()
+
+
 @site(*EXIM)
 def cutthrough(t):
     """Exim passes mail on while it receives it. A message without a slot is queued instead of being refused."""

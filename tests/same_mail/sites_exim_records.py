@@ -218,19 +218,31 @@ def retry_interval(t, key):
     return (due - last).total_seconds()
 
 
-@site(*EXIM)
-def named_host_is_busy(t):
-    """The first host that a transport names answers 421, and the second has no slot. The first keeps its retry time."""
+def busy_before_closed_host(t, macros):
     busy = t.address("a.relay.example")
     t.receiver("a.relay.example", address=busy, greeting="421 4.3.2 busy")
     t.receiver("b.relay.example")
     closed = t.limit(host="b.relay.example", connections=1, closed=True)
-    t.start(macros="queue_only = true\nsplit_spool_directory = true\n", files=TO_TRANSPORT,
-            transport="  hosts = a.relay.example : b.relay.example\n")
-    t.send(to("one.example", 1))
+    t.start(macros=macros, files=TO_TRANSPORT, transport="  hosts = a.relay.example : b.relay.example\n")
+    sent = t.send(to("one.example", 1))
     t.facts["retry interval"] = retry_interval(t, busy)
     t.open(closed)
+    return sent
+
+
+@site(*EXIM)
+def named_host_is_busy(t):
+    """The first host that a transport names answers 421, and the second has no slot. The first keeps its retry time."""
+    busy_before_closed_host(t, "queue_only = true\nsplit_spool_directory = true\n")
     t.finish()
+    t.facts["sessions"] = len(t.ledger.sessions)
+
+
+@site(*EXIM)
+def busy_host_in_named_queue(t):
+    """The same in a named queue, which has its own directory for the logs of messages."""
+    sent = busy_before_closed_host(t, "MAIN_ACL_CHECK_RCPT = accept queue = bulk\nSLOTSHARE_OWN_ROUTERS = yes\n")
+    t.until("the mail arrives", lambda: not t.missing(sent), nudge=lambda: t.servers[0].host.run("exim4", "-qGbulk"))
     t.facts["sessions"] = len(t.ledger.sessions)
 
 
