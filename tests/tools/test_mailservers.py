@@ -107,6 +107,15 @@ class EximTest(Case):
                 self.turn_on(self.write("exim.conf", text))
             self.assertEqual(self.command.read(self.path("exim.conf")), text)
 
+    def test_deliveries_without_root_change_nothing(self) -> None:
+        path = self.write("exim.conf", CONFIGURATION)
+        self.command.loads_modules, self.command.source_files = lambda: True, lambda: [path]
+        for option in ("deliver_drop_privilege", "mua_wrapper"):
+            self.command.setting = lambda name, option=option: name if name == option else f"no_{name}"
+            with self.assertRaisesRegex(self.command.Failure, f"with {option}, "):
+                self.command.set_up()
+            self.assertEqual(self.command.read(path), CONFIGURATION)
+
     def test_files_that_were_copied_by_hand(self) -> None:
         for line, expected in (("", False), (f".include {self.command.PARTS}/slotshare-light.main\n", True)):
             configuration = self.command.Configuration([self.write("exim.conf", line + CONFIGURATION)])
