@@ -248,3 +248,21 @@ def second_address_after_greeting(t):
 def second_address_after_text(t):
     """The same if it defers the text."""
     before_second_address(t, refuse_text=lambda _: "451 4.3.0 try again later")
+
+
+@site(*EXIM)
+def refused_before_dead_address(t):
+    """TLS fails with the only working address of the primary, and there is no slot for the connection in the clear. That address
+    has deferred nothing, so the next delivery must not pass over it for the backup."""
+    t.receiver("mx1.one.example", "one.example", address=t.address("mx1.one.example", ipv6=True), greeting_s=3, tls="broken")
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    limit = t.limit(host="mx1.one.example", connections=1)
+    t.start(ipv6=True, macros="queue_only = true\n")
+    sent = t.send(to("one.example", 1))
+    t.until("the first address is asked", lambda: t.ledger.sessions)
+    limit.closed_from = limit.closed_until = math.inf  # as t.close(), but this connection may stay
+    t.reload_limits()
+    until_refused(t, sent)
+    t.open(limit)
+    t.finish()
