@@ -208,6 +208,30 @@ def expired_and_still_down(t):
     t.finish()
 
 
+@site(*EXIM)
+def address_expired_twice(t):
+    """The primary has been down for days. Its address is due only under another name, so Exim skips it, and the mail does not wait
+    for its closed limit."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.mx("mx.old.example", ["old.example"])
+    t.dns.addresses["mx.old.example"].append(t.address("mx1.one.example"))
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    limit = t.limit(host="mx1.one.example", connections=2)
+    t.start(days_ago=5, files={"conf.d/retry/30_exim4-config": "mx.old.example * F,4d,2s\n* * F,4d,6h\n"})
+    t.send(to("one.example", 1))
+    t.finish()
+    until_deferred(t, t.send(to("old.example", 1)))
+    t.each("today")
+    t.until_ready()
+    t.send(to("one.example", 1))
+    t.finish()
+    time.sleep(3)  # for the next retry time of the other name
+    if t.with_slotshare:
+        t.close(limit)
+    t.send([(SENDER, ["u@one.example", "v@one.example"])])
+    t.finish()
+
+
 def retry_interval(t, key):
     """Wait for a retry record whose key ends with this text. Return the seconds from its last failure to its next attempt."""
     def find():
