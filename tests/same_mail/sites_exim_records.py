@@ -232,6 +232,28 @@ def address_expired_twice(t):
     t.finish()
 
 
+@site(*EXIM)
+def message_has_expired(t):
+    """A host has deferred the text of one message until that bounced. Now it is down, and not due. It has not expired, so other
+    mail goes to the backup, and does not wait for its closed limit."""
+    primary = t.receiver("mx1.one.example", "one.example", refuse_text=lambda _: "451 4.3.0 try again later")
+    backup = t.receiver("mx2.one.example", "one.example", preference=20, refuse_text=primary.refuse_text)
+    limit = t.limit(host="mx1.one.example", connections=2)
+    t.start(days_ago=5, files={"conf.d/retry/30_exim4-config": "* data_4xx F,4d,2s\n* * F,4d,6h\n"})
+    until_deferred(t, t.send(to("one.example", 1)))
+    t.each("today")
+    t.until_ready()
+    t.finish()
+    primary.greeting, backup.refuse_text = "421 4.3.2 busy", None
+    t.send(to("one.example", 1))
+    t.finish()
+    time.sleep(3)  # for the next retry time of the bounced message
+    if t.with_slotshare:
+        t.close(limit)
+    t.send([(SENDER, ["u@one.example", "v@one.example"])])
+    t.finish()
+
+
 def retry_interval(t, key):
     """Wait for a retry record whose key ends with this text. Return the seconds from its last failure to its next attempt."""
     def find():

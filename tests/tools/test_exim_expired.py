@@ -16,6 +16,10 @@ DUMP = """\
 24-Dec-2026 05:34:20  29-Dec-2026 05:34:20  01-Jan-2027 00:00:00
   R:routed.example -1 0 host lookup did not complete
 24-Dec-2026 05:34:20  29-Dec-2026 05:34:20  01-Jan-2027 00:00:00 *
+  T:text.example:192.0.2.3:1xgcDd-0000C2-1F -46 13133 451 later
+24-Dec-2026 05:34:20  29-Dec-2026 05:34:20  01-Jan-2027 00:00:00 *
+  T:text.example:192.0.2.3:587:1xgcDk-000000000Bz-2TK1 -46 13133 451 later
+24-Dec-2026 05:34:20  29-Dec-2026 05:34:20  01-Jan-2027 00:00:00 *
   T:early.example:192.0.2.1 110 77 Connection timed out
 24-Dec-2026 05:34:20  29-Dec-2026 05:34:20  01-Jan-2027 00:00:00 *
 """
