@@ -327,3 +327,17 @@ def cutthrough(t):
     t.open(closed)
     t.send(to("one.example", 2))
     t.finish()
+
+
+@site(*EXIM)
+def fallback_with_one_slot(t):
+    """The MX host is down, and the only slot of the domain is free again for the fallback host, whose delivery does not wait."""
+    t.mx("mx1.one.example", ["one.example"])
+    t.address("mx1.one.example")
+    t.receiver("mx2.one.example")
+    t.limit(domain="one.example", connections=1)
+    t.start(macros="SLOTSHARE_WAIT_S = 0\nSLOTSHARE_SETTINGS = wait=0\n", quick_retries=True,
+            transport="  fallback_hosts = mx2.one.example\n")
+    sent = t.send(to("one.example", 1))
+    t.finish()
+    t.facts["refused"] = "alternate response" in sent[0].server.host.read("/var/log/exim4/mainlog")

@@ -201,6 +201,10 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     if (strcmp(event, "tcp:close") == 0) {
         slots_release_closed(&settings, &to, ends);
     }
+    /* The last host has failed, so no address needs an unused slot, but a fallback host may. */
+    if (strcmp(event, "msg:defer") == 0) {
+        slots_release_closed(&settings, &to, NULL);
+    }
     for (size_t i = 0; i < sizeof replies / sizeof replies[0]; i++) {
         if (strcmp(event, replies[i][0]) == 0) {
             slot_on_connection_failure(&settings, &to);
