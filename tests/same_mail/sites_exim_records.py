@@ -137,6 +137,7 @@ def expired_host(t, rules="* * F,4d,2s\n", macros="", **limit):
     limit = t.limit(**({"host": "mx.one.example"} | limit))
     t.start(days_ago=5, macros=f"SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n{macros}",
             files={"conf.d/retry/30_exim4-config": rules}, transport="  connection_max_messages = 1\n")
+    time.sleep(limit.messages[1] if limit.messages else 0)  # a new segment sends nothing for one window
     until_deferred(t, t.send(to("one.example", 1)))
     t.each("today")
     t.until_ready()
