@@ -68,9 +68,11 @@ class Postfix(MailServer):
         return self.host.run(*command, **options)
 
     def age_configuration(self):
-        """Postfix's programs sleep before they read a file that was changed within the last second."""
+        """Postfix's programs sleep before they read a file that was changed within the last second. An older one is
+        left alone, because the watcher reads a file only when nothing has touched it for a while."""
         for path in glob.glob(self.host.path("/etc/postfix*/m*.cf")):
-            os.utime(path, (time.time() - 10,) * 2)
+            if os.stat(path).st_mtime > time.time() - 5:
+                os.utime(path, (time.time() - 10,) * 2)
 
     def configure(self, relay="", logins=None, quick_retries=False, connect_timeout=0, tls_reuse=False, services=(),
                   on=(), instance=False, **main_cf):
@@ -150,8 +152,8 @@ class Postfix(MailServer):
         self.wake_pickup()
 
     def wake_pickup(self):
-        """pickup(8) closes the connection if the request takes a second, as on a busy machine."""
-        self.run("sh", "-c", "for _ in 1 2 3 4 5; do postkick public pickup W && exit; done; exit 1")
+        """pickup(8) can close the connection after the request's first byte, and postkick then ends with SIGPIPE."""
+        self.run("sh", "-c", "postkick public pickup W || [ $? = 141 ]")
 
     def hold_and_release(self):
         self.run("postsuper", "-h", "ALL", "deferred")
