@@ -118,8 +118,7 @@ def second_address_after_deferral(t):
     rule, count = greylist(), 10
 
     def close():
-        primary.closed_from = primary.closed_until = math.inf  # as t.close(), but these connections may stay
-        t.reload_limits()
+        t.close_in_use(primary)
     all_connected = threading.Barrier(count, close)
 
     def refuse(recipient):
@@ -192,8 +191,7 @@ def beside_full_mailbox(t, recipients, max_rcpt):
     def refuse(recipient):
         if not full:
             full.append(recipient)
-            primary.closed_from = primary.closed_until = math.inf  # as t.close(), but this connection may stay
-            t.reload_limits()
+            t.close_in_use(primary)
         return "452 4.2.2 mailbox full" if recipient in full else None
     t.receiver("mx1.one.example", "one.example", refuse=refuse)
     t.receiver("mx2.one.example", "one.example", preference=20)
@@ -221,20 +219,24 @@ def several_recipients_each(t):
     beside_full_mailbox(t, 9, max_rcpt=2)
 
 
+def close_during_first_connection(t, host):
+    """Send one message. The host's limit closes during its first connection, and opens when the next one has been refused."""
+    limit = t.limit(host=host, connections=1)
+    t.start(ipv6=True, macros="queue_only = true\n")
+    sent = t.send(to("one.example", 1))
+    t.until("the first address is asked", lambda: t.ledger.sessions)
+    t.close_in_use(limit)
+    until_refused(t, sent)
+    t.open(limit)
+    t.finish()
+
+
 def before_second_address(t, **behaviour):
     """The IPv6 address of a host, which Exim tries first, defers the mail, and the limit closes meanwhile. The next slot is for the
     other address. Otherwise a low rate of connections would never let the mail leave."""
     t.receiver("mx.one.example", address=t.address("mx.one.example", ipv6=True), greeting_s=3, **behaviour)
     t.receiver("mx.one.example", "one.example")
-    limit = t.limit(host="mx.one.example", connections=1)
-    t.start(ipv6=True, macros="queue_only = true\n")
-    sent = t.send(to("one.example", 1))
-    t.until("the first address is asked", lambda: t.ledger.sessions)
-    limit.closed_from = limit.closed_until = math.inf  # as t.close(), but this connection may stay
-    t.reload_limits()
-    until_refused(t, sent)
-    t.open(limit)
-    t.finish()
+    close_during_first_connection(t, "mx.one.example")
     t.facts["sessions"] = len(t.ledger.sessions)
 
 
@@ -257,12 +259,4 @@ def refused_before_dead_address(t):
     t.receiver("mx1.one.example", "one.example", address=t.address("mx1.one.example", ipv6=True), greeting_s=3, tls="broken")
     t.address("mx1.one.example")
     t.receiver("mx2.one.example", "one.example", preference=20)
-    limit = t.limit(host="mx1.one.example", connections=1)
-    t.start(ipv6=True, macros="queue_only = true\n")
-    sent = t.send(to("one.example", 1))
-    t.until("the first address is asked", lambda: t.ledger.sessions)
-    limit.closed_from = limit.closed_until = math.inf  # as t.close(), but this connection may stay
-    t.reload_limits()
-    until_refused(t, sent)
-    t.open(limit)
-    t.finish()
+    close_during_first_connection(t, "mx1.one.example")
