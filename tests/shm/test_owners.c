@@ -2,7 +2,9 @@
 /* Which processes are alive, and what happens to the slots of dead ones. */
 #include <errno.h>
 #include <fcntl.h>
+#include <malloc.h>
 #include <pthread.h>
+#include <semaphore.h>
 #include <signal.h>
 #include <string.h>
 #include <sys/wait.h>
@@ -440,6 +442,49 @@ PLACE_TEST(a_thread_that_ends_leaves_its_slots, limits) {
         assert_int_equal(slotshare_release(handle, visit[i].slot), SLOTSHARE_OK);
     }
     assert_int_equal(stat_of(handle, "domain:open").in_use, 0);
+}
+
+struct last_call {
+    slotshare *handle;
+    sem_t made;
+};
+
+static void *make_last_call(void *arg) {
+    struct last_call *call = arg;
+    slotshare_slot slot;
+    (void)take_host(call->handle, "two", &slot);
+    (void)sem_post(&call->made);
+    return NULL;
+}
+
+static bool close_beside_ending_threads(struct place *place, int rounds) {
+    enum { THREADS = 8 };
+    struct last_call call;
+    pthread_t thread[THREADS];
+    (void)mallopt(M_MMAP_THRESHOLD, 4096); /* so that a use after free is a crash */
+    CHECK(sem_init(&call.made, 0, 0) == 0);
+    for (int round = 0; round < rounds; round++) {
+        CHECK(place_try(place, &call.handle, true, false) == SLOTSHARE_OK);
+        for (int i = 0; i < THREADS; i++) {
+            CHECK(pthread_create(&thread[i], NULL, make_last_call, &call) == 0);
+        }
+        for (int i = 0; i < THREADS; i++) {
+            CHECK(sem_wait(&call.made) == 0);
+        }
+        /* Hold the threads up in their destructors, so that the close meets them there. */
+        pthread_mutex_lock(&call.handle->mutex);
+        nap();
+        pthread_mutex_unlock(&call.handle->mutex);
+        slotshare_close(call.handle);
+        for (int i = 0; i < THREADS; i++) {
+            CHECK(pthread_join(thread[i], NULL) == 0);
+        }
+    }
+    return true;
+}
+
+PLACE_TEST(a_close_meets_threads_that_end, limits) {
+    assert_int_equal(child_end(place, child_start(place, close_beside_ending_threads, 500)), 0);
 }
 
 /* In the child, another thread uses the handle first, and then the thread that forked. */
