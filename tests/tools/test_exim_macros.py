@@ -1,0 +1,41 @@
+# SPDX-License-Identifier: MIT
+# Labels: quick unsanitized
+"""Exim refuses a macro whose name contains that of an earlier one. So each name in capitals that our parts define
+forbids some names to operators, and a new one can stop an Exim at an upgrade."""
+import glob
+import re
+import unittest
+
+from support import BUILD
+
+SETTINGS = {"BINDING", "BURST_S", "MODULE", "MXS", "QUEUE", "SERVICE", "SETTINGS", "WAIT_S"}
+FOR_COPIES = {"BEGIN", "EVENT", "IN_PARTS", "LOOK", "REFUSED", "RETRY_KEY"}
+
+
+def read(pattern):
+    text = ""
+    for path in glob.glob(f"{BUILD}/tools/adapters/exim/{pattern}"):
+        with open(path, encoding="utf-8") as file:
+            text += re.sub(r"(?m)^#.*", "", file.read())
+    return text
+
+
+def defined(text):
+    return set(re.findall(r"(?m)^([A-Z]\w*) *=", text))
+
+
+class MacrosTest(unittest.TestCase):
+    def test_only_public_names_are_in_capitals(self):
+        capitals = {name for name in defined(read("*.main")) if not re.fullmatch(r"Slotshare_[a-z_]+", name)}
+        self.assertEqual(capitals, {"SLOTSHARE_" + name for name in SETTINGS | FOR_COPIES})
+
+    def test_each_private_name_is_defined(self):
+        """Exim would take any other for text."""
+        for flavour in "light", "heavy":
+            main = read(f"slotshare-{flavour}.main")
+            used = set(re.findall(r"Slotshare_[a-z_]+", main + read("*.transport") + read("*.retry")))
+            self.assertEqual(used - defined(main), set(), flavour)
+
+
+if __name__ == "__main__":
+    unittest.main()
