@@ -249,6 +249,16 @@ class Life(Case):
         self.assertEqual(fifth.members(), ["mta2", "mta3", "mta5"])
 
 
+class Expired(Case):
+    def test_the_ca_host_renews_its_own_certificate_without_its_bridge(self):
+        """The bridge does not start with a certificate that has expired."""
+        first = self.host("mta1", Cluster.LIMITS)
+        first.invite()
+        with contextlib.suppress(base.Failure):  # the rest of a renewal needs the bridge
+            first.renew(days=370)
+        self.assertGreater(certificates.validity((first.etc / "node.pem").read_text())[1], time.time() + 700 * DAY)
+
+
 class Overwritten(Case):
     def test_a_member_without_its_section_does_not_become_a_single_host(self):
         first = self.host("mta1", Cluster.LIMITS)
