@@ -36,6 +36,12 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
         return NET_RENEWAL_BAD;
     }
     const bool same = net_has_tls(net) && net_tls_files_are_equal(&files, &net->files);
+    if (files.has_ignored_list && !same) {
+        log_event(net->log, LOG_LEVEL_WARNING, "revocation_list_ignored", "ca", files.path[TLS_CA],
+                  "reason", "it expires or is damaged, so its certificates are still accepted",
+                  "note", "create it with openssl ca -gencrl -crl_nextupdate 99991231235959Z",
+                  NULL);
+    }
     net->certificates_end = tls_context_certificate_expiry(side);
     net_tls_free(&net->files); /* the paths may have changed */
     net->files = files;

@@ -33,6 +33,13 @@ static void expect_refused(struct cluster *cluster, const char *text) {
     }
 }
 
+static void shell(const struct cluster *cluster, const char *commands) {
+    char line[1024];
+    (void)snprintf(line, sizeof line, "cd %s && (%s) 2>shell.log || { cat shell.log >&2; false; }",
+                   cluster->directory, commands);
+    assert_int_equal(system(line), 0); /* NOLINT(cert-env33-c): our own directory */
+}
+
 static uint64_t refused(const struct cluster *cluster, uint32_t i, enum refusal why) {
     json_t *count = net_refusal_counts_json(cluster->net[i]);
     const json_int_t found = json_integer_value(json_object_get(count, refusal_code(why)));
@@ -134,10 +141,7 @@ static void foreign_client(void **state) {
     make_ca(cluster, "other");
     make_certificate(cluster, "other", "foreign", "m0");
     /* Give it both CAs, because it also checks its own certificate. */
-    char command[512];
-    (void)snprintf(command, sizeof command, "cd %s && cat ca.crt other.crt >both.crt",
-                   cluster->directory);
-    assert_int_equal(system(command), 0); /* NOLINT(cert-env33-c): our own directory */
+    shell(cluster, "cat ca.crt other.crt >both.crt");
     use_files(cluster, 0, "foreign.crt", "foreign.key", "both.crt");
     cluster_open(cluster, 0);
     cluster_open(cluster, 1);
@@ -171,6 +175,51 @@ static void bad_files(void **state) {
     }
     cluster->conf[0].key[0] = '\0';
     expect_refused(cluster, "needs key = FILE");
+}
+
+static void sign_m0_for(const struct cluster *cluster, const char *usage) {
+    char commands[512];
+    (void)snprintf(commands, sizeof commands,
+                   "(cat m0.ext; echo extendedKeyUsage=%s) >usage.ext && openssl x509 -req "
+                   "-in m0.csr -CA ca.crt -CAkey ca.key -days 2 -extfile usage.ext -out m0.crt",
+                   usage);
+    shell(cluster, commands);
+}
+
+/* A certificate for only one direction would cut the member off at its next connection. */
+static void one_direction_only(void **state) {
+    struct cluster *cluster = *state;
+    sign_m0_for(cluster, "serverAuth");
+    expect_refused(cluster, "needs both serverAuth and clientAuth");
+    sign_m0_for(cluster, "clientAuth");
+    expect_refused(cluster, "needs both serverAuth and clientAuth");
+    sign_m0_for(cluster, "serverAuth,clientAuth");
+    cluster_open(cluster, 0);
+    cluster_open(cluster, 1);
+    expect_heard(cluster, 0, 1, "hello");
+    expect_heard(cluster, 1, 0, "hello");
+}
+
+/* m2 is revoked by a list that expires for m0, and by one that does not for m1. */
+static void revocation_lists(void **state) {
+    struct cluster *cluster = *state;
+    shell(
+        cluster,
+        "printf '[ca]\\ndefault_ca=it\\n[it]\\ndatabase=index\\ndefault_md=sha256\\n' >settings && "
+        ": >index && ca='openssl ca -config settings -cert ca.crt -keyfile ca.key' && "
+        "$ca -revoke m2.crt && (cat ca.crt && $ca -gencrl -crldays 30) >month.crt && "
+        "(cat ca.crt && $ca -gencrl -crl_nextupdate 99991231235959Z) >ever.crt");
+    use_files(cluster, 0, "m0.crt", "m0.key", "month.crt");
+    use_files(cluster, 1, "m1.crt", "m1.key", "ever.crt");
+    for (uint32_t i = 0; i < 3; i++) {
+        cluster_open(cluster, i);
+    }
+    expect_logged(cluster, 0, "event=revocation_list_ignored ca=/tmp/");
+    expect_heard(cluster, 0, 2, "hello");
+    expect_logged(cluster, 1, "code=revoked certificate=m2");
+    char *log = cluster_log(cluster, 1);
+    assert_null(strstr(log, "revocation_list_ignored"));
+    free(log);
 }
 
 /* Load new certificates of a new CA while there are connections. These stay, and new ones use the
@@ -254,6 +303,8 @@ int main(void) {
         CLUSTER_TEST(foreign_ca, "tls+tcp"),
         CLUSTER_TEST(foreign_client, "tls+tcp"),
         CLUSTER_TEST(bad_files, "tls+tcp"),
+        CLUSTER_TEST(one_direction_only, "tls+tcp"),
+        CLUSTER_TEST(revocation_lists, "tls+tcp"),
         CLUSTER_TEST(renewed, "tls+tcp"),
         CLUSTER_TEST(known_later, "tls+tcp"),
         CLUSTER_TEST(plain_client, "tls+tcp"),
