@@ -212,10 +212,6 @@ class Path(Case):
         eventually("mail was sent while the gate waited", sends_meanwhile)
         self.assertLessEqual(self.receiver.most, 2)
 
-    def test_it_needs_the_right_to_send_packets(self) -> None:
-        status, out = self.host.call("setpriv", "--bounding-set", "-net_raw", "slotshare-gate", "--config", self.host.config)
-        self.assertEqual((status, "CAP_NET_RAW" in out, self.tables()), (71, True, []), out)
-
     def test_a_held_syn_passes(self) -> None:
         """No further SYN arrives, so this one must not get lost."""
         self.host.configure(limit(1))

@@ -27,6 +27,16 @@ class Relay(Case):
         self.open()  # connect() returns without a slot
         self.assertNotIn("relay", self.host.call("slotshare", "status")[1])
 
+    def test_without_the_right_to_send_packets_it_is_a_relay(self) -> None:
+        gate = self.host.gate(before=("setpriv", "--bounding-set", "-net_raw"))
+        self.assertRegex(self.host.log(), "(?s)CAP_NET_RAW.*: on; it is a relay")
+        burst([self.host] * 6)
+        self.expect(6, 2)
+        gate.kill()
+        gate.wait()
+        self.host.gate()  # with that right
+        self.assertIn("slotshare_queue", self.tables())
+
     def test_an_upgrade_keeps_the_relay(self) -> None:
         with open(os.path.join(self.host.folder, "slotshare.gate"), "w", encoding="ascii") as file:
             file.write("wait\n")  # as 0.2.0 leaves it at a restart

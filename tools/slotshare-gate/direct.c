@@ -247,14 +247,6 @@ static bool start_direct_mode(void) {
     enum { LOGGED_BYTES = 1600, LOGGED_AT_ONCE = 64 };
     static struct watcher log_watcher = {read_logged_packets},
                           queue_watcher = {read_queued_packets};
-    const int raw = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
-    if (raw < 0) {
-        service_log("cannot open a raw socket: %s; the gate needs root or CAP_NET_RAW, unless it "
-                    "runs with --relay",
-                    strerror(errno));
-        return false;
-    }
-    (void)close(raw);
     log_fd = packet_log_open((int)settings.listen - 1, LOGGED_BYTES, LOGGED_AT_ONCE);
     queue_fd = log_fd >= 0 ? packet_queue_open((int)settings.listen) : -1;
     if (queue_fd < 0 || !gate_watch_fd(log_fd, EPOLLIN, &log_watcher) ||

@@ -372,14 +372,32 @@ static void limit_syn_wait(void) {
     }
 }
 
+/* A unit or a container that was written for 0.2.0 does not grant CAP_NET_RAW. */
+static bool can_forge_packets(void) {
+    const int raw = socket(AF_INET, SOCK_RAW | SOCK_CLOEXEC, IPPROTO_RAW);
+    if (raw < 0) {
+        service_log("cannot open a raw socket: %s; so the gate is a relay. Grant it CAP_NET_RAW to "
+                    "leave connections alone, or confirm the relay with --relay",
+                    strerror(errno));
+        return false;
+    }
+    (void)close(raw);
+    return true;
+}
+
 static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *previous) {
     const char *told = getenv(keep_relay);
     const bool was_kept = previous->state != GATE_OFF &&
                           (previous->mode == GATE_UNTOLD || previous->mode == GATE_RELAY_KEPT);
     const bool is_kept = told != NULL ? strcmp(told, "1") == 0 : was_kept;
-    const enum gate_mode chosen = settings.relay || settings.wait_ms > SYN_WAIT_MAX_MS ? GATE_RELAY
-                                  : is_kept ? GATE_RELAY_KEPT
-                                            : GATE_DIRECT;
+    enum gate_mode chosen = GATE_RELAY;
+    if (!settings.relay && settings.wait_ms <= SYN_WAIT_MAX_MS) {
+        if (is_kept) {
+            chosen = GATE_RELAY_KEPT;
+        } else if (can_forge_packets()) {
+            chosen = GATE_DIRECT;
+        }
+    }
     settings.relay = chosen != GATE_DIRECT;
     mode = settings.relay ? &relay_mode : &direct_mode;
     if (!settings.relay) {
