@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
-"""Run the playbook of docs/cluster.md. Each host is a mount namespace with its own /etc, /run and /var/lib, and a
+"""Run the playbook of docs/ansible.md. Each host is a mount namespace with its own /etc, /run and /var/lib, and a
 stand-in for systemctl. They have no mail server."""
 import json
 import os
@@ -15,7 +15,7 @@ import unittest
 from pathlib import Path
 
 BIN = Path(os.environ["SLOTSHARE_BUILD"], "bin")
-PAGE = Path(os.environ["SLOTSHARE_SOURCE"], "docs/cluster.md")
+PAGE = Path(os.environ["SLOTSHARE_SOURCE"], "docs/ansible.md")
 ISOLATE = ["unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
 
 HOST = """set -e

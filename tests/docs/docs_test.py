@@ -114,6 +114,9 @@ class Docs(unittest.TestCase):
     def test_recipes(self):
         self.run_page("recipes.md")
 
+    def test_migrating(self):
+        self.run_page("migrating.md")
+
     def test_configurations(self):
         """Check every configuration, even if no command of the page reads it. Certificates can be missing."""
         with tempfile.TemporaryDirectory(prefix="slotshare-docs-") as folder:

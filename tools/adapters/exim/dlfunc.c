@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* The functions that Exim calls: ${dlfunc{.../slotshare-exim.so}{NAME}{ARGUMENT}...}. The files in
- * conf/ use them, and docs/mta/exim.md explains why.
+ * conf/ use them, and README.md explains why.
  *
  * A function gets up to seven arguments, and sets *yield to the text that replaces the expansion.
  * Exim does not change or free this text. */
