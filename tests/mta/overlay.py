@@ -14,6 +14,9 @@ ETC = {
     "resolv.conf": "nameserver 127.0.0.1\noptions timeout:2 attempts:5\n",
     "nsswitch.conf": "passwd: files\ngroup: files\nshadow: files\nhosts: files dns\n",
 }
+# This machine's own slotshare. An overlay does not show the mounts with which tests/lib/hide-installation covers it.
+INSTALLATION = "/etc/slotshare /var/lib/slotshare /usr/lib/*/libslotshare* /usr/local/bin/shmstat " \
+    "/usr/local/etc/slotshare /usr/local/*bin/slotshare* /usr/local/lib/libslotshare*"
 
 
 def must(*command):
@@ -57,8 +60,9 @@ def make(folder, unpacked, build, own=(), container=False):
         os.mkdir(os.path.join(folder, "run"))
     else:
         must("mount", "-t", "tmpfs", "tmpfs", os.path.join(folder, "run"))
-    for path in (*own, "etc/slotshare"):
+    for path in own:
         shutil.rmtree(os.path.join(folder, path), ignore_errors=True)
+    must("chroot", folder, "sh", "-c", f"rm -rf {INSTALLATION}")
     # Not cp, because a folder must not replace a link, such as /lib.
     pack = subprocess.Popen(["tar", "-C", unpacked, "-c", "."], stdout=subprocess.PIPE)
     subprocess.run(["tar", "-C", folder, "-x", "--keep-directory-symlink"], stdin=pack.stdout,
