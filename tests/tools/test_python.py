@@ -228,6 +228,24 @@ class PythonTest(Case):
         slot.close(socket.create_connection(server.getsockname()))  # nobody accepts it
         self.assertEqual(self.in_use(), 0)
 
+    def test_close_does_not_wait_for_a_receiver_that_goes_on_talking(self):
+        here, there = socket.socketpair()
+        ends = []
+
+        def talk():
+            with there:
+                try:
+                    for _ in range(600):
+                        there.send(b".")
+                        time.sleep(0.1)
+                except OSError:
+                    ends.append("cut off")
+        receiver = threading.Thread(target=talk)
+        receiver.start()
+        self.segment.acquire(host=HOST).close(here)
+        receiver.join()
+        self.assertEqual((ends, self.in_use()), (["cut off"], 0))
+
     def test_package(self):
         """pip installs the package from its folder, and programs find its types."""
         pip = [sys.executable, "-m", "pip"]

@@ -269,9 +269,11 @@ class Slot:
         Until then the receiver counts it."""
         try:
             connection.shutdown(sockets.SHUT_WR)
-            connection.settimeout(CLOSE_S)
-            while connection.recv(4096):
-                pass
+            end = time.monotonic() + CLOSE_S
+            while (left := end - time.monotonic()) > 0:
+                connection.settimeout(left)
+                if not connection.recv(4096):
+                    break
         except OSError:  # it is closed already, or takes too long
             pass
         finally:
