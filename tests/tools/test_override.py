@@ -4,6 +4,7 @@
 import json
 import os
 import pwd
+import time
 import unittest
 
 from support import (BAD_CONFIG, CONFIG, FULL, HOST, LIMIT_LINE, SHMSTAT, SLOTSHARE, UNAVAILABLE,
@@ -125,6 +126,33 @@ class Override(Case):
         status, _, errors = self.override("set", "--limit", "none", "0", "--for", "1h")
         self.assertEqual(status, BAD_CONFIG)
         self.assertIn("no [limit] of this name", errors)
+
+    def start_closed(self, limits):
+        hour = (time.gmtime().tm_hour + 6) % 24
+        file = self.config(f'[limit "g"]\n{limits}\nhours = {hour}:00-{hour}:30 UTC\n')
+        self.assertEqual(self.take("--config", file, *NAMES), FULL)
+
+    def test_a_counter_is_lowered_outside_the_hours(self):
+        limits = "count_per = binding\ncluster_max_outbound_connections = 20"
+        self.start_closed(limits)
+        counter = "--limit", "g", "--binding", "ip1", "--for", "2d"
+        self.assertEqual(self.override("set", "21", *counter)[0], BAD_CONFIG)
+        self.done("set", "1", *counter)
+        self.assertEqual(self.take("--binding", "ip1"), FULL)
+        self.assertEqual(self.call(SLOTSHARE, "reload", self.config(f'[limit "g"]\n{limits}\n'))[0], 0)
+        self.hold("--binding", "ip1")
+        self.assertEqual(self.take("--binding", "ip1"), FULL)
+
+    def test_it_opens_the_hours_of_the_limit_of_each_node(self):
+        limits = "cluster_max_outbound_connections = 20\nmax_outbound_connections = 1"
+        self.start_closed(limits)
+        self.done("set", "5", "--limit", "g", "--for", "1h")
+        holder = self.hold()
+        self.assertEqual(self.take(), FULL)  # by the limit of the node
+        self.let_go(holder)
+        self.assertEqual(self.take(), 0)
+        self.done("clear", "--all")
+        self.assertEqual(self.take(), FULL)
 
     def test_too_many(self):
         """An override can add a limit to a [limit]. A connection has at most 8."""
