@@ -82,6 +82,10 @@ class Haraka(MailServer):
 
     reload = flush  # Haraka watches its files by itself
 
+    def set_disabled(self, value):
+        path = f"{HOME}/config/outbound.ini"
+        self.host.write(path, self.host.read(path).partition("disabled=")[0] + f"disabled={value}\n")
+
     def restart_gracefully(self):
         self.host.run("node", f"{HARAKA}/bin/haraka", "-c", HOME, "--graceful")
 

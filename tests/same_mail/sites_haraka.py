@@ -39,6 +39,19 @@ def graceful_restart(t):
 
 
 @site(*HARAKA)
+def disabled(t):
+    """The operator disables outbound mail for a while, when a backlog waits for a rate limit."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", messages=(5, 2))
+    t.start()
+    t.send(to("one.example", 60))
+    t.each("set_disabled", "true")
+    time.sleep(15)
+    t.each("set_disabled", "false")
+    t.finish()
+
+
+@site(*HARAKA)
 def outbound_ip(t):
     """A plugin chooses the source address with notes.outbound_ip, and a limit counts that binding."""
     t.receiver("mx.one.example", "one.example", message_s=0.5)
