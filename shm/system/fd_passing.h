@@ -33,3 +33,20 @@ static inline ssize_t fd_passing_send(int to, void *data, size_t size, int fd, i
     fd_passing_attach(&message, &room, &fd, 1);
     return sendmsg(to, &message, flags);
 }
+
+/** Receive data, and at most one descriptor. fd: set to that; -1: none. @return as recvmsg() */
+static inline ssize_t fd_passing_receive(int from, void *data, size_t size, int *fd, int flags) {
+    union fd_passing_buffer room;
+    struct iovec part = {data, size};
+    struct msghdr message = {.msg_iov = &part,
+                             .msg_iovlen = 1,
+                             .msg_control = room.bytes,
+                             .msg_controllen = CMSG_LEN(sizeof *fd)};
+    const ssize_t received = recvmsg(from, &message, flags | MSG_CMSG_CLOEXEC);
+    const struct cmsghdr *head = received >= 0 ? CMSG_FIRSTHDR(&message) : NULL;
+    *fd = -1;
+    if (head != NULL && head->cmsg_type == SCM_RIGHTS && head->cmsg_len == CMSG_LEN(sizeof *fd)) {
+        memcpy(fd, CMSG_DATA(head), sizeof *fd);
+    }
+    return received;
+}

@@ -58,9 +58,10 @@ class WatcherCase(Case):
                            "connection_cache_ttl_limit = 1h\n")
         self.list_queue(deferred)
         for name, text in (("postconf", '[ "$1" = -Mx ] && cat master || cat main'),
-                           ("postqueue", '[ "$1" = -j ] && cat listing || echo "$2" >>retried')):
+                           ("postqueue", '[ "$1" = -j ] && cat listing && echo >>listed || echo "$2" >>retried')):
             os.chmod(self.write(name, f"#!/bin/sh\n{text}\n"), 0o755)
         self.write("retried", "")
+        self.write("listed", "")
         os.mkdir(self.path("slotshare"))
         self.start_watcher()
 
@@ -89,6 +90,11 @@ class WatcherCase(Case):
     def ask(client, request):
         client.send(request.encode())
         return client.recv(9000).decode()
+
+    def await_listings(self, count):
+        """After three, the watcher has read the present queue, and has had time to retry its mail."""
+        wanted = os.path.getsize(self.path("listed")) + count
+        eventually("it has listed the queue", lambda: os.path.getsize(self.path("listed")) >= wanted)
 
     def retried(self):
         with open(self.path("retried"), encoding="ascii") as file:
@@ -440,7 +446,7 @@ class WatcherTest(WatcherCase):
         self.begin(ONE)
         self.assertEqual(self.call(SLOTSHARE, "drain")[0], 0)
         self.list_queue([("A1", refusal())])
-        eventually("it has asked the limit", lambda: self.retried() or (self.counter(COUNTER) or {}).get("refusals", 0) >= 3)
+        self.await_listings(3)
         self.assertEqual(self.retried(), [])
         self.assertEqual(self.call(SLOTSHARE, "resume")[0], 0)
         eventually("a retry", self.retried)

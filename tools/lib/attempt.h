@@ -83,18 +83,6 @@ static inline void message_rates_read(slotshare *handle,
     }
 }
 
-/** Find a counter for which waiting is in vain: its limit is 0, or it refuses although it has no
- * limit, as on a drained node. @return NULL: there is none */
-static inline const struct slotshare_limit *
-find_closed_limit(const struct slotshare_explanation *why) {
-    for (uint32_t i = 0; i < why->count; i++) {
-        if (why->counter[i].limit <= 0 && !why->counter[i].would_admit) {
-            return &why->counter[i];
-        }
-    }
-    return NULL;
-}
-
 /**
  * Return how many deliveries of new mail can wait for a full limit. Each has a process, and locks
  * its message against the operator's commands, so it is only a few for each slot.

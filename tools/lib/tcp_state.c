@@ -39,34 +39,45 @@ bool connection_parse_endpoints(struct connection_ends *out, const char *text) {
 }
 
 struct search {
-    const struct connection_ends *ends;
-    enum connection_state state;
+    const struct inet_diag_sockid *id;
+    int state;
 };
 
-/* Note the state of a connection. If it does not exist, the kernel may return a listening socket
- * instead. */
+/* If the connection does not exist, the kernel may return a listening socket instead. */
 static bool store_tcp_state(const struct inet_diag_msg *found, void *arg) {
-    static const enum connection_state states[TCP_CLOSING + 1] = {
-        [TCP_SYN_SENT] = CONNECTION_OPEN,     [TCP_ESTABLISHED] = CONNECTION_OPEN,
-        [TCP_CLOSE_WAIT] = CONNECTION_OPEN,   [TCP_FIN_WAIT1] = CONNECTION_CLOSING,
-        [TCP_FIN_WAIT2] = CONNECTION_CLOSING, /* others: CONNECTION_GONE */
-    };
     struct search *search = arg;
-    if (found->id.idiag_sport == search->ends->id.idiag_sport &&
-        found->id.idiag_dport == search->ends->id.idiag_dport &&
-        found->idiag_state <= TCP_CLOSING) {
-        search->state = states[found->idiag_state];
+    if (found->id.idiag_sport == search->id->idiag_sport &&
+        found->id.idiag_dport == search->id->idiag_dport) {
+        search->state = found->idiag_state;
     }
     return true;
 }
 
-enum connection_state connection_state(const struct connection_ends *ends) {
-    struct search search = {ends, CONNECTION_GONE};
+int connection_tcp_state(const struct connection_ends *ends) {
+    struct search search = {&ends->id, TCP_STATE_GONE};
     const struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    return sock_diag_query(&wanted, false, store_tcp_state, &search) || errno == ENOENT
-               ? search.state
-               : CONNECTION_UNKNOWN;
+    if (ends->family != AF_UNSPEC && !sock_diag_query(&wanted, false, store_tcp_state, &search) &&
+        errno != ENOENT) {
+        return TCP_STATE_UNKNOWN;
+    }
+    return search.state;
+}
+
+enum connection_state connection_state(const struct connection_ends *ends) {
+    switch (connection_tcp_state(ends)) {
+    case TCP_STATE_UNKNOWN:
+        return CONNECTION_UNKNOWN;
+    case TCP_SYN_SENT:
+    case TCP_ESTABLISHED:
+    case TCP_CLOSE_WAIT:
+        return CONNECTION_OPEN;
+    case TCP_FIN_WAIT1:
+    case TCP_FIN_WAIT2:
+        return CONNECTION_CLOSING;
+    default:
+        return CONNECTION_GONE;
+    }
 }
 
 bool process_has_connection_to(const char *remote) {

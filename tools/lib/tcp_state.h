@@ -22,6 +22,11 @@ struct connection_ends {
  */
 bool connection_parse_endpoints(struct connection_ends *out, const char *text);
 
+enum { TCP_STATE_GONE = 0, TCP_STATE_UNKNOWN = -1 };
+
+/** Return the kernel's state of a connection, such as TCP_SYN_SENT, or one of the two above. */
+int connection_tcp_state(const struct connection_ends *ends);
+
 /** Result of connection_state(). */
 enum connection_state {
     CONNECTION_GONE,    /**< closed by both sides, or the kernel does not know it */

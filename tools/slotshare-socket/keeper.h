@@ -1,12 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Keep the slots of the service after it has ended, until the connections of its clients have.
- *
- * The keeper is a child process with a descriptor of slotshare_keep_fd(). It cannot release single
- * slots, and does not know which connection belongs to a lease. So it keeps all slots while any
- * connection is open that can be one of them. systemd gets a copy of the descriptor, for the case
- * that both processes are killed, and passes it to the next service.
+ * The keeper of the service (tools/lib/keeper.h). It cannot release single slots, and does not know
+ * which connection belongs to a lease. So it keeps all slots while any connection is open that can
+ * be one of them.
  */
 #include "tools/slotshare-socket/service.h"
 

@@ -11,7 +11,6 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-#include "shm/system/syscalls.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 pid_t child_start(const char *const *arguments, int *output) {
@@ -69,23 +68,4 @@ bool child_has_ended(pid_t pid, bool *succeeded) {
         *succeeded = status == 0;
     }
     return has_ended;
-}
-
-static void close_from_to(int first, int last) {
-    if (first <= last && syscall(SYS_close_range, first, last, 0) != 0) {
-        const long most = sysconf(_SC_OPEN_MAX);
-        for (int fd = first; fd <= last && fd < most; fd++) {
-            (void)close(fd);
-        }
-    }
-}
-
-void close_others(int one, int other) {
-    const int kept[] = {one < other ? one : other, one < other ? other : one};
-    int first = STDERR_FILENO + 1;
-    for (size_t i = 0; i < 2; i++) {
-        close_from_to(first, kept[i] - 1);
-        first = kept[i] >= first ? kept[i] + 1 : first;
-    }
-    close_from_to(first, INT32_MAX);
 }

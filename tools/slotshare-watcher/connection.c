@@ -15,7 +15,6 @@
 #include <sys/epoll.h>
 #include <unistd.h>
 
-#include "shm/system/sock_diag.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 enum {
@@ -23,9 +22,7 @@ enum {
     PROXY_QUIT_MS = 500,  /* tlsproxy has this time to end a session after QUIT */
     HANDSHAKE_MS = 2000,  /* after a longer one of tlsproxy, the connection's end is polled */
     POLL_MIN_MS = 5,
-    POLL_MAX_MS = 100,
-    STATE_GONE = 0,
-    STATE_UNKNOWN = -1
+    POLL_MAX_MS = 100
 };
 
 struct connections connections = TAILQ_HEAD_INITIALIZER(connections);
@@ -128,7 +125,7 @@ struct connection *connection_of_job(const struct job *job) {
 
 void connection_set_endpoints(struct connection *connection, const struct connection_ends *ends) {
     connection->ends = *ends;
-    if (connection->kept < 0 && ends->family != AF_UNSPEC && connection->route.key != 0) {
+    if (connection->kept < 0 && ends->family != AF_UNSPEC && connection->route.limits.key != 0) {
         connection->kept = keeper_add_connection(ends);
     }
 }
@@ -158,7 +155,7 @@ void connection_on_smtp_client_close(struct connection *connection, enum ending 
         connection->in_transaction &= ending == ENDING_OTHER;
         route_refresh_limits(&connection->route, 1, 0);
         /* Without an enforced limit, the connection ends exactly as Postfix ends it. */
-        if (copy >= 0 && connection->route.bounds > 0 &&
+        if (copy >= 0 && connection->route.limits.count > 0 &&
             events_add(copy, EPOLLRDHUP, &connection->source)) {
             connection->copy = copy;
             connection->use = ending == ENDING_IDLE ? USE_IDLE : USE_ENDING;
@@ -189,38 +186,13 @@ void connection_send_quit(struct connection *connection) {
 
 /* ---- polling ---- */
 
-struct search {
-    const struct inet_diag_sockid *id;
-    int state;
-};
-
-/* If the connection does not exist, the kernel may return a listening socket instead. */
-static bool store_tcp_state(const struct inet_diag_msg *found, void *arg) {
-    struct search *search = arg;
-    if (found->id.idiag_sport == search->id->idiag_sport &&
-        found->id.idiag_dport == search->id->idiag_dport) {
-        search->state = found->idiag_state;
-    }
-    return true;
-}
-
-static int query_tcp_state(const struct connection_ends *ends) {
-    struct search search = {&ends->id, STATE_GONE};
-    const struct inet_diag_req_v2 wanted = {
-        .sdiag_family = (uint8_t)ends->family, .idiag_states = ~0U, .id = ends->id};
-    return ends->family == AF_UNSPEC || sock_diag_query(&wanted, false, store_tcp_state, &search) ||
-                   errno == ENOENT
-               ? search.state
-               : STATE_UNKNOWN;
-}
-
 bool connections_time_out(const char *address) {
     enum { UNANSWERED_MS = 1000 };
     bool times_out = false;
     const struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
         if (strcmp(connection->address, address) == 0 && connection->ends.family != AF_UNSPEC) {
-            if (query_tcp_state(&connection->ends) != TCP_SYN_SENT) {
+            if (connection_tcp_state(&connection->ends) != TCP_SYN_SENT) {
                 return false;
             }
             times_out = times_out || now - connection->opened_at >= UNANSWERED_MS;
@@ -233,7 +205,7 @@ bool connections_time_out(const char *address) {
  */
 static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
     const int64_t grace = connection->in_transaction ? CLOSE_MS : RESET_GRACE_MS;
-    switch (query_tcp_state(&connection->ends)) {
+    switch (connection_tcp_state(&connection->ends)) {
     case TCP_SYN_SENT:
     case TCP_ESTABLISHED:
         return -1;
@@ -242,12 +214,12 @@ static int64_t ms_to_keep_slot_after_close(struct connection *connection) {
         connection->receiver_has_ended = false; /* tlsproxy has closed first */
         connection->seen_at = now;
         return CLOSE_MS;
-    case STATE_GONE:
+    case TCP_STATE_GONE:
         if (connection->seen_at != 0) {
             return connection->seen_at - connection->closed_at + grace;
         }
         return connection->receiver_has_ended || connection->ends.family == AF_UNSPEC ? 0 : grace;
-    case STATE_UNKNOWN:
+    case TCP_STATE_UNKNOWN:
         problem_set(PROBLEM_RESOURCES,
                     "the kernel does not say which connections are open (sock_diag: "
                     "%s), so slots are released after a fixed time",
@@ -276,7 +248,7 @@ static bool connection_has_ended(struct connection *connection) {
     if (connection->use == USE_BUSY || now < connection->poll_at) {
         return false;
     }
-    const int64_t pause = connection->route.bounds > 0 ? past / 16 : POLL_MAX_MS;
+    const int64_t pause = connection->route.limits.count > 0 ? past / 16 : POLL_MAX_MS;
     connection->poll_at = now + (pause < POLL_MIN_MS   ? POLL_MIN_MS
                                  : pause > POLL_MAX_MS ? POLL_MAX_MS
                                                        : pause);
@@ -294,7 +266,7 @@ static bool may_keep_tcp_copy(const struct connection *connection) {
     const bool is_in_handshake =
         connection->use == USE_LOOSE && connection->alias == 0 && connection->job != NULL &&
         connection->job->request.verb == VERB_NONE && now - connection->left_at < HANDSHAKE_MS;
-    return connection->route.bounds > 0 &&
+    return connection->route.limits.count > 0 &&
            (connection->use == USE_BUSY || connection->copy >= 0 || is_in_handshake);
 }
 
@@ -309,7 +281,7 @@ bool connections_sweep(void) {
         if (connection_has_ended(connection)) {
             release_connection(connection);
         } else {
-            is_urgent |= connection->use != USE_BUSY && connection->route.bounds > 0;
+            is_urgent |= connection->use != USE_BUSY && connection->route.limits.count > 0;
         }
     }
     return is_urgent;

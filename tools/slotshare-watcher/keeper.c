@@ -1,15 +1,10 @@
 /* SPDX-License-Identifier: MIT */
-/* If the watcher is killed, its connections stay open in Postfix. The keeper is a child process
- * with a descriptor of slotshare_keep_fd(), which keeps the slots counted until those have ended.
- * That takes one delivery at most, because the next watcher refuses to reuse them. */
+/* The watcher's keeper (tools/lib/keeper.h) knows each connection from a shared table. It waits for
+ * one delivery at most, because the next watcher refuses to reuse these connections. */
 #include <errno.h>
-#include <fcntl.h>
 #include <poll.h>
-#include <signal.h>
 #include <string.h>
 #include <sys/mman.h>
-#include <sys/prctl.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "shm/system/clock.h"
@@ -23,8 +18,7 @@ static struct table {
     struct connection_ends row[KEPT_MAX]; /* family AF_UNSPEC: free */
 } * table;
 
-static pid_t keeper;
-static int lifeline = -1; /* the keeper sees it close */
+static struct keeper keeper;
 
 static bool has_connection_in_state(enum connection_state state) {
     for (int i = 0; i < table->rows; i++) {
@@ -35,15 +29,10 @@ static bool has_connection_in_state(enum connection_state state) {
     return false;
 }
 
-static void run_keeper(int slots, int line) {
+static void run_keeper(int slots) {
     enum { UNTIED_MS = 500, RESET_MS = 250 }; /* as RESET_GRACE_MS in connection.c */
-    char byte;
-    close_others(slots, line);
-    (void)setsid();
-    (void)prctl(PR_SET_NAME, "slotshare-keep");
-    (void)signal(SIGTERM, SIG_DFL);
-    while (read(line, &byte, 1) < 0 && errno == EINTR) {
-    }
+    close_other_descriptors((const int[]){slots, keeper.lifeline}, 2);
+    (void)keeper_await_other_end(&keeper, -1);
     (void)poll(NULL, 0, UNTIED_MS); /* a connection that has just got its slot is in no row yet */
     while (has_connection_in_state(CONNECTION_OPEN)) {
         (void)poll(NULL, 0, POLL_MS);
@@ -56,8 +45,7 @@ static void run_keeper(int slots, int line) {
 }
 
 void keeper_ensure_running(slotshare *handle) {
-    int line[2] = {-1, -1};
-    if (keeper > 0 && !child_has_ended(keeper, NULL)) {
+    if (keeper_is_running(&keeper)) {
         return;
     }
     if (table == NULL) {
@@ -66,12 +54,12 @@ void keeper_ensure_running(slotshare *handle) {
         table = memory != MAP_FAILED ? memory : NULL;
     }
     const int slots = table != NULL ? slotshare_keep_fd(handle) : SLOTSHARE_ESYSTEM;
-    keeper = slots >= 0 && pipe2(line, O_CLOEXEC) == 0 ? fork() : -1;
-    if (keeper == 0) {
-        run_keeper(slots, line[0]);
+    const pid_t pid = slots >= 0 ? keeper_fork(&keeper) : -1;
+    if (pid == 0) {
+        run_keeper(slots);
         _exit(0);
     }
-    if (keeper < 0) {
+    if (pid < 0) {
         problem_set(PROBLEM_KEEPER, "no process keeps the slots if slotshare-watcher is killed: %s",
                     slots < 0 && slots != SLOTSHARE_ESYSTEM ? slotshare_strerror(slots)
                                                             : strerror(errno));
@@ -79,16 +67,10 @@ void keeper_ensure_running(slotshare *handle) {
         problem_clear(PROBLEM_KEEPER);
     }
     (void)close(slots);
-    (void)close(line[0]);
-    (void)close(lifeline);
-    lifeline = line[1];
 }
 
-void keeper_stop(void) {
-    if (keeper > 0) {
-        (void)kill(keeper, SIGKILL);
-        (void)waitpid(keeper, NULL, 0);
-    }
+void keeper_end(void) {
+    keeper_stop(&keeper);
 }
 
 int keeper_add_connection(const struct connection_ends *ends) {

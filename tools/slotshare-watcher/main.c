@@ -90,7 +90,7 @@ int main(int argc, char **argv) {
     /* The shim waits until this descriptor is closed. */
     const int caller = fcntl(STDOUT_FILENO, F_DUPFD_CLOEXEC, STDERR_FILENO + 1);
     daemonize(argc == 2 ? argv[1] : "/usr/sbin");
-    close_others(caller, caller);
+    close_other_descriptors(&caller, 1);
     openlog(service_program, LOG_PID, LOG_MAIL);
     if (another_watcher_listens() || access(WATCHER_OFF, F_OK) == 0) {
         return EX_OK;

@@ -46,21 +46,9 @@ static void drop_client(struct client *client) {
     free(client);
 }
 
-/* copy: set to the attached descriptor; -1: none. The buffer has room for no second one. */
+/* copy: set to the attached descriptor; -1: none. */
 static ssize_t receive_packet(int fd, char packet[PACKET_BYTES], int *copy) {
-    union fd_passing_buffer control;
-    struct iovec part = {packet, PACKET_BYTES - 1};
-    struct msghdr message = {.msg_iov = &part,
-                             .msg_iovlen = 1,
-                             .msg_control = control.bytes,
-                             .msg_controllen = CMSG_LEN(sizeof *copy)};
-    const ssize_t size = recvmsg(fd, &message, MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
-    const struct cmsghdr *header = size >= 0 ? CMSG_FIRSTHDR(&message) : NULL;
-    *copy = -1;
-    if (header != NULL && header->cmsg_type == SCM_RIGHTS &&
-        header->cmsg_len == CMSG_LEN(sizeof *copy)) {
-        memcpy(copy, CMSG_DATA(header), sizeof *copy);
-    }
+    const ssize_t size = fd_passing_receive(fd, packet, PACKET_BYTES - 1, copy, MSG_DONTWAIT);
     packet[size > 0 ? size : 0] = '\0';
     return size;
 }
@@ -217,7 +205,7 @@ void server_run(int fd, pid_t master) {
                                                                  : QUIET_MS;
     }
     /* Nothing is held, so the slots need not wait for the keeper. */
-    keeper_stop();
+    keeper_end();
     slotshare_queue_close(segment.queue);
     slotshare_close(segment.handle);
 }

@@ -37,7 +37,7 @@ static struct slot {
 static int64_t waited_ms;         /* all waits of this process */
 static char reported[HOST_BYTES]; /* a host whose reply counts already; empty: none */
 
-/* The message of a child, over its attempts: see tools/lib/attempt.h. */
+/* The message of a child, over its attempts: see tools/lib/booking.h. */
 static struct {
     struct slot *unused;   /* has had no connection yet; NULL: none */
     char host[HOST_BYTES]; /* of the last slot */
@@ -91,16 +91,19 @@ static void clear_stashed_descriptor(void) {
     }
 }
 
-/* Log when mail can leave. A process delivers one message, so it does that once. */
-static void log_retry_time(const struct slotshare_limit *rate) {
+/* Is waiting for so long in vain? If a rate limit is to blame, log when mail can leave. A process
+ * delivers one message, so it does that once. */
+static bool waiting_is_futile(const struct call *look, int64_t wait_ms) {
     static bool logged;
     char line[2 * TEXT_BYTES];
-    if (!logged) {
-        (void)snprintf(line, sizeof line, "mail waits for %s: the next can begin in %" PRIu64 " s",
-                       rate->counter, (rate->retry_ms + 999) / 1000);
+    const struct bound *futile = limits_find_futile(&look->limits, wait_ms);
+    if (futile != NULL && !futile->is_closed && !logged) {
+        (void)snprintf(line, sizeof line, "mail waits for %s: the next can begin in %" PRId64 " s",
+                       look->why.counter[futile->index].counter, (futile->retry_ms + 999) / 1000);
         exim_log(line);
+        logged = true;
     }
-    logged = true;
+    return futile != NULL;
 }
 
 /* Do enough deliveries wait for the limit that refuses? */
@@ -120,12 +123,7 @@ int slot_check_available(const struct settings *settings,
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (find_closed_limit(&call.why) != NULL) {
-        return SLOTSHARE_FULL;
-    }
-    const struct slotshare_limit *rate = find_rate_beyond_timeout(&call.why, settings->wait_ms);
-    if (rate != NULL) {
-        log_retry_time(rate);
+    if (waiting_is_futile(&call, settings->wait_ms)) {
         return SLOTSHARE_FULL;
     }
     return has_too_many_waiters(settings, &call.why) ? SLOTSHARE_FULL : SLOTSHARE_OK;
@@ -135,7 +133,6 @@ int slot_check_available(const struct settings *settings,
 struct attempt_call {
     struct call call;
     const char *alias;
-    struct message_rates rates;
     uint64_t retry_ms;
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /* that it waits for */
     uint64_t takes;
@@ -145,15 +142,6 @@ static int call_resolve_alias(struct call *call) {
     use_host_alias_if_it_has_limits(call->handle, &call->connection,
                                     ((struct attempt_call *)call)->alias);
     return SLOTSHARE_OK;
-}
-
-static int call_read_rate_limits(struct call *call) {
-    const int result = call_explain(call);
-    if (result == SLOTSHARE_OK) {
-        message_rates_read(call->handle, &call->connection, &call->why,
-                           &((struct attempt_call *)call)->rates);
-    }
-    return result;
 }
 
 /* As call_acquire(), without counting a message. */
@@ -223,14 +211,10 @@ static int choose_wait_time_ms(const struct settings *settings, const struct cal
     const struct slotshare_explanation *why = &look->why;
     const bool again = is_second_connection(look->connection.host);
     const int64_t wait_ms = again ? AGAIN_MS : settings->wait_ms - waited_ms;
-    const struct slotshare_limit *rate = is_counted ? NULL : find_rate_beyond_timeout(why, wait_ms);
-    if (rate != NULL) {
-        log_retry_time(rate);
-    }
+    const bool is_futile = waiting_is_futile(look, is_counted ? -1 : wait_ms);
     /* The first check can have let this mail pass because of a later host. */
     const bool crowded = !again && settings->waiters != 0 && has_too_many_waiters(settings, why);
-    return wait_ms <= 0 || rate != NULL || crowded || find_closed_limit(why) != NULL ? 0
-                                                                                     : (int)wait_ms;
+    return wait_ms <= 0 || is_futile || crowded ? 0 : (int)wait_ms;
 }
 
 /* Wait for a slot as new mail does: see BURST_SLICE_MS. */
@@ -252,7 +236,7 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
         result = call_segment_and_log_errors(settings, call, function);
         if (result == SLOTSHARE_FULL &&
             call_segment_and_log_errors(settings, call, call_explain) == SLOTSHARE_OK &&
-            find_closed_limit(&call->why) != NULL) {
+            limits_find_closed(&call->limits) != NULL) {
             break;
         }
     }
@@ -263,13 +247,13 @@ static int wait_while_slots_turn_over(const struct settings *settings, struct at
 static int acquire_slot_with_wait(const struct settings *settings, struct attempt_call *take,
                                   bool later) {
     struct call *call = &take->call;
-    int result = call_segment_and_log_errors(settings, call, call_read_rate_limits);
+    int result = call_segment_and_log_errors(settings, call, call_explain);
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    const uint64_t key = take->rates.key;
+    const uint64_t key = call->limits.message_key;
     const bool is_counted = is_transport_process() && key != 0 && key == attempt.counted;
-    later = later && !is_counted && key != 0 && take->rates.can_wait;
+    later = later && !is_counted && key != 0 && call->limits.can_count_later;
     call->wait_ms = choose_wait_time_ms(settings, call, is_counted);
     /* slotshare_leave() uses up a handle. Open the one for the release now, because the next
      * delivery would wait for that later. */
@@ -319,9 +303,8 @@ int slot_acquire(const struct settings *settings, const struct slotshare_connect
         int result = acquire_slot_with_wait(settings, &take, can_count_at_greeting(ends));
         slot->held = take.call.held;
         if (result == SLOTSHARE_OK && attempt.due != 0 &&
-            call_segment_and_log_errors(settings, &look.call, call_read_rate_limits) ==
-                SLOTSHARE_OK &&
-            !look.rates.can_wait) { /* others have used it meanwhile */
+            call_segment_and_log_errors(settings, &look.call, call_explain) == SLOTSHARE_OK &&
+            !look.call.limits.can_count_later) { /* others have used it meanwhile */
             release_slot(settings, slot);
             result = acquire_slot_with_wait(settings, &look, false);
             slot->held = look.call.held;

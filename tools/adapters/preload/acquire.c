@@ -99,16 +99,15 @@ static int acquire_with_timeout(struct call *call, int wait_ms) {
     return call_outside_chroot(call, call_acquire);
 }
 
-/* Has a rate limit no capacity within this time? Then it is the reason of the refusal. */
-static bool rate_limit_outlasts_timeout(struct call *call, int wait_ms) {
+/* Is waiting for so long in vain? Then the limit that is to blame is the reason of the refusal. */
+static bool waiting_is_futile(struct call *call, int wait_ms) {
     struct call look = {.connection = call->connection};
-    const struct slotshare_limit *rate = call_outside_chroot(&look, call_explain) == SLOTSHARE_OK
-                                             ? find_rate_beyond_timeout(&look.why, wait_ms)
-                                             : NULL;
-    if (rate != NULL) {
-        call->why.counter[0] = *rate;
+    (void)call_outside_chroot(&look, call_explain);
+    const struct bound *futile = limits_find_futile(&look.limits, wait_ms);
+    if (futile != NULL) {
+        call->why.counter[0] = look.why.counter[futile->index];
     }
-    return rate != NULL;
+    return futile != NULL;
 }
 
 /* The connections that have the slots may need this thread, or a lock that it holds. Then they
@@ -129,10 +128,9 @@ static int acquire_unless_self_deadlocked(struct call *call, int wait_ms, bool *
 
 static int acquire_before_deadline(struct call *call, struct connection *connection) {
     const int wait_ms = (int)settings.wait_ms;
-    const bool in_vain =
-        call->why.counter[0].limit == 0 || rate_limit_outlasts_timeout(call, wait_ms);
-    return in_vain ? SLOTSHARE_FULL
-                   : acquire_unless_self_deadlocked(call, wait_ms, &connection->stalls);
+    return waiting_is_futile(call, wait_ms)
+               ? SLOTSHARE_FULL
+               : acquire_unless_self_deadlocked(call, wait_ms, &connection->stalls);
 }
 
 /* After an upgrade, wait until the processes of the earlier version have ended, and the bridge has

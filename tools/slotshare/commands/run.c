@@ -275,11 +275,13 @@ static int run_in_slot(const struct command *self, slotshare *handle,
     bool stays = false;
     struct slotshare_explanation why;
     const unsigned recipients = (unsigned)settings->recipients;
-    const struct slotshare_limit *late =
-        settings->wait_ms > 0 &&
-                slotshare_explain_for(handle, &settings->to, recipients, &why) == SLOTSHARE_OK
-            ? find_rate_beyond_timeout(&why, settings->wait_ms)
-            : NULL;
+    struct limits_view limits = {0};
+    if (settings->wait_ms > 0 &&
+        slotshare_explain_for(handle, &settings->to, recipients, &why) == SLOTSHARE_OK) {
+        limits_from_explanation(handle, &settings->to, &why, &limits);
+    }
+    const struct bound *rate = limits_find_exhausted_rate(&limits, settings->wait_ms);
+    const struct slotshare_limit *late = rate != NULL ? &why.counter[rate->index] : NULL;
     int result = slotshare_acquire_for(handle, &settings->to, recipients, &slot,
                                        late != NULL ? 0 : (int)settings->wait_ms, -1);
     if (result == SLOTSHARE_FULL && late == NULL && refusal_awaits_checkpoint(handle)) {

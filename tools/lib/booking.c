@@ -1,0 +1,59 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/booking.h"
+
+#include <stddef.h>
+
+/* The sum of all reservations for each limit, by its hash. A collision only makes a message wait
+ * until another one has been counted. */
+enum { BUCKETS = 8192 };
+static int64_t reserved[BUCKETS];
+
+static void add_to_buckets(const struct booking *booking, int64_t sign) {
+    for (unsigned i = 0; i < booking->count; i++) {
+        const struct booked *part = &booking->part[i];
+        reserved[part->bucket] += sign * (part->counts_recipients ? booking->recipients : 1);
+    }
+}
+
+static bool has_reserved(const struct booking *booking, const struct bound *bound) {
+    for (unsigned i = 0; booking != NULL && i < booking->count; i++) {
+        if (booking->part[i].bucket == bound->id % BUCKETS) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const struct bound *booking_find_shortage(const struct booking *own,
+                                          const struct limits_view *limits, unsigned recipients) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        const int64_t needed =
+            reserved[bound->id % BUCKETS] + bound_cost_of_message(bound, recipients);
+        if (bound_counts_messages(bound) && !has_reserved(own, bound) &&
+            needed > bound->share - bound->in_use) {
+            return bound;
+        }
+    }
+    return NULL;
+}
+
+void booking_reserve(struct booking *booking, const struct limits_view *limits,
+                     unsigned recipients) {
+    booking_cancel(booking);
+    booking->key = limits->message_key;
+    booking->recipients = recipients;
+    for (unsigned i = 0; i < limits->count; i++) {
+        const struct bound *bound = &limits->bound[i];
+        if (bound_counts_messages(bound)) {
+            booking->part[booking->count++] = (struct booked){
+                (uint16_t)(bound->id % BUCKETS), bound->unit == SLOTSHARE_UNIT_RECIPIENTS};
+        }
+    }
+    add_to_buckets(booking, 1);
+}
+
+void booking_cancel(struct booking *booking) {
+    add_to_buckets(booking, -1);
+    *booking = (struct booking){0};
+}

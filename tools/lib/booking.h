@@ -1,0 +1,46 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Reserve a message in the rate limits before its connection opens, and count it only when it is
+ * really sent.
+ *
+ * Many connections carry no message: an attempt at an unreachable address, a refused greeting, a
+ * health check. Counting with the slot would waste the rate on these. But a connection should not
+ * open while its message could not leave. So the holder reserves the capacity with the slot, and
+ * cancels the reservation when it counts the message, or when none comes in time.
+ *
+ * Example: 10 messages a minute, and a host with an unreachable IPv6 address. Each message takes a
+ * slot for IPv6, fails, connects by IPv4, and is counted there. So 10 messages leave, and not 5.
+ *
+ * Reservations are private to the process, which must use them from one thread. Another process can
+ * take the capacity meanwhile. That can cost a connection, but exceeds no limit.
+ */
+#include "tools/lib/limits.h"
+
+/** The reservation of one message. All 0: there is none. Cancel it before freeing it. */
+struct booking {
+    uint64_t key;        /**< the message_key of its limits */
+    unsigned recipients; /**< of the message; 0: nothing is reserved */
+    unsigned count;
+    struct booked {
+        uint16_t bucket; /**< where the reservations of its limit are added up */
+        bool counts_recipients;
+    } part[SLOTSHARE_LIMITS_MAX];
+};
+
+/** Find a limit whose capacity does not suffice for a message, besides what this process has
+ * reserved. own: the message's booking so far; NULL: none
+ * @return NULL: the message can be reserved */
+const struct bound *booking_find_shortage(const struct booking *own,
+                                          const struct limits_view *limits, unsigned recipients);
+
+/** Reserve a message with at least one recipient, in place of what the booking has had. */
+void booking_reserve(struct booking *booking, const struct limits_view *limits,
+                     unsigned recipients);
+
+/** End the reservation, if there is one. */
+void booking_cancel(struct booking *booking);
+
+static inline bool booking_is_reserved(const struct booking *booking) {
+    return booking->recipients != 0;
+}

@@ -1,0 +1,52 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * When a holder of slots ends, its senders' connections stay open, so their slots must stay
+ * counted. The slots belong to a descriptor of slotshare_keep_fd(), and last as long as any copy of
+ * it. The *keeper* is a child process, slotshare-keep, that has such a copy. It notices the end of
+ * its holder on a socket, the *lifeline*, and exits when the connections have ended. How it finds
+ * those is up to each holder.
+ *
+ * In case both processes are killed, systemd's descriptor store gets another copy, which it passes
+ * to the next holder.
+ */
+#include <stdbool.h>
+#include <stddef.h>
+#include <sys/types.h>
+
+/** All 0: there is none. */
+struct keeper {
+    pid_t pid;
+    int lifeline; /**< this process's end of it */
+};
+
+/** Start a keeper in a session of its own, so that signals for the holder do not reach it. The
+ * child should call close_other_descriptors(), and end with _exit().
+ * @return as fork() */
+pid_t keeper_fork(struct keeper *keeper);
+
+/** Has the keeper been started, and not ended yet? */
+bool keeper_is_running(const struct keeper *keeper);
+
+/** Wait until the other end of the lifeline has closed, or has sent something.
+ * @param timeout_ms  negative: none
+ * @return false: the time is over */
+bool keeper_await_other_end(const struct keeper *keeper, int timeout_ms);
+
+/** Close the lifeline, and leave the keeper to its work. */
+void keeper_detach(struct keeper *keeper);
+
+/** End the keeper, and wait for that, so that it keeps no slots any more. */
+void keeper_stop(struct keeper *keeper);
+
+/** Close all descriptors above the standard ones, except these. Negative ones are ignored. */
+void close_other_descriptors(const int *kept, size_t count);
+
+/** Let go of the standard descriptors, because the holder's parent may wait for their end. */
+void redirect_stdio_to_null(void);
+
+/** Replace the descriptor that systemd stores. -1: by none. Does nothing without systemd. */
+void fd_store_replace(int fd);
+
+/** Return the descriptor that systemd has passed from an earlier holder, once. -1: none */
+int fd_store_inherit(void);

@@ -1,0 +1,178 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/limits.h"
+
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+#include <slotshare/stat.h>
+
+/* ---- explanations ---- */
+
+bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connection) {
+    const char **const names[] = {&connection->host, &connection->domain};
+    struct slotshare_step step[SLOTSHARE_STEPS];
+    for (size_t i = 0; i < sizeof names / sizeof names[0]; i++) {
+        const struct slotshare_connection to = {.host = *names[i]};
+        if (slotshare_explain_steps(handle, &to, step) == SLOTSHARE_ENAME) {
+            *names[i] = NULL;
+            return true;
+        }
+    }
+    return false;
+}
+
+struct slotshare_detail get_limit_details(slotshare *handle, const struct slotshare_limit *limit,
+                                          const char *binding) {
+    struct slotshare_detail detail = {0};
+    (void)slotshare_explain_detail(handle, limit->counter, binding, &detail, sizeof detail);
+    return detail;
+}
+
+bool has_limit(const struct slotshare_explanation *why) {
+    for (uint32_t i = 0; i < why->count; i++) {
+        if (why->counter[i].limit != SLOTSHARE_UNLIMITED) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- the snapshot ---- */
+
+uint64_t limits_hash_name(const char *name) {
+    return XXH3_64bits(name, strlen(name));
+}
+
+static bool is_closed(slotshare *handle, const struct slotshare_limit *limit) {
+    struct slotshare_segment_stat stat;
+    if (limit->would_admit) {
+        return false;
+    }
+    if (limit->limit == 0 || limit->limit == SLOTSHARE_UNLIMITED) {
+        return true;
+    }
+    return limit->share == 0 && slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK &&
+           stat.drained;
+}
+
+/* A long rate limit refuses for a moment whenever the bridge must store more of it on the disk. */
+static bool rate_admits_soon(slotshare *handle, const struct slotshare_limit *rate) {
+    enum { SOON_MS = 100 };
+    struct slotshare_segment_stat stat;
+    return rate->would_admit ||
+           (rate->retry_ms <= SOON_MS && rate->in_use < rate->share &&
+            slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK && stat.bridge_alive);
+}
+
+static size_t name_length(const char *name) {
+    return name != NULL ? strlen(name) : 0;
+}
+
+/* slotshare_message_for() needs the names, and a slot stores only short ones. */
+static bool slot_can_store_names(const struct slotshare_connection *to) {
+    return name_length(to->binding) + name_length(to->domain) + name_length(to->host) + 3 <=
+           SLOTSHARE_NAMES_MAX;
+}
+
+void limits_from_explanation(slotshare *handle, const struct slotshare_connection *to,
+                             const struct slotshare_explanation *why, struct limits_view *out) {
+    *out = (struct limits_view){.can_count_later = slot_can_store_names(to)};
+    for (uint32_t i = 0; i < why->count; i++) {
+        const struct slotshare_limit *limit = &why->counter[i];
+        const bool is_limited = limit->limit != SLOTSHARE_UNLIMITED;
+        if (!is_limited && limit->would_admit) {
+            continue;
+        }
+        const struct slotshare_detail detail = get_limit_details(handle, limit, to->binding);
+        const struct bound bound = {
+            .id = limits_hash_name(limit->counter),
+            .index = i,
+            .unit = detail.unit,
+            .flags = detail.flags,
+            .admits = limit->would_admit != 0,
+            .is_closed = is_closed(handle, limit),
+            .limit = limit->limit,
+            .share = limit->share,
+            .in_use = limit->in_use,
+            .cluster_in_use = limit->cluster_in_use,
+            .waiting = limit->waiting,
+            .window_ms = INT64_C(1000) * limit->seconds,
+            .retry_ms = limit->retry_ms <= INT64_MAX ? (int64_t)limit->retry_ms : -1};
+        if (is_limited) {
+            out->key += bound.id;
+            out->units |= 1U << bound.unit;
+        }
+        if (!limit->observed || !limit->would_admit) {
+            out->bound[out->count++] = bound;
+        }
+        if (is_limited && !limit->observed && bound_counts_messages(&bound)) {
+            out->message_key = (out->message_key + bound.id) | 1;
+            out->can_count_later &= limit->waiting == 0 && rate_admits_soon(handle, limit);
+        }
+    }
+}
+
+int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned recipients,
+                struct slotshare_explanation *why, struct limits_view *out) {
+    int result;
+    do {
+        result = slotshare_explain_for(handle, to, recipients, why);
+    } while (result == SLOTSHARE_ENAME && omit_invalid_name(handle, to));
+    if (result == SLOTSHARE_OK) {
+        limits_from_explanation(handle, to, why, out);
+    } else {
+        *out = (struct limits_view){0};
+    }
+    return result;
+}
+
+const struct bound *limits_find(const struct limits_view *limits, uint64_t id) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (limits->bound[i].id == id) {
+            return &limits->bound[i];
+        }
+    }
+    return NULL;
+}
+
+bool limits_enforce_unit(const struct limits_view *limits, enum slotshare_unit unit) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (limits->bound[i].unit == unit) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* ---- is waiting in vain? ---- */
+
+/* In a cluster, this host can get a larger share, unless the hosts have used the whole limit. */
+static bool is_exhausted_rate(const struct bound *bound, int64_t wait_ms) {
+    const bool share_can_grow = bound->share < bound->limit && bound->cluster_in_use < bound->limit;
+    return bound->window_ms != 0 && !bound->admits && !share_can_grow && wait_ms >= 0 &&
+           bound->retry_ms > wait_ms;
+}
+
+bool bound_is_futile(const struct bound *bound, int64_t wait_ms) {
+    return bound->is_closed || is_exhausted_rate(bound, wait_ms);
+}
+
+const struct bound *limits_find_exhausted_rate(const struct limits_view *limits, int64_t wait_ms) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (is_exhausted_rate(&limits->bound[i], wait_ms)) {
+            return &limits->bound[i];
+        }
+    }
+    return NULL;
+}
+
+const struct bound *limits_find_futile(const struct limits_view *limits, int64_t wait_ms) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (limits->bound[i].is_closed) {
+            return &limits->bound[i];
+        }
+    }
+    return limits_find_exhausted_rate(limits, wait_ms);
+}

@@ -1,0 +1,100 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * A typed snapshot of the limits that apply to a connection. struct slotshare_explanation is made
+ * for people, and has 20 kB of text. Holders of slots and adapters decide from this view instead:
+ * whether to wait, whether to reserve a message, and which mail goes next.
+ *
+ * A snapshot is only advice. Whether a connection gets a slot is always decided by the library.
+ */
+#include <stdbool.h>
+#include <stdint.h>
+
+#include <slotshare/slotshare.h>
+
+/** An enforced limit, or a counter without one that refuses all the same. */
+struct bound {
+    uint64_t id;    /**< limits_hash_name() of its counter */
+    unsigned index; /**< its place in the explanation, which has its names */
+    enum slotshare_unit unit;
+    unsigned flags; /**< enum slotshare_detail_flag */
+    bool admits;    /**< it has capacity for the connection and its message now */
+    /** No released slot would open it: its limit is 0, its hours are closed, this host is drained,
+     * or a counter without a limit finds a table full. */
+    bool is_closed;
+    int limit, share, in_use, cluster_in_use, waiting; /**< as in struct slotshare_limit */
+    int64_t window_ms;                                 /**< of a rate limit; 0: it is none */
+    int64_t retry_ms; /**< time until a rate limit may have capacity; -1: unknown */
+};
+
+/** All 0: no limit applies. */
+struct limits_view {
+    uint64_t key;         /**< identifies the set of limited counters, also only observed ones */
+    uint64_t message_key; /**< identifies the bounds for messages and recipients; 0: none */
+    unsigned units;       /**< has bit 1 << unit for each limit, also for an observed one */
+    /** A message can be counted after its connection has opened (booking.h): each bound for
+     * messages has capacity, and nobody waits for it. */
+    bool can_count_later;
+    unsigned count;
+    struct bound bound[SLOTSHARE_LIMITS_MAX];
+};
+
+/** Return a hash of a name, such as that of a counter. */
+uint64_t limits_hash_name(const char *name);
+
+/** Fill the view from the explanation of a connection. */
+void limits_from_explanation(slotshare *handle, const struct slotshare_connection *to,
+                             const struct slotshare_explanation *why, struct limits_view *out);
+
+/**
+ * Explain a connection for a message with so many recipients, and fill the view. A name that no
+ * configuration can have is removed from `to`, because the other names still count.
+ * @return as slotshare_explain_for(). After an error, the view is empty
+ */
+int limits_read(slotshare *handle, struct slotshare_connection *to, unsigned recipients,
+                struct slotshare_explanation *why, struct limits_view *out);
+
+/** @return the bound with this id; NULL: none */
+const struct bound *limits_find(const struct limits_view *limits, uint64_t id);
+
+/** Is a limit with this unit enforced? */
+bool limits_enforce_unit(const struct limits_view *limits, enum slotshare_unit unit);
+
+/** Is waiting for this limit in vain, because it is closed, or exhausted for longer than that?
+ * @param wait_ms  negative: no timeout, so only a closed limit is */
+bool bound_is_futile(const struct bound *bound, int64_t wait_ms);
+
+/** Find a limit for which waiting is in vain; a closed one before others. @return NULL: none */
+const struct bound *limits_find_futile(const struct limits_view *limits, int64_t wait_ms);
+
+/** @return a closed limit; NULL: none */
+static inline const struct bound *limits_find_closed(const struct limits_view *limits) {
+    return limits_find_futile(limits, -1);
+}
+
+/** As limits_find_futile(), for callers that wait for the operator to open a closed limit.
+ * @return NULL: none. Otherwise, its retry_ms is known */
+const struct bound *limits_find_exhausted_rate(const struct limits_view *limits, int64_t wait_ms);
+
+static inline bool bound_counts_messages(const struct bound *bound) {
+    return bound->unit == SLOTSHARE_UNIT_MESSAGES || bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
+}
+
+/** Return how much of this limit a message uses. */
+static inline int bound_cost_of_message(const struct bound *bound, unsigned recipients) {
+    return bound->unit == SLOTSHARE_UNIT_RECIPIENTS ? (int)recipients : 1;
+}
+
+/**
+ * After SLOTSHARE_ENAME, leave out a host or domain that no configuration can have, because the
+ * other names still count.
+ * @return false: there is none
+ */
+bool omit_invalid_name(slotshare *handle, struct slotshare_connection *connection);
+
+/** Return the facts about a limit of an explanation; all 0 if it has been removed since. */
+struct slotshare_detail get_limit_details(slotshare *handle, const struct slotshare_limit *limit,
+                                          const char *binding);
+
+/** Does a limit apply to the connection or to messages in it? */
+bool has_limit(const struct slotshare_explanation *why);

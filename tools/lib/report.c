@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/report.h"
+
+#include <errno.h>
+#include <fcntl.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+static int close_after_error(int fd) {
+    const int error = errno;
+    (void)close(fd);
+    errno = error;
+    return -1;
+}
+
+int open_own_file(const char *path, mode_t mode) {
+    enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
+    struct stat file;
+    int fd = open(path, FLAGS);
+    if (fd < 0 || fstat(fd, &file) != 0 || file.st_uid != geteuid() || file.st_nlink != 1 ||
+        file.st_mode != (S_IFREG | mode)) {
+        (void)close(fd);
+        (void)unlink(path);
+        fd = open(path, FLAGS | O_CREAT | O_EXCL, mode);
+    }
+    return fd < 0 || fchmod(fd, mode) == 0 ? fd : close_after_error(fd);
+}
+
+int report_open(const char *path) {
+    const struct flock lock = {.l_type = F_WRLCK};
+    const int fd = open_own_file(path, S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
+    return fd < 0 || fcntl(fd, F_SETLK, &lock) == 0 ? fd : close_after_error(fd);
+}
+
+bool report_write(int report, const char *text, size_t size) {
+    return pwrite(report, text, size, 0) == (ssize_t)size && ftruncate(report, (off_t)size) == 0;
+}

@@ -1,0 +1,22 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * A holder of slots tells `slotshare status` what only it knows in a *report*: a text file beside
+ * the segment. The holder locks the file while it runs, so a reader can tell a current report from
+ * that of a holder that has ended.
+ */
+#include <stdbool.h>
+#include <stddef.h>
+#include <sys/types.h>
+
+/** Open a file in the segment's directory for reading and writing. Other users can write to that
+ * directory, so anything but this user's own file with this mode is replaced.
+ * @return -1, and errno */
+int open_own_file(const char *path, mode_t mode);
+
+/** Open a report, and lock it until the process closes any descriptor of it. @return -1, and errno
+ */
+int report_open(const char *path);
+
+/** Replace its text. @return false, and errno */
+bool report_write(int report, const char *text, size_t size);
