@@ -14,6 +14,7 @@
 #include <unistd.h>
 
 #include "bridge/daemon/daemon.h"
+#include "bridge/daemon/single_host.h"
 #include "bridge/daemon/watchdog.h"
 #include "bridge/log/ring.h"
 #include "shm/util/cmdline.h"
@@ -168,6 +169,9 @@ int main(int argc, char **argv) {
     struct arguments arguments = {
         .log = {.fd = STDERR_FILENO, .level = LOG_LEVEL_INFO, .limits = &limits}};
     stdio_guard_open();
+    if (argc == 4 && strcmp(argv[1], "__single") == 0) {
+        return daemon_make_single_host(argv[2], argv[3]);
+    }
     /* Block signals first, so that an early SIGHUP does not end the process. */
     if (block_signals() != 0) {
         (void)fprintf(stderr, "slotshare-bridge: cannot block signals: %s\n", strerror(errno));

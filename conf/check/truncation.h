@@ -27,8 +27,7 @@ bool conf_is_empty(const struct conf *conf, const char *path);
 /** The error message for a file for which conf_loses_cluster() is true. */
 #define CONF_LOSES_CLUSTER                                                                         \
     "has no [cluster], but this host is a member, and must not use the whole limits. 'slotshare "  \
-    "init' restores that section. To leave the cluster, use 'slotshare member remove', and then "  \
-    "delete the directory 'enrollment' beside this file"
+    "init' restores that section. To leave the cluster, run 'slotshare leave'"
 
 /**
  * Return whether the file of a member was overwritten by one without [cluster]. `init` and `join`

@@ -11,6 +11,7 @@
 
 #include "shm/api/config_source.h"
 #include "shm/api/reload.h"
+#include "shm/control/convert.h"
 #include "shm/control/sample.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/incompatible.h"
@@ -27,8 +28,7 @@ bool control_is_single_host_segment(const struct control *control) {
     return single;
 }
 
-/* On a single host any process may change the limits, so exclude them as reload.c does. */
-static bool lock_limits_for_change(slotshare *handle) {
+bool convert_lock_limits(slotshare *handle) {
     const struct timespec pause = {.tv_nsec = 1000000};
     struct segment *segment = &handle->segment;
     for (int waited = 0; waited <= LOCK_WAIT_MS; waited++) {
@@ -89,7 +89,7 @@ int control_convert_to_member(struct control *control, const struct conf *conf,
     if (result != SLOTSHARE_OK) {
         return result;
     }
-    if (lock_limits_for_change(handle)) {
+    if (convert_lock_limits(handle)) {
         result = convert_to_member(handle, conf, changes, &error);
         liveness_unlock(&handle->segment.header->changing);
     } else {

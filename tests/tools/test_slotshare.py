@@ -13,7 +13,7 @@ import unittest
 from support import (BAD_CONFIG, BUILD, CONFIG, HOST, LIMIT, LIMIT_LINE, OS_ERROR, SHMSTAT, SLOTSHARE,
                      UNAVAILABLE, USAGE, Case, eventually)
 
-COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "init", "join", "enroll", "pki", "postfix", "exim",
+COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "init", "join", "leave", "enroll", "pki", "postfix", "exim",
             "haraka", "run", "reload", "status", "member",
             "override", "reply", "drain", "resume", "version", "help")
 

@@ -157,7 +157,7 @@ static void add_problem_if_node_was_removed(const struct daemon *daemon, struct 
                                         .level = PROBLEM_WARNING,
                                         .cost = "its mail under the cluster's limits waits",
                                         .advice = "to send that mail, run 'slotshare member add' "
-                                                  "for it on a member; otherwise stop its bridge"};
+                                                  "for it on a member, or 'slotshare leave' on it"};
     if (committed != NULL && committed->self == CONF_SELF_NONE) {
         problem_add(out, &facts, "it was removed from the cluster");
     }

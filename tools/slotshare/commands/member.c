@@ -184,8 +184,8 @@ static void print_next_steps(const struct settings *settings, char **operand, bo
                "limits: slotshare postfix on.\n",
                operand[1], settings->witness ? "witness" : "member", operand[1], operand[2]);
     } else if (!settings->dead) {
-        printf("%s holds no slots once this is committed; stop its bridge then.\n"
-               "Mail under a limit that is still in its queue cannot leave it.\n",
+        printf("%s holds no slots once this is committed, so its mail under limits waits.\n"
+               "To make it a single host, run there: slotshare leave\n",
                operand[1]);
     }
 }

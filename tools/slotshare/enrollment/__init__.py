@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""'slotshare init', 'slotshare join' and 'slotshare enroll': set up a cluster, and keep its certificates valid.
+"""'slotshare init', 'join', 'leave' and 'enroll': set up a cluster, and keep its certificates valid.
 
 One member, the CA host, has the key of a certificate authority and runs an enrollment server. A new host proves with a
 token that the operator has invited it. The token also contains the hash of the CA's certificate, so the host knows the
@@ -9,6 +9,7 @@ configuration, and a secret with which it renews the certificate. SECURITY.md ha
 Each module imports only those below it:
 
     init, join, enroll   the commands
+    leave                a command, too
     renewal              a member's side of renewals
     authority            the CA host's side of all requests
     host                 this host: its files, its bridge and its services

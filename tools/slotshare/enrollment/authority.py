@@ -15,17 +15,12 @@ trusts both CAs. Then the cluster is 'ready', and each gets a certificate of the
 """
 from __future__ import annotations
 
-import contextlib
-import fcntl
 import hmac
-import math
-import os
-import re
 import secrets
 import shutil
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 
 from . import certificates, config, protocol
 from .base import LATER, REFUSED, Failure, read, sync_directory, write
@@ -54,16 +49,6 @@ class Authority:
         self.revoked, self.earlier = host.enrollment / "revoked.json", host.enrollment / "earlier.pem"
         self.one_join = threading.Lock()  # each join needs the member list that the one before has committed
         self.last_join = "", 0.0
-
-    @contextlib.contextmanager
-    def records(self) -> Iterator[None]:
-        """Exclude other threads, and 'slotshare enroll --renew'."""
-        descriptor = os.open(self.host.enrollment, os.O_RDONLY | os.O_DIRECTORY)
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_EX)
-            yield
-        finally:
-            os.close(descriptor)
 
     def create(self, earlier: str) -> str:
         """Return the certificate of a new CA. Members also trust the bundle `earlier` until all have moved."""
@@ -101,7 +86,7 @@ class Authority:
 
     def register(self, certificate: str, name: str) -> str:
         """Note a certificate before it leaves this host, so that it can be revoked."""
-        with self.records():
+        with self.host.certificates_lock():
             record = load(self.members / name) or {}
             issued = {**unexpired(record), certificates.serial(certificate): certificates.validity(certificate)[1]}
             store(self.members / name, {**record, "certificates": issued, "last": certificate})
@@ -109,7 +94,7 @@ class Authority:
 
     def bundle(self, members: dict[str, Message]) -> str:
         """Return what the members need in ca.pem."""
-        with self.records():
+        with self.host.certificates_lock():
             if not self.lacking(members, "uses"):
                 self.earlier.unlink(missing_ok=True)
             revoked = load(self.revoked) or {}
@@ -124,7 +109,7 @@ class Authority:
     def enroll(self, name: str, is_new: bool) -> str:
         """Return a member's new secret. The one before is void, and so are the certificates of a host that it replaces."""
         secret = secrets.token_hex(32)
-        with self.records():
+        with self.host.certificates_lock():
             before = unexpired(load(self.members / name) or {})
             if is_new and before:
                 revoked = load(self.revoked) or {}
@@ -144,11 +129,6 @@ class Authority:
         if not status:
             raise refuse("the bridge of the CA host does not run, or has just started; try again when 'slotshare status' works there")
         return {one["name"]: one for one in status["members"] if one["member_now"] or one["member_then"]}
-
-    def is_in_contact(self, member: Message) -> bool:
-        """As the bridge sees it when a member is declared dead: there was a message within a session."""
-        session = re.match(r"[0-9]+(\.[0-9]+)?", config.get(self.host.files(), "cluster", "session") or "")
-        return bool(member["self"] or member.get("silent_ms", math.inf) < 1000 * (float(session[0]) if session else 6) + 1000)
 
     # ---- tokens ----
 
@@ -188,7 +168,7 @@ class Authority:
         members = self.current_members()
         if name not in members:
             raise refuse(f"{name} is not a member any more")
-        with self.records():
+        with self.host.certificates_lock():
             self.authenticate(message)  # a join may have replaced this member meanwhile
             record = load(self.members / name) or {}
             progress = {what: field(message, what, bool) for what in ("trusts", "uses")}
@@ -236,7 +216,7 @@ class Authority:
         self.check_token(message["token"])
         self.await_last_join(name)
         self.check_token(message["token"])  # it may have expired meanwhile
-        wait_for(lambda: all(map(self.is_in_contact, self.current_members().values())), CONTACT_SECONDS)
+        wait_for(lambda: all(map(self.host.is_in_contact, self.current_members().values())), CONTACT_SECONDS)
         members = self.current_members()
         exists = name in members and members[name]["member_now"]
         if exists and self.is_same_host(message, name):
@@ -264,15 +244,15 @@ class Authority:
         if twin := next((other for other in others if other.lower() == name.lower()), None):  # a certificate would fit both
             raise refuse(f"{name} differs from the member {twin} only in case. Give this host another name with --node")
         if field(message, "has_state", bool):
-            raise refuse(f"{name} has the state of a cluster, but is no member of this one. Stop its mail server and its bridge, "
-                         "remove the files in /var/lib/slotshare and /run/slotshare, and try again")
-        if before is not None and self.is_in_contact(before) and not self.is_same_host(message, name):
+            raise refuse(f"{name} has the state of a cluster, but is no member of this one. Run 'slotshare leave' on it, "
+                         "and try again")
+        if before is not None and self.host.is_in_contact(before) and not self.is_same_host(message, name):
             raise refuse(f"a member {name} is running at {before['url']}. Give this host another name with --node")
         if before is not None and before["member_now"] and before["url"] != url and not field(message, "replace", bool):
             raise refuse(f"a member {name} is down at {before['url']}. If that host is gone for good, add --replace. "
                          "Otherwise give this host another name with --node")
         for other, member in others.items():
-            if not self.is_in_contact(member):
+            if not self.host.is_in_contact(member):
                 raise refuse(f"{other} is down, and all members must agree on a new one. Start it, or run "
                              f"'slotshare member remove {other}{' --dead' if member['member_now'] else ''}'")
             if member["url"] == url:

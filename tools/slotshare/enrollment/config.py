@@ -60,6 +60,11 @@ def put(files: Files, section: str, settings: dict[str, str]) -> Files:
     return result
 
 
+def has_members(files: Files) -> bool:
+    return any(name == "cluster" and re.match(r"(?i)(member|witness) ", setting(line)[0])
+               for text in files.values() for name, line in lines(text))
+
+
 def with_members(files: Files, members: dict[str, str]) -> Files:
     """Replace the lines of members and witnesses, except patterns. members: {"member NAME": URL}"""
     def is_member(section: str, line: str) -> bool:

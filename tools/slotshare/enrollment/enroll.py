@@ -125,7 +125,7 @@ class Server:
 def keep_renewed(host: Host) -> None:
     """Go by the wall clock, as certificates do, and also notice when it is set."""
     last, problem = 0.0, ""
-    while True:
+    while host.enrollment.exists():  # until 'slotshare leave'
         if not last <= time.time() < last + CONTACT_SECONDS:
             last = time.time()
             try:

@@ -6,17 +6,21 @@ read. There, member.json says where and how this member renews. authority.py des
 """
 from __future__ import annotations
 
+import contextlib
 import fcntl
 import json
+import math
 import os
 import pwd
+import re
 import shutil
+import signal
 import socket
 import struct
 import subprocess
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 from . import config
@@ -24,9 +28,11 @@ from .base import BAD_CONFIG, LATER, UNAVAILABLE, USAGE, Failure, read, write
 from .protocol import NAME, Message, is_host
 
 BIN = Path(__file__).resolve().parents[3] / "bin"
+BRIDGE = BIN / "slotshare-bridge" if (BIN / "slotshare-bridge").exists() else BIN.parent / "sbin/slotshare-bridge"
 CONFIGS = Path("/etc/slotshare/slotshare.ini"), Path("/usr/local/etc/slotshare/slotshare.ini")
 BRIDGE_UNIT, ENROLL_UNIT = "slotshare-bridge", "slotshare-enroll"
 FORMAT = 1
+FIRST_COPY = ".before-cluster"  # is never replaced
 COMMIT_SECONDS = 120
 
 
@@ -71,7 +77,7 @@ def files_of(line: bytes) -> config.Files:
             name = name if config.DROP_IN.fullmatch(name) else ""
             files[name] = files.get(name, "") + text
     except (ValueError, KeyError, TypeError):
-        raise Failure(UNAVAILABLE, "the bridge of the CA host has not sent its configuration; restart it, and try again") from None
+        raise Failure(UNAVAILABLE, "the bridge has not sent its configuration; restart it, and try again") from None
     return files
 
 
@@ -102,7 +108,7 @@ class Host:
             raise Failure(USAGE, f"--address: '{options['address']}' is not the name or the IP address of a host")
 
     def lock(self) -> None:
-        """Fail early without the right to write, and exclude other runs of init and join until this process exits."""
+        """Fail early without the right to write, and exclude other runs of init, join and leave until this process exits."""
         if not self.path.parent.exists():
             self.path.parent.mkdir()
             self.path.parent.chmod(0o755)
@@ -126,6 +132,12 @@ class Host:
         paths = {"certificate": str(self.certificate), "key": str(self.key), "ca": str(self.ca)}
         return config.put(config.put(files, "cluster", paths), "node", {"name": name})
 
+    def with_own_node(self, files: config.Files) -> config.Files:
+        """Return another member's files with this host's [node]."""
+        files = config.without_section(files, "node")
+        node = config.section_text(self.files(), "node").strip("\n\ufeff")
+        return {**files, "": f"{files[''].rstrip()}\n\n{node}\n"} if node else files
+
     def check(self, files: config.Files) -> None:
         with tempfile.TemporaryDirectory(prefix="slotshare-") as directory:
             draft = Path(directory, self.path.name)
@@ -137,8 +149,8 @@ class Host:
             raise Failure(BAD_CONFIG, "nothing was changed, because the configuration would have errors:\n"
                           + text.replace(str(draft), str(self.path)))
 
-    def save(self, files: config.Files) -> None:
-        """Replace the configuration. What it replaces stays, with the suffix .before-cluster."""
+    def save(self, files: config.Files, suffix: str = FIRST_COPY) -> None:
+        """Replace the configuration. What it replaces stays, with this suffix."""
         before = self.files()
         if len(files) > 1 and not self.drop_ins.exists():
             self.drop_ins.mkdir()
@@ -151,14 +163,24 @@ class Host:
             if path.exists():
                 old = path.stat()
                 mode, owner = old.st_mode & 0o777, (old.st_uid, old.st_gid)
-                if not os.path.lexists(f"{path}.before-cluster"):
-                    shutil.copy2(path, f"{path}.before-cluster")
+                if suffix != FIRST_COPY or not os.path.lexists(f"{path}{suffix}"):
+                    shutil.copy2(path, f"{path}{suffix}")
             if name in files:
                 write(path.resolve(), files[name], mode, owner)
             else:
                 path.unlink()
 
     # ---- certificates ----
+
+    @contextlib.contextmanager
+    def certificates_lock(self) -> Iterator[None]:
+        """Exclude other threads and commands that change certificates, or the records of them."""
+        descriptor = os.open(self.enrollment, os.O_RDONLY | os.O_DIRECTORY)
+        try:
+            fcntl.flock(descriptor, fcntl.LOCK_EX)
+            yield
+        finally:
+            os.close(descriptor)
 
     def record(self) -> Message | None:
         return load(self.enrollment / "member.json")
@@ -186,21 +208,30 @@ class Host:
         files = self.files()
         return Path(config.get(files, "node", "state") or "/var/lib/slotshare", f"{self.segment(files)}.committed")
 
-    def committed(self) -> config.Files:
-        """Return the configuration that the cluster runs. The file in /etc may be a draft, or outdated."""
-        files = self.files()
-        directory = config.get(files, "node", "directory") or os.environ.get("SLOTSHARE_DIR") or "/run/slotshare"
-        path = f"{directory}/{self.segment(files)}.admin"
+    def directory(self) -> Path:
+        return Path(config.get(self.files(), "node", "directory") or os.environ.get("SLOTSHARE_DIR") or "/run/slotshare")
+
+    @contextlib.contextmanager
+    def bridge(self) -> Iterator[tuple[socket.socket, int]]:
+        """Yield a connection to the admin socket, and the bridge's process."""
+        path = f"{self.directory()}/{self.segment(self.files())}.admin"
         with socket.socket(socket.AF_UNIX) as bridge:
             bridge.settimeout(COMMIT_SECONDS)
             bridge.connect(path)
-            # Mail servers can write to that directory, and must not choose the configuration of a new host.
-            _, user, _ = struct.unpack("iII", bridge.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
+            # Mail servers can write to that directory, and must not pose as the bridge.
+            process, user, _ = struct.unpack("iII", bridge.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12))
             if user not in (0, self.committed_path().parent.stat().st_uid):
-                raise Failure(UNAVAILABLE, f"{path} on the CA host belongs to user {user}, and not to the bridge; restart the bridge")
-            bridge.sendall(b'{"slotshare": 1, "command": "files"}\n')
-            with bridge.makefile("rb") as lines:
-                return files_of(lines.readline())
+                raise Failure(UNAVAILABLE, f"{path} on {self.name()} belongs to user {user}, and not to the bridge; restart the bridge")
+            yield bridge, process
+
+    def ask_bridge(self, **request: object) -> bytes:
+        with self.bridge() as (bridge, _), bridge.makefile("rb") as lines:
+            bridge.sendall(json.dumps({"slotshare": 1, **request}).encode() + b"\n")
+            return lines.readline()
+
+    def committed(self) -> config.Files:
+        """Return the configuration that the cluster runs. The file in /etc may be a draft, or outdated."""
+        return files_of(self.ask_bridge(command="files"))
 
     def slotshare(self, command: str, *words: str) -> tuple[int, str]:
         files = self.files()
@@ -213,10 +244,23 @@ class Host:
         status: Message = json.loads(text) if code == 0 else {}
         return status if status.get("epoch") else {}
 
+    def session_seconds(self) -> float:
+        session = re.match(r"[0-9]+(\.[0-9]+)?", config.get(self.files(), "cluster", "session") or "")
+        return float(session[0]) if session else 6
+
+    def is_in_contact(self, member: Message) -> bool:
+        """As the bridge sees it when a member is declared dead: there was a message within a session."""
+        return bool(member["self"] or member.get("silent_ms", math.inf) < 1000 * self.session_seconds() + 1000)
+
     # ---- services ----
 
     def has_units(self) -> bool:
         return self.path in CONFIGS and Path("/run/systemd/system").is_dir()
+
+    def systemctl(self, *words: str) -> None:
+        status, text = call("systemctl", *words)
+        if status != 0:
+            raise Failure(UNAVAILABLE, f"the files are written, but 'systemctl {' '.join(words)}' failed:\n{text}")
 
     def start(self, bridge: bool) -> str:
         """Start the enrollment service again, and perhaps the bridge. Return what is left for the operator to start."""
@@ -225,11 +269,18 @@ class Host:
                     + (f"    slotshare-bridge --config {self.path}\n" if bridge else "")
                     + f"    slotshare enroll --config {self.path}")
         units = [BRIDGE_UNIT, ENROLL_UNIT] if bridge else [ENROLL_UNIT]
-        for verb in ("enable", "restart"):
-            status, text = call("systemctl", verb, *units)
-            if status != 0:
-                raise Failure(UNAVAILABLE, f"the files are written, but 'systemctl {verb} {' '.join(units)}' failed:\n{text}")
+        self.systemctl("enable", *units)
+        self.systemctl("restart", *units)
         return ""
+
+    def stop(self) -> None:
+        """End both services. Without units, the enrollment service ends by itself when member.json is gone."""
+        if self.has_units():
+            self.systemctl("disable", "--now", ENROLL_UNIT)
+            self.systemctl("stop", BRIDGE_UNIT)
+        with contextlib.suppress(FileNotFoundError, ConnectionRefusedError, ProcessLookupError), self.bridge() as (_, process):
+            if process > 0:  # otherwise it is in another container
+                os.kill(process, signal.SIGTERM)
 
     def await_session(self) -> Message:
         if not wait_for(lambda: self.status().get("session"), COMMIT_SECONDS):

@@ -70,8 +70,7 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
     if port == enroll_port:
         raise Failure(USAGE, "--port and --enroll-port must differ")
     if host.committed_path().exists():
-        raise Failure(REFUSED, f"{host.committed_path()}: this host was in a cluster. To found another one, stop its mail server "
-                      "and its bridge, and remove that file and the segment")
+        raise Failure(REFUSED, f"{host.committed_path()}: this host was in a cluster. To found another one, run 'slotshare leave' first")
     if host.key.exists() and host.record() is None:
         raise Failure(REFUSED, f"{host.key} is there already. Move it away, or write [cluster] yourself to use it")
     settings = {"replicate": "outbound_domains", f"member {name}": protocol.bridge_url(address, port)}

@@ -52,9 +52,7 @@ def own_files(host: Host, answer: Message, name: str) -> config.Files:
     files = field(answer, "files", dict)
     if "" not in files or not all(isinstance(text, str) and (not file or config.DROP_IN.fullmatch(file)) for file, text in files.items()):
         raise Failure(REFUSED, "the CA host has sent files that are no configuration")
-    files = config.without_section(files, "node")
-    node = config.section_text(host.files(), "node").strip("\n\ufeff")
-    return host.as_member({**files, "": f"{files[''].rstrip()}\n\n{node}\n"} if node else files, name)
+    return host.as_member(host.with_own_node(files), name)
 
 
 def check_offer(host: Host, offer: Message, name: str) -> None:
@@ -94,9 +92,10 @@ def main(words: list[str]) -> int:
     host = Host(options)
     host.lock()
     name, record, has_state = host.name(), host.record(), host.committed_path().exists()
-    if record is None and (has_state or host.key.exists()):
-        raise Failure(REFUSED, f"this host has {host.committed_path() if has_state else host.key} of a cluster that was set up by "
-                      "hand. To leave that cluster, see 'slotshare help member', and then remove the file")
+    if record is None and has_state:
+        raise Failure(REFUSED, f"this host has {host.committed_path()} of another cluster. Run 'slotshare leave' first")
+    if record is None and host.key.exists():
+        raise Failure(REFUSED, f"{host.key} is there already, and would be replaced. Move it away")
     if record is not None and record.get("authority") and record["pin"] == pin:
         raise Failure(REFUSED, "this is the CA host itself: run the command on the other host")
     # A host that comes back after a move of the CA may have been removed because its key was stolen.

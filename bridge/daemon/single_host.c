@@ -1,0 +1,34 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/single_host.h"
+
+#include <stdio.h>
+#include <string.h>
+#include <sysexits.h>
+
+#include "shm/control/control.h"
+
+int daemon_make_single_host(const char *path, const char *usage) {
+    char error[1024];
+    struct conf_errors errors = {0};
+    struct conf *conf = NULL;
+    struct control *control = NULL;
+    bool usage_known = strcmp(usage, "known") == 0;
+    const bool is_single = conf_load(path, &conf, &errors) == 0 && !conf->clustered;
+    conf_errors_free(&errors);
+    if (!is_single) {
+        (void)fprintf(stderr, "%s: is not a valid configuration of a single host\n", path);
+        conf_free(conf);
+        return EX_CONFIG;
+    }
+    int result = control_lock(&control, conf->segment, conf->directory, error, sizeof error);
+    if (result == SLOTSHARE_OK) {
+        result = control_convert_to_single_host(control, conf, &usage_known, error, sizeof error);
+    }
+    control_close(control);
+    conf_free(conf);
+    if (result != SLOTSHARE_OK) {
+        (void)fprintf(stderr, "%s\n", error);
+        return result == SLOTSHARE_EBUSY ? EX_TEMPFAIL : EX_OSERR;
+    }
+    return puts(usage_known ? "known" : "unknown") >= 0 ? EX_OK : EX_OSERR;
+}

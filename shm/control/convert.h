@@ -1,0 +1,8 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Private to the two conversions of a segment, between a single host and a member. */
+#include "shm/api/handle.h"
+
+/** On a single host any process may change the limits, so exclude them as reload.c does.
+ * @return false: the time is over */
+bool convert_lock_limits(slotshare *handle);

@@ -1,0 +1,121 @@
+/* SPDX-License-Identifier: MIT */
+/* Turn the segment of a cluster member into that of a single host, in place, so that workers keep
+ * their handles and their slots. It is the reverse of convert_to_member.c.
+ *
+ * The flag changes first, because a clustered segment needs a rule set that has members. So the
+ * rule set tells whether a conversion is complete, and the next one finishes one that is not. */
+#include <errno.h>
+#include <string.h>
+#include <time.h>
+
+#include "conf/time/wall_clock.h"
+#include "shm/api/config_source.h"
+#include "shm/api/reload.h"
+#include "shm/control/convert.h"
+#include "shm/control/sample.h"
+#include "shm/segment/liveness.h"
+#include "shm/table/counter.h"
+#include "shm/table/throttle.h"
+#include "shm/wait/wait.h"
+
+/* Give the configuration the overrides that are in force. @return false: out of memory */
+static bool keep_overrides(const struct ruleset *rules, struct conf *conf) {
+    const char *text = ruleset_summary(rules).changes;
+    const uint64_t now = (uint64_t)time(NULL);
+    struct conf_changes cluster = {0};
+    bool good = conf_changes_parse(text, strnlen(text, CONF_CHANGES_TEXT), &cluster) == 0;
+    for (uint32_t i = 0; good && i < cluster.overrides; i++) {
+        struct conf_override *override = &cluster.override[i];
+        if (!override->over && override->until > now) {
+            override->ms = clock_boot() + 1000 * (override->until - now);
+            conf->changes.version++;
+            good = conf_override_put(&conf->changes, override) != NULL;
+        }
+    }
+    conf_changes_free(&cluster);
+    return good && conf_changes_apply(conf) == 0;
+}
+
+static bool holds_shares(const struct ruleset *rules) {
+    struct share_holders holders;
+    uint64_t self = 0;
+    return ruleset_members(rules, &holders, &self) != SLOTSHARE_OK || self != 0;
+}
+
+/* Remove what the protocol has left in the segment. The generation of the bridge goes on, because
+ * the incarnation does, and members may remember both when this host joins again. */
+static void forget_protocol(struct control *control, bool usage_known) {
+    const struct segment *segment = &control->handle->segment;
+    struct core_persistent memory;
+    control_persistent_load(control, &memory);
+    control_persistent_store(control, &(struct core_persistent){.generation = memory.generation});
+    control_set_coordinator(control, -1);
+    if (usage_known) {
+        control_note_checkpoint_written(control, 0, 1);
+    } else { /* relaxed: the store of the flag publishes it */
+        __atomic_store_n(&segment->header->created, clock_boot(), __ATOMIC_RELAXED);
+    }
+    for (uint32_t i = 0; (i = counter_bitmap_next(segment, segment->known, i)) != UINT32_MAX; i++) {
+        control_set_contended(control, i, false);
+        control_forget_grant(control, i);
+        control_unpin_counter(control, i);
+    }
+    struct throttle_entry found;
+    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+        (void)throttle_set_ceiling(segment, found.index, UINT32_MAX);
+    }
+}
+
+static int convert_to_single_host(struct control *control, struct conf *conf, bool *usage_known,
+                                  const struct error_text *error) {
+    const struct segment *segment = &control->handle->segment;
+    struct header *header = segment->header;
+    const struct ruleset rules = segment_rules(segment, NULL);
+    if (!ruleset_summary(&rules).clustered) {
+        *usage_known = true;
+        return SLOTSHARE_OK;
+    }
+    if (!keep_overrides(&rules, conf)) {
+        error_set(error, "%s: no memory, or the overrides in it are damaged", segment->path);
+        return SLOTSHARE_EDAMAGED;
+    }
+    *usage_known = *usage_known || !holds_shares(&rules);
+    forget_protocol(control, *usage_known);
+    /* Sequentially consistent: without a session, workers keep to their reserves until the end. */
+    atomic_store(&header->clustered, 0);
+    const int result = reload_publish_pending_rules(segment, control->me, conf, error);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    caps_commit(segment);
+    caps_set_ceiling_rules(segment, control->me, NULL, 0);
+    const int64_t clock_offset = wall_clock_offset(clock_boot());
+    /* Sequentially consistent: a reader of the session's end also sees the offset and the caps. */
+    atomic_store(&header->clock_offset, clock_offset);
+    atomic_store(&header->session_end, conf_changes_next_expiry(conf, clock_offset));
+    caps_restore_to_active_rules(segment, true);
+    wait_wake_all_of_segment(segment);
+    return SLOTSHARE_OK;
+}
+
+int control_convert_to_single_host(struct control *control, struct conf *conf, bool *usage_known,
+                                   char *text, size_t text_size) {
+    const struct error_text error = {.text = text, .size = text_size};
+    if (!control_segment_exists(control)) {
+        *usage_known = false;
+        return SLOTSHARE_OK;
+    }
+    int result = handle_open(&control->handle, &control->paths,
+                             &(struct config_source){.conf = conf}, false, OWNER_BRIDGE, &error);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    control->me = control->handle->leader;
+    if (!convert_lock_limits(control->handle)) {
+        errno = ETIMEDOUT;
+        return segment_describe_errno(control->paths.lock_path, "change limits", &error);
+    }
+    result = convert_to_single_host(control, conf, usage_known, &error);
+    liveness_unlock(&control->handle->segment.header->changing);
+    return result;
+}
