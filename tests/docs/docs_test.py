@@ -1,13 +1,10 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
-"""Run the pages of docs/: each command must print what the page says, configuration files must be valid, and links must
-lead somewhere."""
+"""Check the pages of docs/: configuration files must be valid, and links must lead somewhere. examples_test.py runs the commands."""
 import glob
 import json
 import os
 import re
-import signal
-import socket
 import subprocess
 import tempfile
 import unittest
@@ -18,16 +15,6 @@ DOCS = os.path.join(SOURCE, "docs")
 README = "../README.md"
 PAGES = [README, *glob.glob("**/*.md", root_dir=DOCS, recursive=True)]
 BLOCK = re.compile(r"^(?:<!-- file: (\S+) -->\n)?```(\w+)\n(.*?)^```$", re.M | re.S)
-MARK = "@@@@ "
-PATIENCE = 240
-
-
-def free_ports(count):
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [s.getsockname()[1] for s in sockets]
-    for s in sockets:
-        s.close()
-    return ports
 
 
 def read(name):
@@ -43,80 +30,6 @@ def headings(path):
 
 
 class Docs(unittest.TestCase):
-    def run_page(self, name):
-        """Run all its blocks, in order, in one shell."""
-        blocks = [m.groups() for m in BLOCK.finditer(read(name))]
-        script = ["set -eu"]
-        expected = []
-        scratch = tempfile.TemporaryDirectory(prefix="slotshare-docs-")
-        self.addCleanup(scratch.cleanup)
-        for file, kind, text in blocks:
-            if kind == "sh":
-                script += [f"echo '{MARK}'", text]
-                expected.append([])
-            elif kind == "text":
-                expected[-1] = text.splitlines()
-            elif file:
-                with open(os.path.join(scratch.name, file), "w", encoding="utf-8") as out:
-                    out.write(text)
-        self.assertGreater(sum(map(len, expected)), 2)
-        out = self.shell("\n".join(script), scratch.name)
-        parts = out.split(MARK + "\n")[1:]
-        self.assertEqual(len(parts), len(expected), out)
-        for part, lines in zip(parts, expected):
-            self.in_order(part.splitlines(), lines)
-
-    def shell(self, script, folder):
-        for old, new in zip(("7941", "7942", "7943"), free_ports(3)):
-            script = script.replace(old, str(new))
-        environment = {k: v for k, v in os.environ.items() if not k.startswith("SLOTSHARE")}
-        environment |= {"PATH": os.path.join(BUILD, "bin") + ":" + os.environ["PATH"],
-                        "LC_ALL": "C.UTF-8"}
-        # -m: for names of jobs (%1), as in an interactive shell
-        with subprocess.Popen(["bash", "-m", "-c", script], cwd=folder, env=environment, text=True,
-                              stdin=subprocess.DEVNULL, stdout=subprocess.PIPE,
-                              stderr=subprocess.STDOUT, start_new_session=True) as shell:
-            try:
-                out, _ = shell.communicate(timeout=PATIENCE)
-            except subprocess.TimeoutExpired:
-                self.end_session(shell.pid)
-                out, _ = shell.communicate()
-                self.fail(f"the page does not end:\n{out}")
-        if shell.returncode != 0:
-            self.end_session(shell.pid)
-        self.assertEqual(shell.returncode, 0, out)
-        return out
-
-    def end_session(self, leader):
-        """Kill every process of the shell's session, because its jobs have their own groups."""
-        for pid in filter(str.isdigit, os.listdir("/proc")):
-            try:
-                if os.getsid(int(pid)) == leader:
-                    os.kill(int(pid), signal.SIGKILL)
-            except (ProcessLookupError, PermissionError):
-                continue
-
-    def in_order(self, lines, patterns):
-        rest = iter(lines)
-        for pattern in patterns:
-            known = re.compile(".*".join(map(re.escape, pattern.split("…"))))
-            self.assertTrue(any(known.fullmatch(line) or
-                                (pattern.endswith(line[-1:]) and known.match(line))
-                                for line in rest),
-                            f"not printed, or not in this place: {pattern}\n" + "\n".join(lines))
-
-    def test_first_hour(self):
-        self.run_page("tutorial.md")
-
-    def test_readme(self):
-        self.run_page(README)
-
-    def test_recipes(self):
-        self.run_page("recipes.md")
-
-    def test_migrating(self):
-        self.run_page("migrating.md")
-
     def test_configurations(self):
         """Check every configuration, even if no command of the page reads it. Certificates can be missing."""
         with tempfile.TemporaryDirectory(prefix="slotshare-docs-") as folder:
