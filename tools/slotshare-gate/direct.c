@@ -30,11 +30,13 @@ static bool is_self_test_packet(const struct packet *packet) {
 }
 
 static void answer_self_test_packet(struct queued *queued) {
-    struct flow_state state = flow_initial_state(&queued->packet.tuple, &queued->packet.tuple.from);
-    state.isn = queued->packet.seq;
+    const struct tuple *tuple = &queued->packet.tuple;
+    const struct flow flow = flow_on_path(&(struct path){.tuple = *tuple, .outer = tuple->from});
     packet_drop(&queued->ticket);
     probe.is_queued = true;
-    probe.error = refuse_syn(&state, "this address is for the gate's self-test") ? 0 : errno;
+    probe.error = refuse_syn(&flow, queued->packet.seq, "this address is for the gate's self-test")
+                      ? 0
+                      : errno;
 }
 
 /* ---- packets ---- */
@@ -45,7 +47,7 @@ static struct flow *find_flow(const struct packet *packet, bool *is_reply) {
     struct flow *flow = flow_find(&packet->tuple);
     *is_reply = flow == NULL;
     flow = flow != NULL ? flow : flow_find(&reverse);
-    return flow != NULL && flow->state.stage != FLOW_WAITING ? flow : NULL;
+    return flow != NULL && flow->stage != FLOW_WAITING ? flow : NULL;
 }
 
 static void warn_of_untracked_packet(const struct packet *packet) {
@@ -71,11 +73,10 @@ static void on_logged_packet(uint8_t *bytes, size_t size, const char *prefix) {
     if (strcmp(prefix, LOG_UNTRACKED) == 0) {
         warn_of_untracked_packet(&packet);
     } else if (strncmp(prefix, LOG_ZONE, strlen(LOG_ZONE)) == 0) {
-        admission_note_conntrack_zone(&packet,
-                                      (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
+        syn_note_conntrack_zone(&packet, (uint16_t)strtoul(prefix + strlen(LOG_ZONE), NULL, 10));
     } else if ((packet.flags & (FLAG_SYN | FLAG_ACK)) == FLAG_SYN) {
         probe.is_logged = probe.is_logged || is_self_test_packet(&packet);
-        admission_note_syn_before_nat(&packet);
+        syn_note_before_nat(&packet);
     } else {
         struct flow *flow = find_flow(&packet, &is_reply);
         if (flow != NULL) {
@@ -97,18 +98,17 @@ static void inspect_packet(struct queued *queued) {
         packet_accept(&queued->ticket, NULL);
         return;
     }
-    if (flow->state.stage >= FLOW_LEAVING &&
-        handle_packet_of_closing_flow(flow, queued, is_reply)) {
+    if (flow->stage >= FLOW_LEAVING && handle_packet_of_closing_flow(flow, queued, is_reply)) {
         return;
     }
-    if (flow->inspection == NULL) {
+    if (flow->wire->inspection == NULL) {
         packet_accept(&queued->ticket, NULL);
     } else {
         inspect_packet_for_messages(flow, queued, is_reply);
         /* Data that was held or dropped has not been sent. */
         if (!is_reply && queued->packet.data_size > 0) {
-            flow->state.is_answered = false;
-            flow->state.active_at = clock_ms();
+            flow->wire->is_answered = false;
+            flow->active_at = clock_ms();
             return;
         }
     }
@@ -125,7 +125,7 @@ static void on_queued_packet(struct queued *queued) {
     if (is_self_test_packet(&queued->packet)) {
         answer_self_test_packet(queued);
     } else {
-        admission_handle_syn(queued);
+        syn_handle(queued);
     }
 }
 
@@ -145,52 +145,45 @@ static void read_queued_packets(struct watcher *self, uint32_t events) {
     }
 }
 
-static void fetch_queue_results(struct watcher *self, uint32_t events) {
-    (void)self;
-    (void)events;
-    admission_handle_granted_slots();
+static void check_flow(struct flow *flow, int64_t now) {
+    if (flow->stage == FLOW_WAITING) {
+        syn_check_if_due(flow, now);
+    } else {
+        check_admitted_flow_if_due(flow, now);
+    }
+    if (flow->stage == FLOW_OPEN) {
+        continue_inspection(flow);
+    }
 }
 
-static void sweep_flows(void) {
-    const int64_t now = clock_ms();
-    struct flow *flow;
-    admission_begin_sweep();
-    /* Open connections without a slot come first in the list, so they are the first to get one. */
-    cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->state.stage != FLOW_WAITING && flow->state.stage != FLOW_GONE) {
-            check_admitted_flow_if_due(flow, now);
-        }
-        if (flow->state.stage != FLOW_GONE) {
-            admission_check_waiting_flow(flow, now);
-        }
-        if (flow->state.stage == FLOW_OPEN) {
-            refresh_flow_message_limits(flow);
-        }
-    }
-    eviction_sweep(now);
-    flows_free_ended();
+static void cut_flow(struct flow *flow, const char *reason) {
+    flow_reset(flow, reason, false);
 }
 
 /* ---- the connections of the previous gate ---- */
 
-static void restore_flow(const struct flow_state *state, uint32_t row) {
+/* A flow has its slot only after take_over_previous_gate_flows(). Until then, a tag shows that it
+ * had one. */
+static void restore_flow(struct flow *flow) {
     struct tracked entry;
+    if (flow->claim != CLAIM_HELD) {
+        flow->slot.tag = 0;
+    }
+    if (flow->claim == CLAIM_HELD || flow->claim == CLAIM_QUEUED) {
+        flow->claim = CLAIM_MISSING;
+    }
     /* The last reply of a leaving flow needs the gate, also if the receiver has closed meanwhile.
      */
     const bool is_needed =
-        flow_is_alive(state) || state->owes_message ||
-        (state->stage == FLOW_LEAVING && conntrack_find(&state->tuple, state->zone, &entry));
-    struct flow *flow = is_needed && flow_find(&state->tuple) == NULL ? flow_add(state) : NULL;
-    if (flow == NULL) {
-        flow_store_erase(row);
-        return;
+        flow_is_alive(&flow->path) || flow->payment == PAYMENT_OWED ||
+        (flow->stage == FLOW_LEAVING && conntrack_find(&flow->path.tuple, flow->path.zone, &entry));
+    if (!is_needed) {
+        flow_end(flow);
     }
-    flow->row = row;
-    flow->is_named = true;
-    flow->had_slot = state->claim == CLAIM_HELD;
-    if (state->claim == CLAIM_HELD || state->claim == CLAIM_QUEUED) {
-        flow->state.claim = CLAIM_MISSING; /* until take_over_previous_gate_flows() */
-    }
+}
+
+static bool had_slot(const struct flow *flow) {
+    return flow->claim == CLAIM_MISSING && flow->slot.tag != 0;
 }
 
 static bool take_over_previous_gate_flows(int kept) {
@@ -202,8 +195,8 @@ static bool take_over_previous_gate_flows(int kept) {
         return false;
     }
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->had_slot) {
-            slots[count++] = flow->state.slot;
+        if (had_slot(flow)) {
+            slots[count++] = flow->slot;
         }
     }
     int result = slotshare_take_over(gate_segment.handle, kept, slots, count);
@@ -214,10 +207,10 @@ static bool take_over_previous_gate_flows(int kept) {
     }
     count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->had_slot && result >= 0 && slots[count++].tag != 0) {
-            flow->state.claim = CLAIM_HELD;
+        if (had_slot(flow) && result >= 0 && slots[count++].tag != 0) {
+            flow->claim = CLAIM_HELD;
             gate_segment.uses++;
-            count_first_message_in_advance(flow);
+            counting_pay_in_advance(flow);
         }
     }
     free(slots);
@@ -230,15 +223,13 @@ static void adopt_unknown_connection(const struct tracked *entry) {
     if (!conntrack_is_open(entry) || flow_find(&entry->tuple) != NULL) {
         return;
     }
-    struct flow_state state = flow_initial_state(&entry->tuple, &entry->outer);
-    state.stage = FLOW_OPEN;
-    state.zone = entry->zone;
-    state.is_local = true;
-    state.is_local = flow_query_local_socket(&state, &socket) && socket.state != 0;
-    if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
-        state.slot_owner = slot_owner_find(gate_segment.handle, &state.tuple, 0);
-    }
-    (void)flow_add(&state);
+    struct path path = {
+        .tuple = entry->tuple, .outer = entry->outer, .zone = entry->zone, .is_local = true};
+    path.is_local = flow_query_local_socket(&path, &socket) && socket.state != 0;
+    struct flow initial = flow_on_path(&path);
+    initial.stage = FLOW_OPEN;
+    initial.slot_owner = borrowing_find_owner(&path);
+    (void)wire_add(&initial);
 }
 
 /* ---- start and stop ---- */
@@ -289,7 +280,7 @@ static bool check_conntrack_and_packet_path(void) {
                     strerror(errno));
         return false;
     }
-    sweep_flows(); /* before any new SYN is read */
+    flows_sweep(); /* before any new SYN is read */
     const bool is_refused = run_self_test();
     if (probe.is_logged != probe.is_queued || (probe.error != 0 && probe.error != EPERM)) {
         service_log("the self-test has failed: %s; use --relay on this kernel",
@@ -309,7 +300,7 @@ static bool check_conntrack_and_packet_path(void) {
 static bool any_flow_is_half_closing(void) {
     const struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->state.stage == FLOW_LEAVING && !flow->has_receiver_fin) {
+        if (flow->stage == FLOW_LEAVING && flow->wire->fin != FIN_OF_RECEIVER) {
             return true;
         }
     }
@@ -328,7 +319,7 @@ static void stop_direct_mode(bool is_off) {
     cds_list_for_each_entry(flow, &flows, place) {
         if (is_off) {
             flow_accept_held_packet(flow, false);
-        } else if (flow->row != 0 && flow->state.stage != FLOW_GONE) {
+        } else if (flow->wire->row != 0 && flow->stage != FLOW_GONE) {
             flow_store_write(flow);
         }
     }
@@ -342,6 +333,18 @@ static void stop_direct_mode(bool is_off) {
 const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over_previous_gate_flows,
                                  .check_path = check_conntrack_and_packet_path,
-                                 .fetch = fetch_queue_results,
-                                 .sweep = sweep_flows,
-                                 .stop = stop_direct_mode};
+                                 .fetch = admission_handle_granted_slots,
+                                 .sweep = flows_sweep,
+                                 .stop = stop_direct_mode,
+                                 .part_size = sizeof(struct wire),
+                                 .named = pair_happy_eyeballs_attempts,
+                                 .standing = standing_of_attempt,
+                                 .still_waits = syn_sender_still_waits,
+                                 .admitted = syn_pass_admitted_flow,
+                                 .refuse = refuse_unless_other_attempt_runs,
+                                 .save = flow_store_write,
+                                 .check = check_flow,
+                                 .phase = watched_phase,
+                                 .close_idle = flow_half_close,
+                                 .cut = cut_flow,
+                                 .ended = wire_remove};

@@ -7,6 +7,7 @@
 
 #include <errno.h>
 #include <netinet/tcp.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 
@@ -19,6 +20,7 @@
 enum { BUCKETS = 16384 };
 
 CDS_LIST_HEAD(flows);
+size_t flows_most = FLOWS_MAX;
 static struct flow *buckets[BUCKETS];
 static size_t flow_count, waiting_count;
 
@@ -27,8 +29,8 @@ static size_t flow_count, waiting_count;
 static struct flow **find_hash_chain_link(const struct tuple *tuple) {
     struct flow **link = &buckets[XXH3_64bits(tuple, sizeof *tuple) % BUCKETS];
     /* NOLINTNEXTLINE(bugprone-suspicious-memory-comparison,cert-*): see address_make() */
-    while (*link != NULL && memcmp(&(*link)->state.tuple, tuple, sizeof *tuple) != 0) {
-        link = &(*link)->next;
+    while (*link != NULL && memcmp(&(*link)->path.tuple, tuple, sizeof *tuple) != 0) {
+        link = &(*link)->wire->next;
     }
     return link;
 }
@@ -37,23 +39,44 @@ struct flow *flow_find(const struct tuple *tuple) {
     return *find_hash_chain_link(tuple);
 }
 
-struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer) {
-    struct flow_state state = {.tuple = *tuple, .outer = *outer, .active_at = clock_ms()};
-    gate_binding_of_address(outer, state.binding);
-    ip_write(tuple->to.any.sa_family, ip_bytes(&tuple->to.any), state.host);
-    memcpy(state.domain, state.host, sizeof state.domain);
-    return state;
+struct flow *wire_add(const struct flow *initial) {
+    struct flow *flow = flow_add(initial);
+    if (flow != NULL) {
+        flow->wire->talk = SMTP_IDLE;
+        *find_hash_chain_link(&flow->path.tuple) = flow;
+    }
+    return flow;
 }
 
-struct flow *flow_add(const struct flow_state *state) {
-    struct flow *flow = flow_count < FLOWS_MAX ? calloc(1, sizeof *flow) : NULL;
+void wire_remove(struct flow *flow) {
+    flow_drop_held_packet(flow);
+    flow_store_erase(flow->wire->row);
+    *find_hash_chain_link(&flow->path.tuple) = flow->wire->next;
+    free(flow->wire->inspection);
+    flow->wire->inspection = NULL;
+}
+
+/* ---- the list ---- */
+
+struct flow flow_on_path(const struct path *path) {
+    const union address *to = &path->tuple.to;
+    struct flow flow = {.path = *path, .active_at = clock_ms()};
+    gate_binding_of_address(&path->outer, flow.binding);
+    ip_write(to->any.sa_family, ip_bytes(&to->any), flow.names.host);
+    memcpy(flow.names.domain, flow.names.host, NAME_BYTES);
+    return flow;
+}
+
+struct flow *flow_add(const struct flow *initial) {
+    struct flow *flow =
+        flow_count < flows_most ? calloc(1, sizeof *flow + settings.mode->part_size) : NULL;
     if (flow != NULL) {
-        flow->state = *state;
+        *flow = *initial;
+        flow->wire = (void *)(flow + 1); /* or `relayed` */
         flow->since = clock_ms();
-        *find_hash_chain_link(&state->tuple) = flow;
         cds_list_add_tail(&flow->place, &flows);
         flow_count++;
-        waiting_count += state->stage == FLOW_WAITING;
+        waiting_count += flow->stage == FLOW_WAITING;
     }
     return flow;
 }
@@ -63,44 +86,78 @@ bool flows_are_waiting(void) {
 }
 
 void flow_set_stage(struct flow *flow, enum flow_stage stage) {
-    waiting_count -= flow->state.stage == FLOW_WAITING;
-    flow->state.stage = (uint8_t)stage;
+    waiting_count -= flow->stage == FLOW_WAITING;
+    waiting_count += stage == FLOW_WAITING;
+    flow->stage = stage;
     flow->since = clock_ms();
     flow->is_dirty = true;
 }
 
 void flow_release_slot(struct flow *flow, enum flow_claim claim) {
-    if (flow->state.claim == CLAIM_QUEUED) {
+    if (flow->claim == CLAIM_QUEUED) {
         (void)slotshare_queue_cancel(gate_segment.queue, flow);
         gate_segment.uses--;
-    } else if (flow->state.claim == CLAIM_HELD) {
-        (void)slotshare_release(gate_segment.handle, flow->state.slot);
+    } else if (flow->claim == CLAIM_HELD) {
+        (void)slotshare_release(gate_segment.handle, flow->slot);
         gate_segment.uses--;
     }
-    flow->state.claim = (uint8_t)claim;
+    flow->claim = claim;
     flow->is_dirty = true;
 }
 
 void flow_end(struct flow *flow) {
-    if (flow->state.stage != FLOW_GONE) {
-        flow_drop_held_packet(flow);
+    if (flow->stage != FLOW_GONE) {
+        settings.mode->ended(flow);
         cancel_first_message_reservation(flow);
         flow_release_slot(flow, CLAIM_NEEDLESS);
-        flow_store_erase(flow->row);
-        *find_hash_chain_link(&flow->state.tuple) = flow->next;
         flow_set_stage(flow, FLOW_GONE);
         flow_count--;
     }
 }
 
-void flows_free_ended(void) {
+void flows_sweep(void) {
+    const int64_t now = clock_ms();
     struct flow *flow, *next;
+    admission_begin_sweep();
+    /* Open connections without a slot come first in the list, so they are the first to get one. */
+    cds_list_for_each_entry(flow, &flows, place) {
+        if (flow->stage != FLOW_GONE) {
+            settings.mode->check(flow, now);
+        }
+        if (flow->stage != FLOW_GONE) {
+            admission_check_flow(flow, now);
+        }
+    }
+    eviction_sweep(now);
     cds_list_for_each_entry_safe(flow, next, &flows, place) {
-        if (flow->state.stage == FLOW_GONE) {
+        if (flow->stage == FLOW_GONE) {
             cds_list_del(&flow->place);
-            free(flow->inspection);
             free(flow);
         }
+    }
+}
+
+/* ---- replies ---- */
+
+void flow_log_end(const struct flow *flow, const char *reason) {
+    static int64_t quiet_until;
+    if (clock_ms() >= quiet_until) {
+        quiet_until = clock_ms() + CHECK_MS;
+        service_log("%s to %s: %s", flow->binding, flow->names.host, reason);
+    }
+}
+
+void flow_format_421(char out[PACKET_TEXT_MAX], const struct flow *flow, const char *code,
+                     const char *reason) {
+    (void)snprintf(out, PACKET_TEXT_MAX, "421 %s slotshare: %.150s: %.300s\r\n", code,
+                   flow->names.host, reason);
+}
+
+void flow_report_reply(struct flow *flow, const char *line) {
+    enum { MOST = 200 }; /* because each costs time */
+    if (flow->claim == CLAIM_HELD && flow->reports < MOST) {
+        flow->reports++;
+        (void)slotshare_report(gate_segment.handle, flow->slot, line);
     }
 }
 
@@ -108,42 +165,42 @@ void flows_free_ended(void) {
 
 void flow_hold_packet(struct flow *flow, const struct queued *queued) {
     flow_drop_held_packet(flow);
-    flow->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
-    flow->held.packet.bytes = malloc(queued->packet.size);
-    if (flow->held.packet.bytes != NULL) {
-        memcpy(flow->held.packet.bytes, queued->packet.bytes, queued->packet.size);
+    flow->wire->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
+    flow->wire->held.packet.bytes = malloc(queued->packet.size);
+    if (flow->wire->held.packet.bytes != NULL) {
+        memcpy(flow->wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
     } else {
         flow_drop_held_packet(flow); /* TCP repeats it */
     }
 }
 
 void flow_accept_held_packet(struct flow *flow, bool is_edited) {
-    packet_accept(&flow->held.ticket, is_edited ? &flow->held.packet : NULL);
+    packet_accept(&flow->wire->held.ticket, is_edited ? &flow->wire->held.packet : NULL);
     flow_drop_held_packet(flow);
 }
 
 void flow_drop_held_packet(struct flow *flow) {
-    packet_drop(&flow->held.ticket);
-    free(flow->held.packet.bytes);
-    flow->held.packet.bytes = NULL;
+    packet_drop(&flow->wire->held.ticket);
+    free(flow->wire->held.packet.bytes);
+    flow->wire->held.packet.bytes = NULL;
 }
 
 /* ---- labels ---- */
 
 unsigned flow_conntrack_labels(const struct flow *flow) {
-    const bool is_inspected = flow->inspection != NULL || flow->state.stage == FLOW_LEAVING ||
-                              flow->state.stage == FLOW_CUT;
+    const bool is_inspected =
+        flow->wire->inspection != NULL || flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT;
     return IS_CHOSEN | IS_ADMITTED | (is_inspected ? IS_INSPECTED : 0U);
 }
 
 void flow_set_conntrack_labels(const struct flow *flow) {
-    conntrack_set_labels(&flow->state.tuple, flow->state.zone, flow_conntrack_labels(flow));
+    conntrack_set_labels(&flow->path.tuple, flow->path.zone, flow_conntrack_labels(flow));
 }
 
 /* ---- limits ---- */
 
 struct slotshare_connection flow_connection_names(const struct flow *flow) {
-    return (struct slotshare_connection){flow->state.binding, flow->state.domain, flow->state.host};
+    return (struct slotshare_connection){flow->binding, flow->names.domain, flow->names.host};
 }
 
 const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow) {
@@ -186,8 +243,8 @@ static bool store_socket_info(const struct inet_diag_msg *found, void *arg) {
     return true;
 }
 
-bool flow_query_local_socket(const struct flow_state *state, struct local_socket *out) {
-    const struct tuple *tuple = &state->tuple;
+bool flow_query_local_socket(const struct path *path, struct local_socket *out) {
+    const struct tuple *tuple = &path->tuple;
     const int family = tuple->to.any.sa_family;
     struct inet_diag_req_v2 wanted = {
         .sdiag_family = (uint8_t)family,
@@ -195,29 +252,29 @@ bool flow_query_local_socket(const struct flow_state *state, struct local_socket
         .idiag_states = ~0U,
         .id = {.idiag_sport = tuple->from.v4.sin_port,
                .idiag_dport = tuple->to.v4.sin_port,
-               .idiag_if = state->route.device,
+               .idiag_if = path->route.device,
                .idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}}};
     memcpy(wanted.id.idiag_src, ip_bytes(&tuple->from.any), ip_size(family));
     memcpy(wanted.id.idiag_dst, ip_bytes(&tuple->to.any), ip_size(family));
     *out = (struct local_socket){0};
-    return sees_sockets && state->is_local &&
+    return sees_sockets && path->is_local &&
            (sock_diag_query(&wanted, false, store_socket_info, out) || errno == ENOENT);
 }
 
 bool flow_is_abandoned(const struct flow *flow) {
     enum { FRESH_MS = 20 }; /* most SYNs pass at once, and the question takes time */
     struct local_socket socket;
-    return clock_ms() - flow->attempt.began_at > FRESH_MS &&
-           flow_query_local_socket(&flow->state, &socket) && socket.state != TCP_SYN_SENT;
+    return clock_ms() - flow->wire->attempt.began_at > FRESH_MS &&
+           flow_query_local_socket(&flow->path, &socket) && socket.state != TCP_SYN_SENT;
 }
 
-bool flow_is_alive(const struct flow_state *state) {
+bool flow_is_alive(const struct path *path) {
     struct local_socket socket;
     struct tracked entry;
-    if (flow_query_local_socket(state, &socket)) {
+    if (flow_query_local_socket(path, &socket)) {
         return socket.state == TCP_SYN_SENT || socket.state == TCP_ESTABLISHED ||
                socket.state == TCP_FIN_WAIT1 || socket.state == TCP_FIN_WAIT2;
     }
-    return conntrack_find(&state->tuple, state->zone, &entry) &&
+    return conntrack_find(&path->tuple, path->zone, &entry) &&
            (entry.state == TCP_CONNTRACK_SYN_SENT || conntrack_is_open(&entry));
 }

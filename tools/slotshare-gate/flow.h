@@ -1,25 +1,39 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * The direct mode. A flow is a program's own TCP connection to a receiver. The gate holds its SYN
- * in a netfilter queue until it has a slot, and afterwards only watches.
+ * A flow is one SMTP connection of a program, in either mode. Its functions make each decision
+ * about it: when it gets a slot (admission), whether that is one of its program (borrowing), when
+ * its messages count (counting), and when it must give way (eviction). A mode only carries that
+ * out, through `struct mode`: the direct mode with verdicts on packets, the relay with sockets.
  *
- * Invariant: no SYN of a chosen connection leaves the host without a slot, and the slot is released
- * only when the connection has ended or can no longer come about. Logged packets are hints that
- * make the gate ask sooner. The truth is conntrack's entry, and for a local program its socket.
+ * Invariant: no connection to a receiver begins without a slot, and the slot is released only when
+ * the connection has ended or can no longer come about.
  *
- * Each file calls only those before it:
+ * A flow has three states. Its stage says how far the connection is. From each, it can be GONE:
  *
- *   flow_store.c      the file from which the next gate continues
- *   flow_booking.c    capacity in rate limits for the first message
- *   flow.c            the table of flows, and what the kernel says about one
- *   flow_ending.c     refusing, closing and cutting a connection
- *   flow_messages.c   limits for messages and recipients
- *   flow_fallback.c   programs that try several addresses of a receiver
- *   flow_admission.c  from the SYN to a slot
- *   flow_watch.c      following an admitted connection to its end
- *   flow_eviction.c   which connections must give up their slots
- *   direct.c          events, start and stop
+ *            slot                answer          evicted, or the relay's program has closed
+ *   WAITING ------> CONNECTING --------> OPEN --------------------------------------------->
+ * LEAVING
+ *
+ *   direct:  LEAVING -> OPEN        the program has sent before the gate's FIN arrived
+ *            OPEN, LEAVING -> CUT   at a deadline, or a message is refused
+ *   relay:   LEAVING -> PARKED      it was evicted between two messages
+ *            PARKED -> WAITING -> CONNECTING -> RESUMING -> OPEN     at the program's next command
+ *            any -> ENDING          the receiver has closed, or the gate has sent a 421
+ *
+ * Its claim says which slot it has. An open flow is MISSING again if the program releases the slot
+ * that it has borrowed, or if a restart has lost its own:
+ *
+ *   MISSING -> QUEUED -> HELD or BORROWED -> NEEDLESS        any step can be left out
+ *
+ * Its payment says whether its next message has been counted. flow_booking.c has the reasons:
+ *
+ *   NONE ---------------------------------> OWED --+
+ *     +--> AFTER_SLOT --- it gets a slot ---^  ^   +--> NONE     the message begins
+ *     +--> WITH_SLOT ---- it gets a slot --> PAID -+
+ *
+ * PAID becomes OWED when the flow leaves its count to another, and OWED becomes PAID when it takes
+ * such a count, when TLS begins, and at a restart.
  */
 #include <urcu/list.h>
 
@@ -28,57 +42,45 @@
 #include "tools/slotshare-gate/gate.h"
 #include "tools/slotshare-gate/packet_queue.h"
 
+/** The values up to FLOW_CUT are stored, and so are those of the claim. */
 enum flow_stage {
-    FLOW_WAITING,    /**< its SYN is held */
-    FLOW_CONNECTING, /**< its SYN may pass, and has no answer yet */
+    FLOW_WAITING,    /**< it has no slot yet, so the receiver knows nothing of it */
+    FLOW_CONNECTING, /**< a SYN may leave, and has no answer yet */
     FLOW_OPEN,
-    FLOW_LEAVING, /**< the gate has sent a FIN in the program's name */
-    FLOW_CUT,     /**< the gate has reset it */
-    FLOW_GONE     /**< the next sweep frees it */
+    FLOW_LEAVING,  /**< the gate has sent the receiver a FIN */
+    FLOW_CUT,      /**< the gate has reset it */
+    FLOW_RESUMING, /**< the relay repeats the beginning of the conversation */
+    FLOW_PARKED,   /**< the idle program has no connection to the receiver, without knowing it */
+    FLOW_ENDING,   /**< the relay waits until the program has read the last reply */
+    FLOW_GONE      /**< the next sweep frees it */
 };
 
 enum flow_claim {
-    CLAIM_MISSING, /**< it needs a slot, and has not asked, or could not */
-    CLAIM_QUEUED,
-    CLAIM_HELD,
+    CLAIM_MISSING,  /**< it needs a slot, and has not asked, or could not */
+    CLAIM_QUEUED,   /**< it waits in the library's queue */
+    CLAIM_HELD,     /**< the gate has acquired a slot for it */
     CLAIM_BORROWED, /**< it uses a slot that its program has acquired */
     CLAIM_NEEDLESS  /**< no limit applies, or it has ended */
 };
 
-/** What a restart keeps of a flow. This is a stored format: see flow_store.c. */
-struct flow_state {
-    struct tuple tuple;  /**< as the program sees it */
-    union address outer; /**< its source as the receiver sees it */
-    struct route route;
-    uint16_t zone;     /**< of conntrack, for the program's packets */
-    uint32_t isn;      /**< the program's first sequence number */
-    uint32_t sent;     /**< its next one */
-    uint32_t acked;    /**< its next one, as far as the receiver has confirmed */
-    uint32_t received; /**< the receiver's next one */
-    uint8_t stage;     /**< enum flow_stage */
-    uint8_t claim;     /**< enum flow_claim */
-    /* Flags are bytes, because a bool from a file can have an invalid value. */
-    uint8_t is_local;          /**< its socket is in this network namespace */
-    uint8_t has_numbers;       /**< `acked` and `received` are known */
-    uint8_t is_answered;       /**< the receiver has sent last */
-    uint8_t is_opaque;         /**< TLS or BDAT: commands cannot be seen any more */
-    uint8_t in_message;        /**< it seems to be within a mail transaction, AUTH or a reply */
-    uint8_t is_fin_acked;      /**< the receiver has confirmed the gate's FIN */
-    int32_t slot_owner;        /**< the process that has the connection and own slots; 0: none */
-    int64_t active_at;         /**< when data last passed, in ms */
-    uint64_t borrowed_counter; /**< hash of the counter that the borrowed slot must have; 0: any */
-    slotshare_slot slot;
-    char binding[SLOTSHARE_BINDING_MAX + 1];
-    char domain[NAME_BYTES], host[NAME_BYTES];
-    uint8_t owes_message; /**< its first message has not been counted */
-    uint8_t is_paid; /**< its next MAIL has been counted, unless data after `sent` passes unseen */
+enum flow_payment {
+    PAYMENT_NONE,       /**< its next message is counted when the gate sees it begin */
+    PAYMENT_WITH_SLOT,  /**< its request for a slot also counts a message */
+    PAYMENT_AFTER_SLOT, /**< it reserves a message when its request for a slot succeeds */
+    PAYMENT_OWED,       /**< its first message must be counted, even if it passes unseen */
+    PAYMENT_PAID        /**< its next MAIL has been counted, unless data passes unseen before */
 };
 
-/** A packet that waits in the kernel, and the gate's copy of it. */
-struct held_packet {
-    struct ticket ticket;
-    struct packet packet; /**< bytes: NULL: no copy */
-    int64_t since;
+/** The most detailed thing that the limits of a flow count. */
+enum counted { COUNTS_CONNECTIONS, COUNTS_MESSAGES, COUNTS_RECIPIENTS };
+
+/** Where a connection comes from, and where it goes. */
+struct path {
+    struct tuple tuple;  /**< its ends as the program sees them */
+    union address outer; /**< its source as the receiver sees it */
+    struct route route;  /**< its interface and mark; zero in the relay */
+    uint16_t zone;       /**< the conntrack zone of the program's packets */
+    bool is_local;       /**< the program's socket is in this network namespace */
 };
 
 struct booking {
@@ -88,52 +90,48 @@ struct booking {
     uint16_t bucket[SLOTSHARE_COUNTERS_MAX];
 };
 
-/** A flow as one of its program's attempts to reach a receiver. All zero after a restart. */
-struct attempt {
-    int64_t began_at, passed_at; /**< when its first SYN came, and when one passed; 0: none has */
-    uint64_t guest;              /**< as in struct queued */
-    uint32_t inode;              /**< of its local socket; 0: not known */
-    bool has_fallback, is_fallback;
-    struct tuple first; /**< of the attempt whose fallback it is */
-};
-
+/** Times are those of clock_ms(). */
 struct flow {
-    struct flow_state state;
-    struct cds_list_head place;
-    struct flow *next;       /**< in its hash bucket */
-    uint32_t row;            /**< in the store, + 1; 0: none */
-    bool is_dirty;           /**< the store is behind */
-    bool had_slot;           /**< in the previous gate */
-    bool is_named;           /**< `domain` and `host` were chosen */
-    int64_t since;           /**< when the stage began, in ms */
-    int64_t check_at;        /**< when to ask the kernel again */
-    int64_t look_at;         /**< when to ask about its limits again */
-    int64_t ends_at;         /**< when it counts as ended; 0: not known */
-    int64_t socket_at;       /**< when to ask for its socket again */
-    int64_t untracked_at;    /**< since when conntrack has no entry; 0: it has */
-    int64_t excess_at;       /**< since when its slot is in excess; 0: it is not */
-    int64_t syn_at;          /**< when its last SYN came */
-    int64_t syn_gap_ms;      /**< the longest between two SYNs; 0: it has sent one */
-    int64_t spared_until;    /**< no FIN before, because the last one got no answer */
-    struct held_packet held; /**< its SYN, or a command that waits for a rate limit */
-    int result;              /**< of its last request for a slot */
-    int doubts;              /**< looks in a row at which `slot_owner` had too few slots */
-    int reports;             /**< of replies, since the program has sent */
-    uint32_t turns;          /**< of the conversation, since it is opaque */
-    uint64_t rules;          /**< segment_facts.rules when its limits were last read */
-    bool has_fast_clock;     /**< its TCP timestamps advance by at least 1 per ms */
-    bool is_syn_spent;       /**< its first SYN was dropped on purpose, or need not be */
-    bool awaits_syn;         /**< it got its slot between that SYN and the next one */
-    bool counts_first;       /**< its request for a slot also counts a message */
-    bool books_later;        /**< or it books that message when it has the slot */
-    bool has_message_limit, has_recipient_limit;
-    bool is_half_closed;   /**< conntrack has seen a FIN */
-    bool has_receiver_fin; /**< the gate has seen it */
-    bool has_program_fin;  /**< the same */
-    bool has_got_421;      /**< when it was cut */
+    struct cds_list_head place; /**< its link in `flows` */
+    union {                     /**< what only its mode knows */
+        struct wire *wire;
+        struct relayed *relayed;
+    };
+    enum flow_stage stage;
+    enum flow_claim claim;
+    enum flow_payment payment;
+    int64_t since;     /**< when the stage began */
+    int64_t passed_at; /**< when its first SYN left the host; 0: none has */
+    int64_t active_at; /**< when data last passed */
+    int64_t ends_at;   /**< when a connection that is closing counts as ended; 0: not known */
+    bool is_dirty;     /**< it has changed since the mode last saved it */
+
+    /* Admission */
+    struct path path;
+    char binding[SLOTSHARE_BINDING_MAX + 1];
+    struct names names;
+    bool is_named;       /**< `names` were chosen; until then, they are the receiver's address */
+    bool has_early_data; /**< its SYN carries data (TCP Fast Open) */
+    slotshare_slot slot;
+    int result;      /**< what its last request for a slot has returned */
+    int64_t look_at; /**< when to ask about its limits, or its program's slots, again */
+
+    /* Borrowing */
+    pid_t slot_owner;          /**< the process that has the connection and own slots; 0: none */
+    uint64_t borrowed_counter; /**< hash of the counter that the borrowed slot must have; 0: any */
+    int doubts;                /**< looks in a row at which `slot_owner` had too few slots */
+
+    /* Counting */
+    enum counted counts;
+    uint64_t rules; /**< segment_facts.rules when `counts` was set */
     struct booking booking;
-    struct attempt attempt;
-    struct inspection *inspection; /**< while the gate counts its messages */
+    int64_t paused_at; /**< since when a message waits for a rate limit; 0: none does */
+    uint32_t turns;    /**< how often the receiver has answered since commands cannot be seen */
+    int reports;       /**< lines of replies that were reported since the program has sent */
+
+    /* Eviction */
+    int64_t excess_at;    /**< since when its slot is in excess; 0: it is not */
+    int64_t spared_until; /**< no FIN before this time, because the last one got no answer */
 };
 
 enum {
@@ -142,18 +140,78 @@ enum {
     FLOWS_MAX = 65536
 };
 
-/* ---- flow_store.c ---- */
+/* ---- the list of flows ---- */
 
-/** Open the store, and call take() for each state in it. @return false, after a message */
-bool flow_store_open(void (*take)(const struct flow_state *state, uint32_t row));
+extern struct cds_list_head flows; /**< the oldest first */
+extern size_t flows_most;          /**< how many there can be; at most FLOWS_MAX */
 
-/** Only read it. Another gate may have it open. */
-void flow_store_read(void (*take)(const struct flow_state *state, uint32_t row));
+/** Return a waiting flow, with its binding. It is not in the list, and has no part for its mode. */
+struct flow flow_on_path(const struct path *path);
 
-void flow_store_write(struct flow *flow);
+/** Add a copy, whose part for the mode is zero. @return NULL: too many flows, or no memory */
+struct flow *flow_add(const struct flow *initial);
 
-/** row: as in struct flow */
-void flow_store_erase(uint32_t row);
+/** Is any flow in the stage FLOW_WAITING? */
+bool flows_are_waiting(void);
+void flow_set_stage(struct flow *flow, enum flow_stage stage);
+
+/** Release its slot, or leave the queue. Then it has this claim. */
+void flow_release_slot(struct flow *flow, enum flow_claim claim);
+
+/** Release its slot, and forget it. It stays valid until the end of the next sweep. */
+void flow_end(struct flow *flow);
+
+/** Look at all flows. Call this every SWEEP_MS, but not while events are handled. */
+void flows_sweep(void);
+
+/** Return its limits, which are valid until the next call. NULL: they are not known */
+const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow);
+struct slotshare_connection flow_connection_names(const struct flow *flow);
+uint64_t counter_hash(const char *name);
+
+/** Log why the gate ends a flow, but at most one flow in a second. */
+void flow_log_end(const struct flow *flow, const char *reason);
+
+/** Write the reply that tells its program the reason. code: such as "4.3.2" */
+void flow_format_421(char out[PACKET_TEXT_MAX], const struct flow *flow, const char *code,
+                     const char *reason);
+
+/** Report a line of a reply that may be a refusal, but not those of an endless reply. */
+void flow_report_reply(struct flow *flow, const char *line);
+
+/* ---- admission ---- */
+
+#define TOO_MANY_FLOWS "too many connections wait at the gate, try again later"
+
+static inline enum standing flow_standing(const struct flow *flow) {
+    return flow->stage == FLOW_WAITING && settings.mode->standing != NULL
+               ? settings.mode->standing(flow)
+               : STANDING_READY;
+}
+
+/** Try to get a slot for a flow whose claim is missing. If that fails, the sweeps go on. */
+void admission_request_slot(struct flow *flow);
+
+/** Continue the flows for which the library's queue has a result. */
+void admission_handle_granted_slots(struct watcher *self, uint32_t events);
+
+/** Call this before each sweep, and then admission_check_flow() for each flow. */
+void admission_begin_sweep(void);
+void admission_check_flow(struct flow *flow, int64_t now);
+
+/* ---- borrowing ---- */
+
+/** Return the value for `slot_owner` of a flow on this path. */
+pid_t borrowing_find_owner(const struct path *path);
+
+/** Has its program a slot that no other flow uses, and that covers this one? */
+enum loan { LOAN_POSSIBLE, LOAN_NO_SLOT, LOAN_OTHER_RECEIVER };
+
+/** @param counter  set to the value for `borrowed_counter` */
+enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter);
+
+/** Call this at each sweep of a flow with a borrowed slot. */
+void borrowing_check_loan(struct flow *flow, int64_t now);
 
 /* ---- flow_booking.c ---- */
 
@@ -165,8 +223,8 @@ void reserve_first_message(struct flow *flow, const struct message_rates *rates)
 bool prepaid_message_is_available(const struct flow *flow);
 void use_prepaid_message(struct flow *flow);
 
-/** Its first message has begun, and is counted. */
-void mark_first_message_counted(struct flow *flow);
+/** Its first message has begun, and is counted. Then it has this payment. */
+void mark_first_message_counted(struct flow *flow, enum flow_payment payment);
 
 /** Leave its capacity to other flows. If it sends a message after all, that is counted then. */
 void cancel_first_message_reservation(struct flow *flow);
@@ -174,9 +232,125 @@ void cancel_first_message_reservation(struct flow *flow);
 /** Call this at each sweep of an admitted flow. */
 void expire_first_message_reservation(struct flow *flow, int64_t now);
 
-/* ---- flow.c ---- */
+/* ---- counting ---- */
 
-extern struct cds_list_head flows; /**< the oldest first */
+/** Note whether these limits count messages or recipients. */
+void counting_note_limits(struct flow *flow, const struct slotshare_explanation *limits);
+
+/** The same for an open flow, if the limits have changed. @return whether they have */
+bool counting_refresh_limits(struct flow *flow);
+
+/** Count the message that begins with this step, if a limit counts it there. TLS counts as one.
+ * @return as slotshare_message_for(); unless it is SLOTSHARE_OK, the step must not pass */
+int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum smtp_step step);
+
+/** A step waits, after this result. @return why the flow must end; NULL: try again later */
+const char *counting_pause(struct flow *flow, int result);
+
+/** A message may have passed unseen, or nobody will see it. Count it if it is owed. */
+void counting_assume_message(struct flow *flow);
+
+/** Count an owed message after a restart, which has lost its reservation. It may still come. */
+void counting_pay_in_advance(struct flow *flow);
+
+/** Its commands cannot be seen any more, after TLS or BDAT. This and the next call tell `status`.
+ */
+void counting_lose_sight(struct flow *flow);
+
+/** The receiver of such a flow has answered the program. */
+void counting_note_unseen_turn(struct flow *flow);
+
+/* ---- eviction ---- */
+
+/** End the connections that must give up their slots. Call this at each sweep. */
+void eviction_sweep(int64_t now);
+
+/* ---- the direct mode ---- */
+
+/** A packet that waits in the kernel, and the gate's copy of it. */
+struct held_packet {
+    struct ticket ticket;
+    struct packet packet; /**< bytes: NULL: no copy */
+    int64_t since;
+};
+
+enum attempt_role { ATTEMPT_ALONE, ATTEMPT_FIRST, ATTEMPT_FALLBACK };
+
+/** A flow as one of its program's attempts to reach a receiver. All zero after a restart. */
+struct attempt {
+    int64_t began_at;       /**< when its first SYN came */
+    uint64_t guest;         /**< as in struct queued */
+    uint32_t inode;         /**< the number of its local socket; 0: not known */
+    enum attempt_role role; /**< its part in a pair of happy eyeballs */
+    struct tuple first;     /**< the ends of the attempt whose fallback it is */
+};
+
+/** Which SYN the gate deals with, while a flow is waiting or connecting. */
+enum syn_state {
+    SYN_FIRST,  /**< the first, which it drops just before the program's timer expires */
+    SYN_LATER,  /**< a later one, or a first one that need not be dropped */
+    SYN_AWAITED /**< none: the flow has got its slot between a dropped SYN and the next one */
+};
+
+/** Whose FIN the gate has seen. With the other one, the flow ends. */
+enum fin_seen { FIN_OF_NOBODY, FIN_OF_PROGRAM, FIN_OF_RECEIVER };
+
+/** What the gate has sent to end a flow. It is only valid while that is leaving or cut. */
+enum forged { FORGED_FIN, FORGED_FIN_ACKED, FORGED_RESET, FORGED_421 };
+
+/** What the direct mode knows about the packets of a flow. Times are those of clock_ms(). */
+struct wire {
+    struct flow *next;             /**< the next flow in its hash bucket */
+    uint32_t row;                  /**< its row in the store, + 1; 0: none */
+    struct held_packet held;       /**< its SYN, or a command that waits for a rate limit */
+    struct inspection *inspection; /**< NULL unless the gate counts its messages */
+
+    /* The beginning */
+    enum syn_state syn;
+    int64_t syn_at;      /**< when its last SYN came */
+    int64_t syn_gap_ms;  /**< the longest time between two SYNs; 0: it has sent one */
+    bool has_fast_clock; /**< its TCP timestamps advance by at least 1 per ms */
+    struct attempt attempt;
+
+    /* The conversation */
+    uint32_t isn;         /**< the program's first sequence number */
+    uint32_t sent;        /**< the program's next sequence number */
+    uint32_t acked;       /**< the last acknowledgement number of the receiver */
+    uint32_t received;    /**< the receiver's next sequence number */
+    bool has_numbers;     /**< `acked` and `received` are known */
+    bool is_answered;     /**< the receiver has sent last */
+    enum smtp_phase talk; /**< the phase that it seems to be in whenever it is answered */
+
+    /* The end */
+    enum fin_seen fin;
+    enum forged forged;
+    enum tcp_conntrack tracked; /**< the state of its conntrack entry at the last check */
+    int64_t check_at;           /**< when to ask the kernel again */
+    int64_t socket_at;          /**< when to ask for its socket again */
+    int64_t untracked_at;       /**< since when conntrack has no entry; 0: it has */
+};
+
+/** Note a guess whether a conversation that is not opaque is within a message, AUTH or a reply. */
+static inline void wire_set_in_message(struct wire *wire, bool in_message) {
+    if (wire->talk != SMTP_UNKNOWN) {
+        wire->talk = in_message ? SMTP_IN_MAIL : SMTP_IDLE;
+    }
+}
+
+/* ---- the store ---- */
+
+/** Open the store, add its flows, and call take() for each. @return false, after a message */
+bool flow_store_open(void (*take)(struct flow *flow));
+
+/** Only read it, and call take() for each flow with a slot. Another gate may have it open. */
+void flow_store_read_holders(void (*take)(const struct path *path));
+
+void flow_store_write(struct flow *flow);
+
+/** row: as in struct wire */
+void flow_store_erase(uint32_t row);
+
+/* ---- the table of flows, and what the kernel says about one ---- */
 
 /** Find out whether the kernel can be asked for sockets. */
 void flows_probe_sock_diag(void);
@@ -184,22 +358,9 @@ void flows_probe_sock_diag(void);
 /** @return NULL: there is none */
 struct flow *flow_find(const struct tuple *tuple);
 
-/** Add a flow. @return NULL: the table is full, or there is no memory */
-struct flow *flow_add(const struct flow_state *state);
-
-/** Return the state of a new flow, with its binding. Its names are the receiver's address. */
-struct flow_state flow_initial_state(const struct tuple *tuple, const union address *outer);
-
-/** Is any flow in the stage FLOW_WAITING? A flow never returns to that. */
-bool flows_are_waiting(void);
-void flow_set_stage(struct flow *flow, enum flow_stage stage);
-
-/** Release its slot, or leave the queue. Then it has this claim. */
-void flow_release_slot(struct flow *flow, enum flow_claim claim);
-
-/** Release its slot, and forget it. It stays valid until flows_free_ended(). */
-void flow_end(struct flow *flow);
-void flows_free_ended(void);
+/** As flow_add(), for a flow that flow_find() does not know yet. */
+struct flow *wire_add(const struct flow *initial);
+void wire_remove(struct flow *flow);
 
 /** Keep a packet in the queue, instead of the one that the flow has. */
 void flow_hold_packet(struct flow *flow, const struct queued *queued);
@@ -211,11 +372,6 @@ void flow_drop_held_packet(struct flow *flow);
 /** Give its conntrack entry the labels of an admitted connection in its stage. */
 void flow_set_conntrack_labels(const struct flow *flow);
 unsigned flow_conntrack_labels(const struct flow *flow);
-
-/** Return its limits, which are valid until the next call. NULL: they are not known */
-const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow);
-struct slotshare_connection flow_connection_names(const struct flow *flow);
-uint64_t counter_hash(const char *name);
 
 /** What the kernel says about a local socket. */
 struct local_socket {
@@ -229,28 +385,29 @@ struct local_socket {
 };
 
 /** @return false: the socket is not local, or the kernel cannot be asked */
-bool flow_query_local_socket(const struct flow_state *state, struct local_socket *out);
+bool flow_query_local_socket(const struct path *path, struct local_socket *out);
 
 /** Has the local program of a waiting flow closed its socket? */
 bool flow_is_abandoned(const struct flow *flow);
 
 /** Can the receiver still have this connection? */
-bool flow_is_alive(const struct flow_state *state);
+bool flow_is_alive(const struct path *path);
 
 /* ---- flow_ending.c ---- */
 
 /** Answer a SYN in the receiver's place, with a 421. @return false, and errno */
-bool refuse_syn(const struct flow_state *state, const char *reason);
+bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason);
 
-/** The same for a waiting flow, which ends. */
-void flow_refuse(struct flow *flow, const char *reason);
+/** The same, but log the reason, and a failure. */
+void refuse_syn_aloud(const struct flow *flow, uint32_t isn, const char *reason);
 
 /** Let an edited copy of a queued packet of an open connection pass in its place. */
 void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const struct packet *edited,
                       bool is_reply);
 
-/** Close an idle connection so that a reply which the receiver still owes reaches the program. */
-void flow_half_close(struct flow *flow, const char *reason);
+/** Close an idle connection so that a reply which the receiver still owes reaches the program.
+ * @return false: its socket has more to send */
+bool flow_half_close(struct flow *flow, const char *reason);
 
 /** Reset a connection. with_reply: the program gets a 421 instead of a reset */
 void flow_reset(struct flow *flow, const char *reason, bool with_reply);
@@ -262,16 +419,7 @@ bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, boo
 /** Call this at each check of a leaving flow. */
 void continue_half_close(struct flow *flow, int64_t now);
 
-/* ---- flow_messages.c ---- */
-
-/** Note whether these limits count messages or recipients. */
-void flow_note_message_limits(struct flow *flow, const struct slotshare_explanation *limits);
-
-/** Count its first message if that is still owed, because it may have passed unseen. */
-void count_first_message_if_owed(struct flow *flow);
-
-/** The same after a restart, which has lost its reservation. That message may still be to come. */
-void count_first_message_in_advance(struct flow *flow);
+/* ---- inspection ---- */
 
 /** Begin or stop to count its messages, as its limits demand.
  * @param is_new  it has not been greeted yet */
@@ -281,49 +429,43 @@ void start_or_stop_message_counting(struct flow *flow, bool is_new);
 void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply);
 
 /** Call this at each sweep of an open flow. */
-void refresh_flow_message_limits(struct flow *flow);
-
-/** Tell `status` that the limits of a flow cannot count its messages. */
-void report_uncountable_messages(const struct flow *flow, bool is_likely_over);
+void continue_inspection(struct flow *flow);
 
 /* ---- flow_fallback.c ---- */
 
 /** Find out whether a new flow, which has its names, is the fallback of an earlier one. */
 void pair_happy_eyeballs_attempts(struct flow *flow);
 
-/** Is it a fallback whose first attempt has not had its head start yet? */
-bool fallback_must_wait_for_first_attempt(const struct flow *flow);
+/** The operation `standing` of struct mode. */
+enum standing standing_of_attempt(const struct flow *flow);
 
 /** Call these when a connecting flow ends without an answer to its SYN, or gets one. */
 void note_unanswered_syn(const struct flow *flow);
 void note_answered_syn(const struct flow *flow);
 
-/** Has its address left a SYN unanswered lately, and answered none since? */
-bool address_drops_syns(const struct flow *flow);
-
 /** Refuse a waiting flow, unless a 421 could keep its program from an address that works. Then the
  * flow goes on waiting, or ends without an answer. */
 void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason);
 
-/* ---- flow_admission.c ---- */
+/* ---- SYNs ---- */
 
 /** Remember the source of a SYN before NAT. */
-void admission_note_syn_before_nat(const struct packet *packet);
+void syn_note_before_nat(const struct packet *packet);
 
 /** Remember that the conntrack zone of that SYN has these bits. */
-void admission_note_conntrack_zone(const struct packet *packet, uint16_t bits);
+void syn_note_conntrack_zone(const struct packet *packet, uint16_t bits);
 
 /** Give the verdict for a SYN, or hold it. */
-void admission_handle_syn(struct queued *queued);
+void syn_handle(struct queued *queued);
 
-/** Continue the flows for which the library's queue has a result. */
-void admission_handle_granted_slots(void);
+/** Call this at each sweep of a waiting flow. */
+void syn_check_if_due(struct flow *flow, int64_t now);
 
-/** Call this before each sweep, and then admission_check_waiting_flow() for each flow. */
-void admission_begin_sweep(void);
-void admission_check_waiting_flow(struct flow *flow, int64_t now);
+/* The operations `admitted` and `still_waits` of struct mode. */
+void syn_pass_admitted_flow(struct flow *flow, bool is_new);
+bool syn_sender_still_waits(const struct flow *flow, int64_t now);
 
-/* ---- flow_watch.c ---- */
+/* ---- watching ---- */
 
 /** Learn from a packet that has passed, or is about to. */
 void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packet, bool is_reply);
@@ -331,7 +473,5 @@ void track_packet_of_admitted_flow(struct flow *flow, const struct packet *packe
 /** Call this at each sweep of an admitted flow. */
 void check_admitted_flow_if_due(struct flow *flow, int64_t now);
 
-/* ---- flow_eviction.c ---- */
-
-/** End the connections that must give up their slots. Call this at each sweep. */
-void eviction_sweep(int64_t now);
+/** The operation `phase` of struct mode. */
+enum smtp_phase watched_phase(const struct flow *flow);

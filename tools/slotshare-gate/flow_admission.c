@@ -24,50 +24,45 @@ static const char no_slot[] = "no slot is free, try again later";
 
 static void let_held_syn_pass(struct flow *flow) {
     enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
-    struct packet *syn = &flow->held.packet;
-    const int64_t held_ms = clock_ms() - flow->held.since;
+    struct packet *syn = &flow->wire->held.packet;
+    const int64_t held_ms = clock_ms() - flow->wire->held.since;
     uint32_t timestamp;
-    if (flow->awaits_syn && syn->bytes != NULL) {
-        flow->since = clock_ms();
-    }
-    flow->awaits_syn = syn->bytes == NULL;
-    if (flow->awaits_syn) {
+    if (syn->bytes == NULL) {
+        flow->wire->syn = SYN_AWAITED;
         return;
     }
+    if (flow->wire->syn == SYN_AWAITED) {
+        flow->wire->syn = SYN_LATER;
+        flow->since = clock_ms();
+    }
     const bool is_editable = packet_queue_can_edit() && packet_is_editable(syn);
-    const bool is_renewed = held_ms > MARGIN_MS && flow->has_fast_clock && is_editable &&
+    const bool is_renewed = held_ms > MARGIN_MS && flow->wire->has_fast_clock && is_editable &&
                             packet_timestamp(syn, &timestamp);
     if (is_renewed) {
         packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
     }
-    const bool needs_inspection = flow->inspection != NULL;
+    const bool needs_inspection = flow->wire->inspection != NULL;
     const bool has_note = needs_inspection && is_editable;
     if (has_note) {
         packet_set_note_in_urgent_pointer(syn, 1);
     }
     flow_accept_held_packet(flow, is_renewed || has_note);
-    flow->attempt.passed_at = flow->attempt.passed_at != 0 ? flow->attempt.passed_at : clock_ms();
+    flow->passed_at = flow->passed_at != 0 ? flow->passed_at : clock_ms();
     const bool is_inspected = has_note || !packet_queue_can_edit();
     if (is_inspected != needs_inspection) {
         flow_set_conntrack_labels(flow);
     }
 }
 
-static void admit_flow(struct flow *flow, enum flow_claim claim) {
-    const bool is_new = flow->state.stage == FLOW_WAITING;
-    flow->state.claim = (uint8_t)claim;
+void syn_pass_admitted_flow(struct flow *flow, bool is_new) {
     if (is_new && flow_is_abandoned(flow)) {
         flow_end(flow);
         return;
     }
-    if (is_new) {
-        flow_set_stage(flow, FLOW_CONNECTING);
-        flow->state.active_at = flow->since;
-        flow->check_at = flow->since + CHECK_MS / 4;
-    }
     start_or_stop_message_counting(flow, is_new);
     flow_store_write(flow);
     if (is_new) {
+        flow->wire->check_at = flow->since + CHECK_MS / 4;
         let_held_syn_pass(flow);
     } else {
         flow_set_conntrack_labels(flow);
@@ -89,8 +84,8 @@ static int64_t count_flows_using_programs_own_slots(pid_t slot_owner, uint64_t c
     const struct flow *flow;
     int64_t count = 0;
     cds_list_for_each_entry(flow, &flows, place) {
-        count += flow->state.claim == CLAIM_BORROWED && flow->state.slot_owner == slot_owner &&
-                 (counter == 0 || flow->state.borrowed_counter == counter);
+        count += flow->claim == CLAIM_BORROWED && flow->slot_owner == slot_owner &&
+                 (counter == 0 || flow->borrowed_counter == counter);
     }
     return count;
 }
@@ -143,15 +138,18 @@ static int64_t count_unused_slots(pid_t slot_owner) {
            count_flows_using_programs_own_slots(slot_owner, 0);
 }
 
-static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
+pid_t borrowing_find_owner(const struct path *path) {
+    return path->is_local && gate_segment.result == SLOTSHARE_OK
+               ? slot_owner_find(gate_segment.handle, &path->tuple, path->route.device)
+               : 0;
+}
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
-static bool use_slot_held_by_program(struct flow *flow) {
-    struct lender lender = {.pid = flow->state.slot_owner};
+enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter) {
+    struct lender lender = {.pid = flow->slot_owner};
     bool has_own_limit = false;
     if (lender.pid == 0 || count_unused_slots(lender.pid) <= 0) {
-        exhausted_asker = lender.pid;
-        return false;
+        return LOAN_NO_SLOT;
     }
     lender.limits = flow_look_up_limits(flow);
     for (uint32_t i = 0; lender.limits != NULL && i < lender.limits->count; i++) {
@@ -161,22 +159,17 @@ static bool use_slot_held_by_program(struct flow *flow) {
     if (has_own_limit) {
         (void)slotshare_stat_counters(gate_segment.handle, find_programs_own_slot_in_counter,
                                       &lender);
-        if (lender.found == 0) {
-            return false;
-        }
     }
-    flow_release_slot(flow, CLAIM_MISSING);
-    flow->state.borrowed_counter = lender.found;
-    admit_flow(flow, CLAIM_BORROWED);
-    return true;
+    *counter = lender.found;
+    return has_own_limit && lender.found == 0 ? LOAN_OTHER_RECEIVER : LOAN_POSSIBLE;
 }
 
 /* If the program has released the slot or has ended, its connection needs one of the gate. Look
  * twice, because the gate may not know yet that another connection has ended. */
-static void check_program_still_holds_slot(struct flow *flow, int64_t now) {
+void borrowing_check_loan(struct flow *flow, int64_t now) {
     if (now >= flow->look_at && gate_segment.result == SLOTSHARE_OK && flow->ends_at == 0) {
         flow->look_at = now + CHECK_MS;
-        flow->doubts = count_unused_slots(flow->state.slot_owner) < 0 ? flow->doubts + 1 : 0;
+        flow->doubts = count_unused_slots(flow->slot_owner) < 0 ? flow->doubts + 1 : 0;
         if (flow->doubts > 1) {
             flow->doubts = 0;
             flow_release_slot(flow, CLAIM_MISSING);
@@ -184,11 +177,35 @@ static void check_program_still_holds_slot(struct flow *flow, int64_t now) {
     }
 }
 
-/* ---- slots of the gate ---- */
+/* ---- getting a slot ---- */
+
+static pid_t exhausted_asker; /* it had no slot to spare in this sweep */
+
+static void admit_flow(struct flow *flow, enum flow_claim claim) {
+    const bool is_new = flow->stage == FLOW_WAITING;
+    flow->claim = claim;
+    if (is_new) {
+        flow->payment = claim == CLAIM_HELD ? flow->payment : PAYMENT_NONE;
+        flow_set_stage(flow, FLOW_CONNECTING);
+        flow->active_at = flow->since;
+    }
+    settings.mode->admitted(flow, is_new);
+}
+
+static bool use_slot_held_by_program(struct flow *flow) {
+    const enum loan loan = borrowing_find_slot(flow, &flow->borrowed_counter);
+    if (loan == LOAN_POSSIBLE) {
+        flow_release_slot(flow, CLAIM_MISSING);
+        admit_flow(flow, CLAIM_BORROWED);
+    } else if (loan == LOAN_NO_SLOT) {
+        exhausted_asker = flow->slot_owner;
+    }
+    return loan == LOAN_POSSIBLE;
+}
 
 static void apply_acquire_result(struct flow *flow, int result) {
     flow->result = result;
-    flow->state.claim = CLAIM_MISSING;
+    flow->claim = CLAIM_MISSING;
     gate_segment_note_result(result);
     if (result == SLOTSHARE_OK) {
         gate_segment.uses++;
@@ -204,7 +221,7 @@ static bool flow_is_exempt(const struct flow *flow, const struct slotshare_expla
             return false;
         }
     }
-    return host_network_has(flow->state.route.device, &flow->state.tuple.to);
+    return host_network_has(flow->path.route.device, &flow->path.tuple.to);
 }
 
 /* Acquire a slot for a message that another flow has counted and not sent. */
@@ -216,7 +233,7 @@ static bool acquire_with_prepaid_message(struct flow *flow) {
         return false;
     }
     flow_release_slot(flow, CLAIM_MISSING);
-    flow->state.slot = slot;
+    flow->slot = slot;
     use_prepaid_message(flow);
     apply_acquire_result(flow, SLOTSHARE_OK);
     return true;
@@ -233,7 +250,7 @@ static bool has_connection_rate_limit(const struct slotshare_explanation *limits
 }
 
 /* Try for a slot without counting the first message yet: see flow_booking.c.
- * @return false: the flow must ask for its slot, as `counts_first` and `books_later` say */
+ * @return false: the flow must ask for its slot, as its payment says */
 static bool acquire_and_reserve_message(struct flow *flow,
                                         const struct slotshare_explanation *limits) {
     const struct slotshare_connection to = flow_connection_names(flow);
@@ -250,10 +267,10 @@ static bool acquire_and_reserve_message(struct flow *flow,
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
-    if (slotshare_acquire(gate_segment.handle, &to, &flow->state.slot) != SLOTSHARE_OK) {
+    if (slotshare_acquire(gate_segment.handle, &to, &flow->slot) != SLOTSHARE_OK) {
         /* It may have to release its slot unused, and a connection rate would count that. */
-        flow->books_later = !has_connection_rate_limit(limits, &rates);
-        flow->counts_first = !flow->books_later;
+        flow->payment =
+            has_connection_rate_limit(limits, &rates) ? PAYMENT_WITH_SLOT : PAYMENT_AFTER_SLOT;
         return false;
     }
     reserve_first_message(flow, &rates);
@@ -282,9 +299,12 @@ static bool reserve_message_after_wait(struct flow *flow) {
 
 /* If the request has counted a message, note that before the SYN passes. */
 static void apply_acquire_of_slot_and_message(struct flow *flow, int result) {
-    flow->booking.paid_at = result == SLOTSHARE_OK && flow->counts_first ? clock_ms() : 0;
-    if (result == SLOTSHARE_OK && flow->books_later && !reserve_message_after_wait(flow)) {
-        (void)slotshare_release(gate_segment.handle, flow->state.slot);
+    if (result == SLOTSHARE_OK && flow->payment == PAYMENT_WITH_SLOT) {
+        flow->payment = PAYMENT_PAID;
+        flow->booking.paid_at = clock_ms();
+    } else if (result == SLOTSHARE_OK && flow->payment == PAYMENT_AFTER_SLOT &&
+               !reserve_message_after_wait(flow)) {
+        (void)slotshare_release(gate_segment.handle, flow->slot);
         result = SLOTSHARE_FULL;
     }
     apply_acquire_result(flow, result);
@@ -299,74 +319,83 @@ static bool any_limit_has_waiters(const struct slotshare_explanation *limits) {
     return false;
 }
 
+/* may_queue: if no slot is free */
+static void ask_library_for_slot(struct flow *flow, bool may_queue) {
+    const struct slotshare_connection to = flow_connection_names(flow);
+    const bool with_message = flow->payment == PAYMENT_WITH_SLOT;
+    apply_acquire_of_slot_and_message(
+        flow, with_message ? slotshare_acquire_for(gate_segment.handle, &to, 1, &flow->slot, 0, -1)
+                           : slotshare_acquire(gate_segment.handle, &to, &flow->slot));
+    if (flow->result != SLOTSHARE_FULL || !may_queue) {
+        return;
+    }
+    const int result = with_message ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
+                                    : slotshare_queue_add(gate_segment.queue, &to, flow, -1);
+    if (result == SLOTSHARE_OK) {
+        gate_segment.uses++;
+        flow->claim = CLAIM_QUEUED;
+    }
+}
+
 /* A limit for recipients counts a message at DATA, because only then are they known. */
 static void acquire_for_flow(struct flow *flow) {
-    const struct slotshare_connection to = flow_connection_names(flow);
     const struct slotshare_explanation *limits = flow_look_up_limits(flow);
-    const bool is_new = flow->state.stage == FLOW_WAITING;
-    slotshare_slot *slot = &flow->state.slot;
-    flow_note_message_limits(flow, limits);
+    const bool is_new = flow->stage == FLOW_WAITING;
+    counting_note_limits(flow, limits);
     if (flow_is_exempt(flow, limits)) {
         admit_flow(flow, CLAIM_NEEDLESS);
         return;
     }
-    if (is_new && flow->has_recipient_limit && limits != NULL &&
+    if (is_new && flow->counts == COUNTS_RECIPIENTS && limits != NULL &&
         find_rate_beyond_timeout(limits, settings.wait_ms) != NULL) {
-        refuse_unless_other_attempt_runs(flow, no_slot);
+        settings.mode->refuse(flow, no_slot);
         return;
     }
-    const bool stands_back = is_new && address_drops_syns(flow);
+    const bool stands_back = flow_standing(flow) == STANDING_HOPELESS;
     if (stands_back && any_limit_has_waiters(limits)) {
         return;
     }
-    flow->counts_first = is_new && !flow->has_recipient_limit;
-    flow->books_later = false;
-    /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
-    if (flow->counts_first && flow->has_message_limit && limits != NULL &&
-        flow->held.packet.data_size == 0 && acquire_and_reserve_message(flow, limits)) {
-        return;
+    if (is_new) {
+        flow->payment = flow->counts == COUNTS_RECIPIENTS ? PAYMENT_NONE : PAYMENT_WITH_SLOT;
     }
-    apply_acquire_of_slot_and_message(
-        flow, flow->counts_first ? slotshare_acquire_for(gate_segment.handle, &to, 1, slot, 0, -1)
-                                 : slotshare_acquire(gate_segment.handle, &to, slot));
-    if (flow->result == SLOTSHARE_FULL && !stands_back &&
-        (flow->counts_first
-             ? slotshare_queue_add_for(gate_segment.queue, &to, 1, flow, -1)
-             : slotshare_queue_add(gate_segment.queue, &to, flow, -1)) == SLOTSHARE_OK) {
-        gate_segment.uses++;
-        flow->state.claim = CLAIM_QUEUED;
+    /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
+    const bool can_count_later =
+        is_new && flow->counts == COUNTS_MESSAGES && limits != NULL && !flow->has_early_data;
+    if (!can_count_later || !acquire_and_reserve_message(flow, limits)) {
+        ask_library_for_slot(flow, !stands_back);
     }
 }
 
 static bool choose_domain_and_host(struct flow *flow) {
     struct names names;
-    if (!flow->is_named && reverse_names_choose(gate_segment.handle, flow->state.binding,
-                                                &flow->state.tuple.to, &names)) {
-        memcpy(flow->state.domain, names.domain, NAME_BYTES);
-        memcpy(flow->state.host, names.host, NAME_BYTES);
+    if (!flow->is_named &&
+        reverse_names_choose(gate_segment.handle, flow->binding, &flow->path.tuple.to, &names)) {
+        flow->names = names;
         flow->is_named = true;
-        if (flow->state.stage == FLOW_WAITING) {
-            pair_happy_eyeballs_attempts(flow);
+        if (flow->stage == FLOW_WAITING && settings.mode->named != NULL) {
+            settings.mode->named(flow);
         }
     }
     return flow->is_named;
 }
 
-static void request_slot(struct flow *flow) {
+void admission_request_slot(struct flow *flow) {
     flow->result = gate_segment.result;
     if (gate_segment.result == SLOTSHARE_ENOSEGMENT) {
         admit_flow(flow, CLAIM_NEEDLESS); /* there are no limits */
     } else if (gate_segment.result == SLOTSHARE_OK && choose_domain_and_host(flow) &&
-               !fallback_must_wait_for_first_attempt(flow) && !use_slot_held_by_program(flow)) {
+               flow_standing(flow) != STANDING_SECOND && !use_slot_held_by_program(flow)) {
         acquire_for_flow(flow);
     }
 }
 
-void admission_handle_granted_slots(void) {
+void admission_handle_granted_slots(struct watcher *self, uint32_t events) {
     struct slotshare_ready ready;
+    (void)self;
+    (void)events;
     while (slotshare_queue_next(gate_segment.queue, &ready) == SLOTSHARE_OK) {
         struct flow *flow = ready.cookie;
-        flow->state.slot = ready.slot;
+        flow->slot = ready.slot;
         gate_segment.uses--;
         apply_acquire_of_slot_and_message(flow, ready.result);
     }
@@ -382,7 +411,7 @@ static struct logged_syn {
 } logged_syns[LOGGED_SYNS]; /* a ring */
 static size_t logged_count;
 
-void admission_note_syn_before_nat(const struct packet *packet) {
+void syn_note_before_nat(const struct packet *packet) {
     logged_syns[logged_count++ % LOGGED_SYNS] =
         (struct logged_syn){.seq = packet->seq, .tuple = packet->tuple};
 }
@@ -398,99 +427,100 @@ static struct logged_syn *find_logged_syn(const struct packet *syn) {
     return NULL;
 }
 
-void admission_note_conntrack_zone(const struct packet *packet, uint16_t bits) {
+void syn_note_conntrack_zone(const struct packet *packet, uint16_t bits) {
     struct logged_syn *logged = find_logged_syn(packet);
     if (logged != NULL) {
         logged->zone |= bits;
     }
 }
 
+static void hold_syn(struct flow *flow, const struct queued *queued) {
+    flow_hold_packet(flow, queued);
+    flow->has_early_data = queued->packet.data_size > 0;
+}
+
 static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     enum { BEFORE_FIRST_TIMEOUT_MS = 700 };
-    const struct tuple *tuple = &logged->tuple;
-    struct flow_state state = flow_initial_state(tuple, &queued->packet.tuple.from);
-    state.route = queued->route;
-    state.zone = logged->zone;
-    state.is_local = queued->is_local;
-    state.isn = queued->packet.seq;
-    state.sent = state.isn + 1;
-    struct flow *flow = flow_add(&state);
+    const struct path path = {logged->tuple, queued->packet.tuple.from, queued->route, logged->zone,
+                              queued->is_local};
+    const struct flow initial = flow_on_path(&path);
+    struct flow *flow = wire_add(&initial);
     if (flow == NULL) {
         packet_drop(&queued->ticket);
-        state.stage = FLOW_GONE;
-        flow_refuse(&(struct flow){.state = state},
-                    "too many connections wait at the gate, try again later");
+        refuse_syn_aloud(&initial, queued->packet.seq, TOO_MANY_FLOWS);
         return;
     }
-    flow->attempt = (struct attempt){.began_at = flow->since, .guest = queued->guest};
-    flow->syn_at = flow->since;
-    flow->has_fast_clock = queued->is_local;
-    flow->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
-    flow_hold_packet(flow, queued);
-    if (state.is_local && gate_segment.result == SLOTSHARE_OK) {
-        flow->state.slot_owner = slot_owner_find(gate_segment.handle, tuple, state.route.device);
-    }
-    request_slot(flow);
+    flow->wire->isn = queued->packet.seq;
+    flow->wire->sent = flow->wire->isn + 1;
+    flow->wire->attempt = (struct attempt){.began_at = flow->since, .guest = queued->guest};
+    flow->wire->syn_at = flow->since;
+    flow->wire->has_fast_clock = path.is_local;
+    flow->wire->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
+    hold_syn(flow, queued);
+    flow->slot_owner = borrowing_find_owner(&path);
+    admission_request_slot(flow);
 }
 
 /* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate limit. */
 static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *syn) {
     enum { ENOUGH_MS = 500 };
-    const int64_t between_ms = clock_ms() - flow->held.since;
+    const int64_t between_ms = clock_ms() - flow->wire->held.since;
     uint32_t first, second;
-    if (flow->held.packet.bytes != NULL && between_ms >= ENOUGH_MS &&
-        packet_timestamp(&flow->held.packet, &first) && packet_timestamp(syn, &second) &&
+    if (flow->wire->held.packet.bytes != NULL && between_ms >= ENOUGH_MS &&
+        packet_timestamp(&flow->wire->held.packet, &first) && packet_timestamp(syn, &second) &&
         seq_after(second, first + (uint32_t)(between_ms * 3 / 4))) {
-        flow->has_fast_clock = true;
+        flow->wire->has_fast_clock = true;
     }
 }
 
 /* SNAT picks an address for each repeated SYN until one passes, and some hosts rotate them. */
 static bool has_other_source(const struct flow *flow, const struct packet *syn) {
-    return memcmp(ip_bytes(&flow->state.outer.any), ip_bytes(&syn->tuple.from.any),
+    return memcmp(ip_bytes(&flow->path.outer.any), ip_bytes(&syn->tuple.from.any),
                   ip_size(syn->tuple.from.any.sa_family)) != 0;
 }
 
 /* A guest can repeat its SYN just before the held one passes. SNAT has then given it an address and
  * a port of its own, but the connection has those of the SYN that conntrack has recorded. */
 static bool is_overtaken_by_passed_syn(const struct flow *flow, const struct packet *syn) {
-    const struct flow_state *state = &flow->state;
     struct tracked entry;
-    return state->stage == FLOW_CONNECTING && state->isn == syn->seq &&
-           memcmp(&state->outer.any, &syn->tuple.from.any, address_size(&state->outer)) != 0 &&
-           conntrack_find(&state->tuple, state->zone, &entry);
+    return flow->stage == FLOW_CONNECTING && flow->wire->isn == syn->seq &&
+           memcmp(&flow->path.outer.any, &syn->tuple.from.any, address_size(&flow->path.outer)) !=
+               0 &&
+           conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
 }
 
 /* The slot must be for the address from which the SYN leaves. */
 static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
     const bool has_moved = has_other_source(flow, &queued->packet);
-    const int64_t now = clock_ms(), gap_ms = now - flow->syn_at;
+    const int64_t now = clock_ms(), gap_ms = now - flow->wire->syn_at;
     measure_tcp_timestamp_rate(flow, &queued->packet);
-    flow->syn_gap_ms = gap_ms > flow->syn_gap_ms ? gap_ms : flow->syn_gap_ms;
-    flow->syn_at = now;
-    flow->is_syn_spent = true;
-    if (has_moved && flow->held.packet.bytes != NULL) {
+    flow->wire->syn_gap_ms = gap_ms > flow->wire->syn_gap_ms ? gap_ms : flow->wire->syn_gap_ms;
+    flow->wire->syn_at = now;
+    if (flow->wire->syn == SYN_FIRST) {
+        flow->wire->syn = SYN_LATER;
+    }
+    if (has_moved && flow->wire->held.packet.bytes != NULL) {
         packet_drop(&queued->ticket); /* the earlier one keeps its place in the queue */
         return;
     }
-    flow->state.outer = queued->packet.tuple.from;
-    flow->state.route = queued->route;
-    flow_hold_packet(flow, queued);
+    flow->path.outer = queued->packet.tuple.from;
+    flow->path.route = queued->route;
+    hold_syn(flow, queued);
     if (has_moved) {
         flow_release_slot(flow, CLAIM_MISSING);
-        gate_binding_of_address(&flow->state.outer, flow->state.binding);
-        request_slot(flow);
-    } else if (flow->state.stage == FLOW_CONNECTING) {
+        gate_binding_of_address(&flow->path.outer, flow->binding);
+        admission_request_slot(flow);
+    } else if (flow->stage == FLOW_CONNECTING) {
         let_held_syn_pass(flow);
     }
 }
 
-void admission_handle_syn(struct queued *queued) {
+void syn_handle(struct queued *queued) {
     const struct logged_syn *logged = find_logged_syn(&queued->packet);
     struct flow *flow = logged != NULL ? flow_find(&logged->tuple) : NULL;
     /* The log has overflowed, or another zone has the same addresses and ports, which other logged
      * packets could not tell apart. TCP repeats the SYN. */
-    if (logged == NULL || (flow != NULL && flow->state.zone != logged->zone)) {
+    if (logged == NULL || (flow != NULL && flow->path.zone != logged->zone)) {
         packet_drop(&queued->ticket);
         return;
     }
@@ -499,14 +529,14 @@ void admission_handle_syn(struct queued *queued) {
         return;
     }
     if (flow != NULL &&
-        (flow->state.isn != queued->packet.seq ||
-         (flow->state.stage == FLOW_CONNECTING && has_other_source(flow, &queued->packet)))) {
+        (flow->wire->isn != queued->packet.seq ||
+         (flow->stage == FLOW_CONNECTING && has_other_source(flow, &queued->packet)))) {
         flow_end(flow); /* its port is in use again, or its slot is for another address */
         flow = NULL;
     }
     if (flow == NULL) {
         begin_flow(logged, queued);
-    } else if (flow->state.stage > FLOW_CONNECTING) { /* the answer was lost */
+    } else if (flow->stage > FLOW_CONNECTING) { /* the answer was lost */
         packet_accept(&queued->ticket, NULL);
         flow_set_conntrack_labels(flow);
     } else {
@@ -520,33 +550,46 @@ void admission_handle_syn(struct queued *queued) {
  * A waiter that has gone must not cost another program its idle connection. */
 static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
     enum { ENOUGH_MS = 500, MARGIN_MS = 2000 };
-    return !flow->state.is_local && flow->syn_gap_ms >= ENOUGH_MS &&
-           now - flow->syn_at > 2 * flow->syn_gap_ms + MARGIN_MS;
+    return !flow->path.is_local && flow->wire->syn_gap_ms >= ENOUGH_MS &&
+           now - flow->wire->syn_at > 2 * flow->wire->syn_gap_ms + MARGIN_MS;
 }
 
 /* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
-static void check_waiting_flow(struct flow *flow, int64_t now) {
+void syn_check_if_due(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
     struct local_socket socket;
-    flow->check_at = now + CHECK_MS;
-    if (!flow_query_local_socket(&flow->state, &socket)) {
+    if (now < flow->wire->check_at) {
+        return;
+    }
+    flow->wire->check_at = now + CHECK_MS;
+    if (!flow_query_local_socket(&flow->path, &socket)) {
         if (syn_retries_have_stopped(flow, now)) {
             flow_end(flow);
         }
     } else if (socket.state != TCP_SYN_SENT) {
         flow_end(flow);
-    } else if (flow->is_syn_spent || socket.retransmissions > 1) {
-        flow->is_syn_spent = true;
+    } else if (flow->wire->syn != SYN_FIRST || socket.retransmissions > 1) {
+        flow->wire->syn = SYN_LATER;
     } else if (socket.timer_ms > DROP_AHEAD_MS) {
-        flow->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
+        flow->wire->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
     } else if (socket.timer_ms > 0) {
-        flow->is_syn_spent = true;
+        flow->wire->syn = SYN_LATER;
         flow_drop_held_packet(flow);
     }
 }
 
+/* A guest that still waits repeats its SYN within 3 s (RFC 6298). */
+bool syn_sender_still_waits(const struct flow *flow, int64_t now) {
+    enum { REPEAT_MS = 3500 };
+    return (flow->path.is_local || flow->wire->syn_gap_ms != 0 ||
+            now - flow->wire->held.since < REPEAT_MS) &&
+           !flow_is_abandoned(flow);
+}
+
+/* ---- waiting for a slot ---- */
+
 static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_ms) {
-    if (flow->state.claim != CLAIM_QUEUED || now < flow->look_at) {
+    if (flow->claim != CLAIM_QUEUED || now < flow->look_at) {
         return false;
     }
     flow->look_at = now + CHECK_MS;
@@ -563,37 +606,33 @@ void admission_begin_sweep(void) {
     exhausted_asker = 0;
 }
 
-void admission_check_waiting_flow(struct flow *flow, int64_t now) {
-    const struct flow_state *state = &flow->state;
-    if (state->stage == FLOW_WAITING && now >= flow->check_at) {
-        check_waiting_flow(flow, now);
-    }
-    if (state->claim == CLAIM_QUEUED &&
-        (gate_segment.result != SLOTSHARE_OK ||
-         (state->stage == FLOW_WAITING && address_drops_syns(flow)))) {
+void admission_check_flow(struct flow *flow, int64_t now) {
+
+    if (flow->claim == CLAIM_QUEUED &&
+        (gate_segment.result != SLOTSHARE_OK || flow_standing(flow) == STANDING_HOPELESS)) {
         flow_release_slot(flow, CLAIM_MISSING);
     }
-    if (state->claim == CLAIM_QUEUED && flow->counts_first) {
+    if (flow->claim == CLAIM_QUEUED && flow->payment == PAYMENT_WITH_SLOT) {
         (void)acquire_with_prepaid_message(flow);
     }
-    if (state->claim == CLAIM_MISSING) {
-        request_slot(flow);
-    } else if (state->claim == CLAIM_HELD) {
+    if (flow->claim == CLAIM_MISSING) {
+        admission_request_slot(flow);
+    } else if (flow->claim == CLAIM_HELD) {
         expire_first_message_reservation(flow, now);
-    } else if (state->claim == CLAIM_QUEUED && state->slot_owner != exhausted_asker) {
+    } else if (flow->claim == CLAIM_QUEUED && flow->slot_owner != exhausted_asker) {
         (void)use_slot_held_by_program(flow);
-    } else if (state->claim == CLAIM_BORROWED) {
-        check_program_still_holds_slot(flow, now);
+    } else if (flow->claim == CLAIM_BORROWED) {
+        borrowing_check_loan(flow, now);
     }
-    if (fallback_must_wait_for_first_attempt(flow)) {
+    if (flow_standing(flow) == STANDING_SECOND) {
         flow->since = now; /* it is not in the queue yet, so its --wait has not begun */
     }
-    const int64_t left_ms = flow->since + settings.syn_wait_ms - now;
-    if (state->stage == FLOW_WAITING &&
+    const int64_t left_ms = flow->since + settings.slot_wait_ms - now;
+    if (flow->stage == FLOW_WAITING &&
         (left_ms <= 0 || cannot_succeed_in_time(flow, now, left_ms))) {
-        refuse_unless_other_attempt_runs(flow, flow->result >= SLOTSHARE_OK ? no_slot
-                                               : flow->result == gate_segment.result
-                                                   ? gate_segment.reason
-                                                   : slotshare_strerror(flow->result));
+        settings.mode->refuse(flow, flow->result >= SLOTSHARE_OK ? no_slot
+                                    : flow->result == gate_segment.result
+                                        ? gate_segment.reason
+                                        : slotshare_strerror(flow->result));
     }
 }

@@ -46,7 +46,7 @@ bool rate_limits_can_reserve_message(const struct message_rates *rates) {
 
 void reserve_first_message(struct flow *flow, const struct message_rates *rates) {
     struct booking *booking = &flow->booking;
-    flow->state.owes_message = true;
+    flow->payment = PAYMENT_OWED;
     for (booking->count = 0; booking->count < rates->count; booking->count++) {
         booking->bucket[booking->count] = rates->rate[booking->count].counter % BUCKETS;
         reserved[booking->bucket[booking->count]]++;
@@ -78,7 +78,7 @@ bool prepaid_message_is_available(const struct flow *flow) {
 
 void use_prepaid_message(struct flow *flow) {
     struct credit *credit = find_prepaid_message(flow);
-    flow->state.owes_message = credit == NULL; /* it has expired just now */
+    flow->payment = credit != NULL ? PAYMENT_PAID : PAYMENT_OWED; /* or it has just expired */
     if (credit != NULL) {
         flow->booking.paid_at = credit->paid_at;
         credit->paid_at = 0;
@@ -87,12 +87,13 @@ void use_prepaid_message(struct flow *flow) {
 
 /* ---- the end of a booking ---- */
 
-void mark_first_message_counted(struct flow *flow) {
+void mark_first_message_counted(struct flow *flow, enum flow_payment payment) {
+    const bool was_owed = flow->payment == PAYMENT_OWED;
     cancel_reservation(&flow->booking);
     flow->booking.paid_at = 0;
-    if (flow->state.owes_message) {
-        flow->state.owes_message = false;
-        flow_store_write(flow);
+    flow->payment = payment;
+    if (was_owed && settings.mode->save != NULL) {
+        settings.mode->save(flow);
     }
 }
 
@@ -104,15 +105,14 @@ void cancel_first_message_reservation(struct flow *flow) {
         credits[next++ % CREDITS] = (struct credit){booking->key, booking->paid_at};
         credits_until = clock_ms() + CREDIT_MS;
         booking->paid_at = 0;
-        flow->state.owes_message = true;
-        flow->state.is_paid = false;
+        flow->payment = PAYMENT_OWED;
         flow->is_dirty = true;
     }
 }
 
 void expire_first_message_reservation(struct flow *flow, int64_t now) {
-    if (flow->state.stage == FLOW_CONNECTING && !flow->awaits_syn &&
-        now - flow->since >= ANSWER_MS) {
+    if (flow->stage == FLOW_CONNECTING && flow->passed_at != 0 &&
+        now - flow->passed_at >= ANSWER_MS) {
         cancel_first_message_reservation(flow);
     } else if (now - flow->since >= MAIL_MS) {
         cancel_reservation(&flow->booking);

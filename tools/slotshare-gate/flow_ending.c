@@ -13,40 +13,25 @@
  *
  * Cutting: it resets both ends. Only this can hide the reply to a message from the program. */
 #include <errno.h>
-#include <stdio.h>
 #include <string.h>
 
 #include "shm/system/clock.h"
 #include "tools/slotshare-gate/flow.h"
 
-static void log_end(const struct flow_state *state, const char *reason) {
-    static int64_t quiet_until;
-    if (clock_ms() >= quiet_until) {
-        quiet_until = clock_ms() + CHECK_MS;
-        service_log("%s to %s: %s", state->binding, state->host, reason);
-    }
-}
-
-static void format_421_reply(char out[PACKET_TEXT_MAX], const char *code,
-                             const struct flow_state *state, const char *reason) {
-    (void)snprintf(out, PACKET_TEXT_MAX, "421 %s slotshare: %.150s: %.300s\r\n", code, state->host,
-                   reason);
-}
-
 static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) {
-    if (!packet_send(&flow->state.tuple, flow->state.zone, flow->state.route, &fields)) {
+    if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
         service_log("cannot end a connection to %s: %s; the firewall must accept the output of "
                     "established connections",
-                    flow->state.host, strerror(errno));
+                    flow->names.host, strerror(errno));
     }
 }
 
 /* The packet has the receiver's view of the addresses, so that conntrack knows it and undoes NAT.
  */
 static void send_to_program(const struct flow *flow, struct tcp_fields fields) {
-    const struct tuple reply = {flow->state.tuple.to, flow->state.outer};
+    const struct tuple reply = {flow->path.tuple.to, flow->path.outer};
     struct tracked entry;
-    const bool is_tracked = conntrack_find(&flow->state.tuple, flow->state.zone, &entry);
+    const bool is_tracked = conntrack_find(&flow->path.tuple, flow->path.zone, &entry);
     (void)packet_send(&reply, is_tracked ? entry.reply_zone : 0, (struct route){0}, &fields);
 }
 
@@ -72,57 +57,62 @@ void flow_pass_edited(const struct flow *flow, struct ticket *ticket, const stru
 
 /* ---- refusing ---- */
 
-bool refuse_syn(const struct flow_state *state, const char *reason) {
-    const struct tuple reply = tuple_reverse(&state->tuple);
+bool refuse_syn(const struct flow *flow, uint32_t isn, const char *reason) {
+    const struct tuple reply = tuple_reverse(&flow->path.tuple);
     char text[PACKET_TEXT_MAX];
-    format_421_reply(text, "4.3.2", state, reason);
-    const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, state->isn + 1, NULL, 0};
-    const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, state->isn + 1, text,
+    flow_format_421(text, flow, "4.3.2", reason);
+    const struct tcp_fields answer = {FLAG_SYN | FLAG_ACK, 0, isn + 1, NULL, 0};
+    const struct tcp_fields refusal = {FLAG_FIN | FLAG_PSH | FLAG_ACK, 1, isn + 1, text,
                                        strlen(text)};
-    return conntrack_add_entry_for_refusal(&state->tuple, state->zone) &&
-           packet_send(&reply, state->zone, (struct route){0}, &answer) &&
-           packet_send(&reply, state->zone, (struct route){0}, &refusal);
+    return conntrack_add_entry_for_refusal(&flow->path.tuple, flow->path.zone) &&
+           packet_send(&reply, flow->path.zone, (struct route){0}, &answer) &&
+           packet_send(&reply, flow->path.zone, (struct route){0}, &refusal);
 }
 
-void flow_refuse(struct flow *flow, const char *reason) {
-    log_end(&flow->state, reason);
-    flow_end(flow);
-    if (!refuse_syn(&flow->state, reason)) {
+void refuse_syn_aloud(const struct flow *flow, uint32_t isn, const char *reason) {
+    flow_log_end(flow, reason);
+    if (!refuse_syn(flow, isn, reason)) {
         service_log("cannot send a 421 for %s, so the program waits in connect(): %s",
-                    flow->state.host, strerror(errno));
+                    flow->names.host, strerror(errno));
     }
 }
 
 /* ---- leaving ---- */
 
 static void send_fin(const struct flow *flow) {
-    send_to_receiver(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->state.acked,
-                                               flow->state.received, NULL, 0});
+    send_to_receiver(flow, (struct tcp_fields){FLAG_FIN | FLAG_ACK, flow->wire->acked,
+                                               flow->wire->received, NULL, 0});
 }
 
-void flow_half_close(struct flow *flow, const char *reason) {
-    log_end(&flow->state, reason);
+/* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
+bool flow_half_close(struct flow *flow, const char *reason) {
+    struct local_socket socket;
+    if (flow_query_local_socket(&flow->path, &socket) && socket.unacked > 0) {
+        return false;
+    }
+    flow_log_end(flow, reason);
     flow_set_stage(flow, FLOW_LEAVING);
-    flow->state.is_fin_acked = false;
-    flow->check_at = flow->since + CHECK_MS;
+    flow->wire->forged = FORGED_FIN;
+    flow->wire->check_at = flow->since + CHECK_MS;
     flow_store_write(flow);
     flow_set_conntrack_labels(flow);
     send_fin(flow);
+    return true;
 }
 
 static void cancel_half_close(struct flow *flow) {
     flow_set_stage(flow, FLOW_OPEN);
-    conntrack_set_established(&flow->state.tuple, flow->state.zone);
+    conntrack_set_established(&flow->path.tuple, flow->path.zone);
     flow_set_conntrack_labels(flow);
 }
 
 void continue_half_close(struct flow *flow, int64_t now) {
     enum { FIN_MS = 3000, SPARED_MS = 30000 };
-    if (flow->state.is_fin_acked) {
-        if (!flow->has_receiver_fin) {
+    if (flow->wire->forged == FORGED_FIN_ACKED) {
+        if (flow->wire->fin != FIN_OF_RECEIVER) {
             /* Conntrack forgets a half-closed connection after a minute, and a reply can take ten.
              */
-            conntrack_set_established(&flow->state.tuple, flow->state.zone);
+            conntrack_set_established(&flow->path.tuple, flow->path.zone);
         }
         return;
     }
@@ -146,26 +136,25 @@ static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queu
 
 static bool inspect_reply_after_half_close(struct flow *flow, struct queued *queued) {
     enum { LAST_ACK_MS = 60000 };
-    struct flow_state *state = &flow->state;
     const struct packet packet = queued->packet;
     const bool has_fin = (packet.flags & FLAG_FIN) != 0;
     const uint32_t next = packet.seq + packet.data_size + has_fin;
-    if (packet.ack != state->acked + 1) {
+    if (packet.ack != flow->wire->acked + 1) {
         /* It was sent before the FIN arrived, or is from flow_pass_edited(). */
-        if (!seq_after(packet.ack, state->acked) && (!has_fin || packet.is_forged)) {
+        if (!seq_after(packet.ack, flow->wire->acked) && (!has_fin || packet.is_forged)) {
             packet_accept(&queued->ticket, NULL);
             return true;
         }
-        state->is_answered = false;
+        flow->wire->is_answered = false;
         cancel_half_close(flow);
         return false;
     }
-    state->received = seq_after(next, state->received) ? next : state->received;
+    flow->wire->received = seq_after(next, flow->wire->received) ? next : flow->wire->received;
     flow->is_dirty = true;
-    state->is_fin_acked = true;
-    accept_with_new_seq_ack(flow, queued, true, packet.seq, state->acked);
+    flow->wire->forged = FORGED_FIN_ACKED;
+    accept_with_new_seq_ack(flow, queued, true, packet.seq, flow->wire->acked);
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
-        flow->has_receiver_fin = true;
+        flow->wire->fin = FIN_OF_RECEIVER;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
         flow_release_slot(flow, CLAIM_NEEDLESS);
     }
@@ -173,31 +162,32 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
 }
 
 static bool inspect_request_after_half_close(struct flow *flow, struct queued *queued) {
-    const struct flow_state *state = &flow->state;
     const struct packet packet = queued->packet;
     if (packet.is_forged) {
         packet_accept(&queued->ticket, NULL);
         return true;
     }
-    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == state->acked) {
+    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == flow->wire->acked) {
         flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
-        flow->ends_at = flow->has_receiver_fin ? clock_ms() : 0;
+        flow->ends_at = flow->wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
         flow_set_conntrack_labels(flow);
         return false;
     }
-    const bool is_last = flow->has_receiver_fin && packet.ack == state->received;
+    const bool is_last = flow->wire->fin == FIN_OF_RECEIVER && packet.ack == flow->wire->received;
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
         packet_drop(&queued->ticket);
-        if (state->is_fin_acked) { /* it may also acknowledge a reply */
-            send_to_receiver(flow,
-                             (struct tcp_fields){FLAG_ACK, state->acked + 1, packet.ack, NULL, 0});
+        if (flow->wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
+            send_to_receiver(
+                flow, (struct tcp_fields){FLAG_ACK, flow->wire->acked + 1, packet.ack, NULL, 0});
         }
     } else {
         accept_with_new_seq_ack(flow, queued, false,
-                                state->is_fin_acked ? state->acked + 1 : packet.seq, packet.ack);
+                                flow->wire->forged == FORGED_FIN_ACKED ? flow->wire->acked + 1
+                                                                       : packet.seq,
+                                packet.ack);
     }
     if (is_last) {
-        conntrack_set_labels(&state->tuple, state->zone, IS_CHOSEN | IS_ADMITTED);
+        conntrack_set_labels(&flow->path.tuple, flow->path.zone, IS_CHOSEN | IS_ADMITTED);
         flow_end(flow);
     }
     return true;
@@ -206,26 +196,26 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
 /* ---- cutting ---- */
 
 void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
-    const struct flow_state *state = &flow->state;
-    const struct packet *held = &flow->held.packet;
-    const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : state->sent;
-    const uint32_t expected =
-        state->stage == FLOW_LEAVING ? state->acked + state->is_fin_acked : state->sent;
+    const struct packet *held = &flow->wire->held.packet;
+    const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : flow->wire->sent;
+    const uint32_t expected = flow->stage == FLOW_LEAVING
+                                  ? flow->wire->acked + (flow->wire->forged == FORGED_FIN_ACKED)
+                                  : flow->wire->sent;
     char text[PACKET_TEXT_MAX];
-    log_end(state, reason);
-    format_421_reply(text, "4.4.2", state, reason);
+    flow_log_end(flow, reason);
+    flow_format_421(text, flow, "4.4.2", reason);
     flow_drop_held_packet(flow);
     flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;
-    flow->has_got_421 = with_reply;
+    flow->wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
     flow_set_conntrack_labels(flow);
     /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
      * for too old, and does not apply NAT to it. */
     send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
-    send_to_program(flow, with_reply
-                              ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, state->received,
-                                                    written, text, strlen(text)}
-                              : (struct tcp_fields){FLAG_RST, state->received, 0, NULL, 0});
+    send_to_program(
+        flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, flow->wire->received,
+                                               written, text, strlen(text)}
+                         : (struct tcp_fields){FLAG_RST, flow->wire->received, 0, NULL, 0});
 }
 
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each
@@ -240,14 +230,15 @@ static void inspect_reset_flow(const struct flow *flow, struct queued *queued, b
         }
     } else {
         packet_drop(&queued->ticket);
-        if (queued->packet.data_size > 0 && !flow->has_got_421) { /* a reset would overtake that */
+        if (queued->packet.data_size > 0 &&
+            flow->wire->forged != FORGED_421) { /* a reset would overtake that */
             send_to_program(flow, reset);
         }
     }
 }
 
 bool handle_packet_of_closing_flow(struct flow *flow, struct queued *queued, bool is_reply) {
-    if (flow->state.stage == FLOW_CUT) {
+    if (flow->stage == FLOW_CUT) {
         inspect_reset_flow(flow, queued, is_reply);
         return true;
     }

@@ -29,41 +29,32 @@ static int32_t total_demand;
 
 /* Return how long a waiter must have waited to be urgent. */
 static int64_t wait_before_eviction_ms(void) {
-    const int64_t wait_ms = settings.syn_wait_ms;
+    const int64_t wait_ms = settings.slot_wait_ms;
     return settings.ends_idle_early          ? 0
            : wait_ms > AHEAD_MS * INT64_C(2) ? wait_ms - AHEAD_MS
                                              : wait_ms / 2;
 }
 
-static bool can_half_close(const struct flow *flow, int64_t now) {
-    const struct flow_state *state = &flow->state;
-    return state->stage == FLOW_OPEN && state->is_answered && state->has_numbers &&
-           !flow->is_half_closed && flow->ends_at == 0 && flow->untracked_at == 0 &&
-           flow->held.packet.bytes == NULL && now >= flow->spared_until;
+static enum smtp_phase phase_of(const struct flow *flow, int64_t now) {
+    return flow->stage == FLOW_OPEN && now >= flow->spared_until ? settings.mode->phase(flow)
+                                                                 : SMTP_BUSY;
 }
 
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
 static bool flow_is_idle(const struct flow *flow, int64_t now) {
-    enum { OPAQUE_TIMES = 5, IN_MESSAGE_TIMES = 30 };
-    const struct flow_state *state = &flow->state;
-    const int times = state->is_opaque ? OPAQUE_TIMES : state->in_message ? IN_MESSAGE_TIMES : 1;
-    return can_half_close(flow, now) && now - state->active_at >= times * settings.idle_ms;
+    static const int times[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
+    const enum smtp_phase phase = phase_of(flow, now);
+    return phase != SMTP_BUSY && now - flow->active_at >= times[phase] * settings.idle_ms;
 }
 
 static bool flow_is_silent_too_long(const struct flow *flow, int64_t now) {
-    return (flow->state.stage == FLOW_OPEN || flow->state.stage == FLOW_LEAVING) &&
-           now - flow->state.active_at >= REPLY_PATIENCE_MS && now - flow->since >= AHEAD_MS &&
-           (flow->spared_until != 0 || !can_half_close(flow, now));
+    return (flow->stage == FLOW_OPEN || flow->stage == FLOW_LEAVING) &&
+           now - flow->active_at >= REPLY_PATIENCE_MS && now - flow->since >= AHEAD_MS &&
+           (flow->spared_until != 0 || phase_of(flow, now) == SMTP_BUSY);
 }
 
-/* The log shows only packets with PSH, so ask a local socket whether it has more to send. */
 static bool evict_idle_flow(struct flow *flow) {
-    struct local_socket socket;
-    if (flow_query_local_socket(&flow->state, &socket) && socket.unacked > 0) {
-        return false;
-    }
-    flow_half_close(flow, "others need this idle connection");
-    return true;
+    return settings.mode->close_idle(flow, "others need this idle connection");
 }
 
 /* ---- slots that other hosts need ---- */
@@ -75,7 +66,7 @@ static int64_t ms_until_forced_close(struct flow *flow, int64_t now) {
         return segment_facts.is_clustered ? gate_segment.failed_at + LOST_MS - now : INT64_MAX;
     }
     const bool is_excess =
-        slotshare_excess(gate_segment.handle, flow->state.slot, &deadline) == SLOTSHARE_EXCESS;
+        slotshare_excess(gate_segment.handle, flow->slot, &deadline) == SLOTSHARE_EXCESS;
     flow->excess_at = !is_excess ? 0 : flow->excess_at != 0 ? flow->excess_at : now;
     return is_excess && deadline != UINT64_MAX
                ? (int64_t)deadline - clock_read_ms(CLOCK_BOOTTIME) - EARLY_MS
@@ -86,9 +77,9 @@ static void close_if_share_was_lost(struct flow *flow, int64_t now) {
     const int64_t left_ms = ms_until_forced_close(flow, now);
     const bool is_wanted =
         flow->excess_at != 0 && now - flow->excess_at >= wait_before_eviction_ms();
-    const bool is_quiet = can_half_close(flow, now) && now - flow->state.active_at >= CHECK_MS;
+    const bool is_quiet = phase_of(flow, now) != SMTP_BUSY && now - flow->active_at >= CHECK_MS;
     if (left_ms <= 0) {
-        flow_reset(flow, "the slot of this connection has ended, try again later", false);
+        settings.mode->cut(flow, "the slot of this connection has ended, try again later");
     } else if ((left_ms <= CLOSE_MS && is_quiet) ||
                ((is_wanted || left_ms <= AHEAD_MS) && flow_is_idle(flow, now))) {
         (void)evict_idle_flow(flow);
@@ -152,13 +143,11 @@ static int add_other_programs_waiters(const struct slotshare_counter_stat *count
 }
 
 /* No connection ends for a waiter that has gone, for a program's second attempt, or for one that is
- * unlikely to succeed. A guest that still waits repeats its SYN within 3 s (RFC 6298). */
+ * unlikely to succeed. */
 static bool waiter_justifies_eviction(const struct flow *flow, int64_t now) {
-    enum { REPEAT_MS = 3500 };
-    return flow->state.stage == FLOW_WAITING && now - flow->since >= wait_before_eviction_ms() &&
-           (flow->state.is_local || flow->syn_gap_ms != 0 || now - flow->held.since < REPEAT_MS) &&
-           !fallback_must_wait_for_first_attempt(flow) && !address_drops_syns(flow) &&
-           !flow_is_abandoned(flow);
+    return flow->stage == FLOW_WAITING && now - flow->since >= wait_before_eviction_ms() &&
+           flow_standing(flow) == STANDING_READY &&
+           (settings.mode->still_waits == NULL || settings.mode->still_waits(flow, now));
 }
 
 /* @return false: nobody is urgent */
@@ -182,8 +171,8 @@ static bool count_waiters_per_limit(int64_t now) {
     const bool has_demand = total_demand > 0 || others.count > 0;
     cds_list_for_each_entry(flow, &flows, place) {
         /* One that is slow to close may be checking a message. Then another must go. */
-        if (has_demand && flow->state.claim == CLAIM_HELD && now - flow->since < CLOSE_MS &&
-            (flow->state.stage == FLOW_LEAVING || flow->state.stage == FLOW_CUT)) {
+        if (has_demand && flow->claim == CLAIM_HELD && now - flow->since < CLOSE_MS &&
+            (flow->stage == FLOW_LEAVING || flow->stage == FLOW_CUT)) {
             adjust_waiter_counts(flow, -1);
         }
     }
@@ -195,14 +184,14 @@ static bool evict_for_waiters(int64_t now) {
     const int32_t before = total_demand;
     struct flow *flow;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->state.claim != CLAIM_HELD ||
+        if (flow->claim != CLAIM_HELD ||
             !(flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now)) ||
             !slot_is_wanted_by_waiter(flow)) {
             continue;
         }
         if (flow_is_silent_too_long(flow, now)) {
-            flow_reset(flow, "others need this connection, which has been silent for too long",
-                       false);
+            settings.mode->cut(flow,
+                               "others need this connection, which has been silent for too long");
             adjust_waiter_counts(flow, -1);
         } else if (evict_idle_flow(flow)) {
             adjust_waiter_counts(flow, -1);
@@ -216,8 +205,8 @@ void eviction_sweep(int64_t now) {
     struct flow *flow;
     bool has_candidate = false;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->state.claim == CLAIM_HELD &&
-            (flow->state.stage == FLOW_OPEN || flow->state.stage == FLOW_LEAVING)) {
+        if (flow->claim == CLAIM_HELD &&
+            (flow->stage == FLOW_OPEN || flow->stage == FLOW_LEAVING)) {
             close_if_share_was_lost(flow, now);
             has_candidate =
                 has_candidate || flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);

@@ -42,18 +42,18 @@ static struct silence *find_silent_address_entry(const union address *address) {
 }
 
 static bool address_was_silent_within(const struct flow *flow, int64_t ms) {
-    const union address *to = &flow->state.tuple.to;
+    const union address *to = &flow->path.tuple.to;
     const struct silence *known = find_silent_address_entry(to);
     return known->noted_at != 0 && clock_ms() - known->noted_at < ms &&
            memcmp(&known->address.any, &to->any, address_size(to)) == 0;
 }
 
-bool address_drops_syns(const struct flow *flow) {
+static bool address_drops_syns(const struct flow *flow) {
     return address_was_silent_within(flow, SILENT_MS);
 }
 
 void note_unanswered_syn(const struct flow *flow) {
-    const union address *to = &flow->state.tuple.to;
+    const union address *to = &flow->path.tuple.to;
     const int64_t now = clock_ms();
     if (now - flow->since >= CLOSE_MS) {
         *find_silent_address_entry(to) = (struct silence){*to, now};
@@ -62,7 +62,7 @@ void note_unanswered_syn(const struct flow *flow) {
 
 void note_answered_syn(const struct flow *flow) {
     if (address_was_silent_within(flow, SUSPECT_MS)) {
-        find_silent_address_entry(&flow->state.tuple.to)->noted_at = 0;
+        find_silent_address_entry(&flow->path.tuple.to)->noted_at = 0;
     }
 }
 
@@ -71,26 +71,26 @@ void note_answered_syn(const struct flow *flow) {
 static int64_t last_began_at[2]; /* of IPv4 and of IPv6; it saves most searches */
 
 static bool is_ipv6(const struct flow *flow) {
-    return flow->state.tuple.to.any.sa_family == AF_INET6;
+    return flow->path.tuple.to.any.sa_family == AF_INET6;
 }
 
 static bool are_dual_stack_alternatives(const struct flow *one, const struct flow *other) {
     return is_ipv6(one) != is_ipv6(other) &&
-           one->state.tuple.to.v4.sin_port == other->state.tuple.to.v4.sin_port &&
-           one->state.is_local == other->state.is_local &&
-           one->attempt.guest == other->attempt.guest &&
-           strcmp(one->state.host, other->state.host) == 0;
+           one->path.tuple.to.v4.sin_port == other->path.tuple.to.v4.sin_port &&
+           one->path.is_local == other->path.is_local &&
+           one->wire->attempt.guest == other->wire->attempt.guest &&
+           strcmp(one->names.host, other->names.host) == 0;
 }
 
 /* Find the flows that began shortly before this one, and may be first attempts of its program.
  * @return their number; the oldest comes first */
 static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(const struct flow *),
                                  struct flow *out[SIBLINGS_MAX]) {
-    const int64_t earliest = flow->attempt.began_at - PAIR_MS;
+    const int64_t earliest = flow->wire->attempt.began_at - PAIR_MS;
     const struct cds_list_head *at = &flow->place;
     int count = 0;
     while (last_began_at[!is_ipv6(flow)] > earliest && at->prev != &flows &&
-           cds_list_entry(at->prev, struct flow, place)->attempt.began_at > earliest) {
+           cds_list_entry(at->prev, struct flow, place)->wire->attempt.began_at > earliest) {
         at = at->prev;
     }
     for (; at != &flow->place && count < SIBLINGS_MAX; at = at->next) {
@@ -101,25 +101,25 @@ static int find_earlier_attempts(const struct flow *flow, bool (*is_wanted)(cons
 }
 
 static bool first_attempt_needs_head_start(const struct flow *first) {
-    const struct attempt *attempt = &first->attempt;
-    if (attempt->passed_at == 0) {
-        return first->state.stage <= FLOW_CONNECTING;
+    const struct attempt *attempt = &first->wire->attempt;
+    if (first->passed_at == 0) {
+        return first->stage <= FLOW_CONNECTING;
     }
-    return first->state.stage != FLOW_GONE && attempt->passed_at - attempt->began_at > UNHELD_MS &&
-           clock_ms() - attempt->passed_at < HEAD_START_MS;
+    return first->stage != FLOW_GONE && first->passed_at - attempt->began_at > UNHELD_MS &&
+           clock_ms() - first->passed_at < HEAD_START_MS;
 }
 
 static bool can_be_paired_with_fallback(const struct flow *first) {
-    return !first->attempt.has_fallback && !first->attempt.is_fallback &&
-           first_attempt_needs_head_start(first) && !address_drops_syns(first);
+    return first->wire->attempt.role == ATTEMPT_ALONE && first_attempt_needs_head_start(first) &&
+           !address_drops_syns(first);
 }
 
 static uint32_t find_socket_inode(struct flow *flow) {
     struct local_socket socket;
-    if (flow->attempt.inode == 0 && flow_query_local_socket(&flow->state, &socket)) {
-        flow->attempt.inode = socket.inode;
+    if (flow->wire->attempt.inode == 0 && flow_query_local_socket(&flow->path, &socket)) {
+        flow->wire->attempt.inode = socket.inode;
     }
-    return flow->attempt.inode;
+    return flow->wire->attempt.inode;
 }
 
 /* Two programs that use different families must not wait for each other, so a pair is of one
@@ -128,13 +128,13 @@ static uint32_t find_socket_inode(struct flow *flow) {
 static int choose_first_attempt(struct flow *flow, struct flow *const *firsts, int count) {
     uint32_t inodes[SIBLINGS_MAX] = {0};
     struct local_socket socket;
-    if (!flow->state.is_local) {
-        return flow->attempt.guest != 0 ? 0 : -1;
+    if (!flow->path.is_local) {
+        return flow->wire->attempt.guest != 0 ? 0 : -1;
     }
     for (int i = 0; i < count; i++) {
         inodes[i] = find_socket_inode(firsts[i]);
     }
-    return flow_query_local_socket(&flow->state, &socket) && socket.inode != 0
+    return flow_query_local_socket(&flow->path, &socket) && socket.inode != 0
                ? slot_owner_find_socket_of_same_process(socket.inode, socket.user, inodes)
                : -1;
 }
@@ -145,39 +145,43 @@ void pair_happy_eyeballs_attempts(struct flow *flow) {
     const int count = find_earlier_attempts(flow, can_be_paired_with_fallback, firsts);
     const int chosen = count > 0 ? choose_first_attempt(flow, firsts, count) : -1;
     if (chosen >= 0 && chosen < count) {
-        firsts[chosen]->attempt.has_fallback = true;
-        flow->attempt.is_fallback = true;
-        flow->attempt.first = firsts[chosen]->state.tuple;
+        firsts[chosen]->wire->attempt.role = ATTEMPT_FIRST;
+        flow->wire->attempt.role = ATTEMPT_FALLBACK;
+        flow->wire->attempt.first = firsts[chosen]->path.tuple;
     }
 }
 
 /* @return NULL: it has ended, its address is silent, or this flow is no fallback */
 static const struct flow *find_first_attempt(const struct flow *flow) {
-    const struct flow *first = flow->attempt.is_fallback ? flow_find(&flow->attempt.first) : NULL;
-    return first != NULL && first->attempt.has_fallback && !address_drops_syns(first) ? first
-                                                                                      : NULL;
+    const struct flow *first =
+        flow->wire->attempt.role == ATTEMPT_FALLBACK ? flow_find(&flow->wire->attempt.first) : NULL;
+    return first != NULL && first->wire->attempt.role == ATTEMPT_FIRST && !address_drops_syns(first)
+               ? first
+               : NULL;
 }
 
 /* Mail from the other address is better than no mail. */
 static bool is_about_to_be_refused(const struct flow *first) {
-    const int64_t half_ms = settings.syn_wait_ms / 2;
-    return first->state.stage == FLOW_WAITING &&
-           first->since + settings.syn_wait_ms - clock_ms() <=
+    const int64_t half_ms = settings.slot_wait_ms / 2;
+    return first->stage == FLOW_WAITING &&
+           first->since + settings.slot_wait_ms - clock_ms() <=
                (half_ms < LAST_RESORT_MS ? half_ms : LAST_RESORT_MS);
 }
 
-bool fallback_must_wait_for_first_attempt(const struct flow *flow) {
+enum standing standing_of_attempt(const struct flow *flow) {
     const struct flow *first = find_first_attempt(flow);
-    return first != NULL && flow->state.stage == FLOW_WAITING &&
-           flow->state.claim == CLAIM_MISSING && first_attempt_needs_head_start(first) &&
-           !is_about_to_be_refused(first);
+    if (first != NULL && flow->claim == CLAIM_MISSING && first_attempt_needs_head_start(first) &&
+        !is_about_to_be_refused(first)) {
+        return STANDING_SECOND;
+    }
+    return address_drops_syns(flow) ? STANDING_HOPELESS : STANDING_READY;
 }
 
 /* ---- refusing ---- */
 
 static bool flow_awaits_syn_ack(const struct flow *flow) {
-    return flow->state.stage == FLOW_CONNECTING &&
-           (flow->attempt.passed_at == 0 || clock_ms() - flow->attempt.passed_at < CLOSE_MS);
+    return flow->stage == FLOW_CONNECTING &&
+           (flow->passed_at == 0 || clock_ms() - flow->passed_at < CLOSE_MS);
 }
 
 /* A 421 completes connect(), so it wins against each other attempt of the program. To put it off
@@ -187,8 +191,9 @@ void refuse_unless_other_attempt_runs(struct flow *flow, const char *reason) {
     const struct flow *first = find_first_attempt(flow);
     if (address_was_silent_within(flow, SUSPECT_MS)) {
         flow_end(flow); /* its next SYN asks again */
-    } else if ((first == NULL || first->state.stage != FLOW_WAITING) &&
+    } else if ((first == NULL || first->stage != FLOW_WAITING) &&
                find_earlier_attempts(flow, flow_awaits_syn_ack, earlier) == 0) {
-        flow_refuse(flow, reason);
+        flow_end(flow);
+        refuse_syn_aloud(flow, flow->wire->isn, reason);
     }
 }

@@ -20,17 +20,76 @@ struct inspection {
     uint32_t seen;     /* the same that the gate has not seen */
     uint32_t heard;    /* the same of the receiver, if is_hearing */
     bool is_hearing;
-    int64_t paused_at; /* since when a message waits; 0: none does */
 };
 
-void flow_note_message_limits(struct flow *flow, const struct slotshare_explanation *limits) {
-    flow->has_message_limit = limits != NULL && has_limit_of_kind(limits, conf_counts_messages);
-    flow->has_recipient_limit = limits != NULL && has_limit_of_kind(limits, conf_counts_recipients);
+/* ---- counting ---- */
+
+void counting_note_limits(struct flow *flow, const struct slotshare_explanation *limits) {
+    flow->counts = COUNTS_CONNECTIONS;
+    if (limits != NULL && has_limit_of_kind(limits, conf_counts_messages)) {
+        flow->counts =
+            has_limit_of_kind(limits, conf_counts_recipients) ? COUNTS_RECIPIENTS : COUNTS_MESSAGES;
+    }
     flow->rules = segment_facts.rules;
 }
 
-void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
-    if (flow->has_message_limit && flow->state.claim == CLAIM_HELD) {
+bool counting_refresh_limits(struct flow *flow) {
+    if (flow->rules == segment_facts.rules || flow->claim != CLAIM_HELD ||
+        gate_segment.result != SLOTSHARE_OK) {
+        return false;
+    }
+    counting_note_limits(flow, flow_look_up_limits(flow));
+    return true;
+}
+
+int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum smtp_step step) {
+    const bool by_recipients = flow->counts == COUNTS_RECIPIENTS;
+    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
+    int result = SLOTSHARE_OK;
+    if (flow->claim != CLAIM_HELD || (by_recipients ? step != STEP_TEXT : !begins)) {
+        return SLOTSHARE_OK;
+    }
+    if (by_recipients) {
+        result = slotshare_message_for(gate_segment.handle, flow->slot,
+                                       clamp_recipient_count(smtp->recipients), NULL);
+    } else if (flow->payment != PAYMENT_PAID) {
+        result = slotshare_message(gate_segment.handle, flow->slot, NULL);
+    }
+    if (result == SLOTSHARE_OK) { /* TLS can fail, and then a MAIL follows for the same count */
+        mark_first_message_counted(flow, !by_recipients && step != STEP_MAIL ? PAYMENT_PAID
+                                                                             : PAYMENT_NONE);
+    }
+    return result;
+}
+
+const char *counting_pause(struct flow *flow, int result) {
+    static char reason[256];
+    flow->paused_at = flow->paused_at != 0 ? flow->paused_at : clock_ms();
+    if (result == SLOTSHARE_ERECIPIENTS) {
+        explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
+        return reason;
+    }
+    return clock_ms() - flow->paused_at >= settings.wait_ms
+               ? "a limit for messages or recipients is exhausted, try again later"
+               : NULL;
+}
+
+void counting_assume_message(struct flow *flow) {
+    if (flow->payment == PAYMENT_OWED && flow->claim == CLAIM_HELD) {
+        (void)slotshare_message(gate_segment.handle, flow->slot, NULL);
+    }
+    mark_first_message_counted(flow, PAYMENT_NONE);
+}
+
+void counting_pay_in_advance(struct flow *flow) {
+    if (flow->payment == PAYMENT_OWED) {
+        const int result = slotshare_message(gate_segment.handle, flow->slot, NULL);
+        mark_first_message_counted(flow, result == SLOTSHARE_OK ? PAYMENT_PAID : PAYMENT_NONE);
+    }
+}
+
+static void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
+    if (flow->counts != COUNTS_CONNECTIONS && flow->claim == CLAIM_HELD) {
         const struct slotshare_explanation *limits = flow_look_up_limits(flow);
         if (limits != NULL) {
             status_note_uncounted_messages(limits, is_likely_over);
@@ -38,79 +97,56 @@ void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
     }
 }
 
-void count_first_message_if_owed(struct flow *flow) {
-    if (flow->state.owes_message && flow->state.claim == CLAIM_HELD) {
-        (void)slotshare_message(gate_segment.handle, flow->state.slot, NULL);
-    }
-    mark_first_message_counted(flow);
+void counting_lose_sight(struct flow *flow) {
+    counting_assume_message(flow);
+    report_uncountable_messages(flow, false);
 }
 
-void count_first_message_in_advance(struct flow *flow) {
-    if (flow->state.owes_message) {
-        flow->state.is_paid =
-            slotshare_message(gate_segment.handle, flow->state.slot, NULL) == SLOTSHARE_OK;
+void counting_note_unseen_turn(struct flow *flow) {
+    enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
+    if (++flow->turns == TURNS_OF_ONE_MESSAGE) {
+        report_uncountable_messages(flow, true);
     }
-    mark_first_message_counted(flow);
 }
+
+/* ---- inspection ---- */
 
 static void begin_inspection(struct flow *flow, bool is_new) {
-    struct inspection *inspection = flow->inspection;
+    struct inspection *inspection = flow->wire->inspection;
+    flow->paused_at = 0;
     inspection->is_in_step = is_new;
-    inspection->followed = inspection->seen = flow->state.sent;
+    inspection->followed = inspection->seen = flow->wire->sent;
     if (is_new) {
         smtp_tracker_begin(&inspection->smtp);
         inspection->smtp.only_counts = true;
-        flow->state.is_paid = flow->booking.paid_at != 0;
+
     } else {
         smtp_tracker_join(&inspection->smtp);
     }
 }
 
 void start_or_stop_message_counting(struct flow *flow, bool is_new) {
-    const bool is_needed =
-        flow->has_message_limit && flow->state.claim == CLAIM_HELD && !flow->state.is_opaque;
-    if (is_needed && flow->inspection == NULL) {
-        flow->inspection = calloc(1, sizeof *flow->inspection);
-        if (flow->inspection != NULL) {
+    const bool is_needed = flow->counts != COUNTS_CONNECTIONS && flow->claim == CLAIM_HELD &&
+                           flow->wire->talk != SMTP_UNKNOWN;
+    if (is_needed && flow->wire->inspection == NULL) {
+        flow->wire->inspection = calloc(1, sizeof *flow->wire->inspection);
+        if (flow->wire->inspection != NULL) {
             begin_inspection(flow, is_new);
         }
-    } else if (!is_needed && flow->inspection != NULL) {
+    } else if (!is_needed && flow->wire->inspection != NULL) {
         flow_accept_held_packet(flow, false);
-        free(flow->inspection);
-        flow->inspection = NULL;
+        free(flow->wire->inspection);
+        flow->wire->inspection = NULL;
     }
-    if (flow->inspection == NULL) { /* nobody will see whether a message begins */
-        count_first_message_if_owed(flow);
-        flow->state.is_paid = false;
+    if (flow->wire->inspection == NULL) { /* nobody will see whether a message begins */
+        counting_assume_message(flow);
     }
-}
-
-/* Count the message that begins with this step, if a limit counts it there. TLS counts as one.
- * @return as slotshare_message_for() */
-static int count_message(struct flow *flow, enum smtp_step step) {
-    const struct smtp_tracker *smtp = &flow->inspection->smtp;
-    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
-    int result = SLOTSHARE_OK;
-    if (flow->has_recipient_limit ? step != STEP_TEXT : !begins) {
-        return SLOTSHARE_OK;
-    }
-    if (flow->has_recipient_limit) {
-        result = slotshare_message_for(gate_segment.handle, flow->state.slot,
-                                       clamp_recipient_count(smtp->recipients), NULL);
-    } else if (!flow->state.is_paid) {
-        result = slotshare_message(gate_segment.handle, flow->state.slot, NULL);
-    }
-    if (result == SLOTSHARE_OK) {
-        flow->state.is_paid = !flow->has_recipient_limit && step != STEP_MAIL; /* TLS can fail */
-        mark_first_message_counted(flow);
-    }
-    return result;
 }
 
 static int count_missed_steps(struct flow *flow) {
-    struct smtp_tracker *smtp = &flow->inspection->smtp;
+    struct smtp_tracker *smtp = &flow->wire->inspection->smtp;
     for (enum smtp_step step; (step = smtp_tracker_missed_step(smtp)) != STEP_NONE;) {
-        const int result = count_message(flow, step);
+        const int result = counting_admit_step(flow, smtp, step);
         if (result != SLOTSHARE_OK) {
             return result;
         }
@@ -121,23 +157,24 @@ static int count_missed_steps(struct flow *flow) {
 
 /* A 421 must not take the place of a reply that the receiver owes, which may accept a message. */
 static bool can_inject_421(const struct flow *flow) {
-    const struct inspection *inspection = flow->inspection;
+    const struct inspection *inspection = flow->wire->inspection;
     return inspection->smtp.awaited == 0 || inspection->smtp.messages == 0 ||
-           clock_ms() - inspection->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
+           clock_ms() - flow->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
 }
 
 /* Let as much of the held packet pass as the limits admit. */
 static void pass_admitted_commands(struct flow *flow) {
-    struct inspection *inspection = flow->inspection;
-    struct packet *packet = &flow->held.packet;
+    struct inspection *inspection = flow->wire->inspection;
+    struct packet *packet = &flow->wire->held.packet;
     const char *data = (const char *)packet->bytes + packet->data_at;
     const size_t size = packet->size - packet->data_at, old = inspection->followed - packet->seq;
     const uint32_t messages = inspection->smtp.messages;
     size_t at = old;
     int result = count_missed_steps(flow);
     while (at < size && result == SLOTSHARE_OK) {
-        result = count_message(
-            flow, smtp_tracker_classify_command(&inspection->smtp, data + at, size - at));
+        result = counting_admit_step(
+            flow, &inspection->smtp,
+            smtp_tracker_classify_command(&inspection->smtp, data + at, size - at));
         at += result == SLOTSHARE_OK
                   ? smtp_tracker_on_command(&inspection->smtp, data + at, size - at)
                   : 0;
@@ -148,34 +185,29 @@ static void pass_admitted_commands(struct flow *flow) {
         if (is_shortened) {
             packet_shorten(packet, (uint32_t)at);
         }
-        inspection->followed = flow->state.sent = packet->seq + packet->data_size;
+        inspection->followed = flow->wire->sent = packet->seq + packet->data_size;
         if (at > old) {
-            inspection->paused_at = 0;
+            flow->paused_at = 0;
             flow->reports = 0;
-            flow->state.in_message = smtp_tracker_is_in_seen_message(&inspection->smtp);
-            flow->state.is_answered = false; /* also if a reply has come while this was held */
-            flow->state.active_at = clock_ms();
+            wire_set_in_message(flow->wire, smtp_tracker_is_in_seen_message(&inspection->smtp));
+            flow->wire->is_answered = false; /* also if a reply has come while this was held */
+            flow->active_at = clock_ms();
         }
         if (inspection->smtp.messages != messages) { /* a MAIL that came in pieces was no step */
-            count_first_message_if_owed(flow);
-            flow->state.is_paid = false;
+            counting_assume_message(flow);
         }
-        if (flow->state.owes_message || flow->state.is_paid) { /* the next gate needs `sent` */
+        if (flow->payment != PAYMENT_NONE) { /* the next gate needs `sent` */
             flow_store_write(flow);
         }
         if (is_shortened) {
-            flow_pass_edited(flow, &flow->held.ticket, packet, false);
+            flow_pass_edited(flow, &flow->wire->held.ticket, packet, false);
         }
         flow_accept_held_packet(flow, false);
         return;
     }
-    inspection->paused_at = inspection->paused_at != 0 ? inspection->paused_at : clock_ms();
-    if (result == SLOTSHARE_ERECIPIENTS && can_inject_421(flow)) {
-        char reason[256];
-        explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
+    const char *reason = counting_pause(flow, result);
+    if (reason != NULL && can_inject_421(flow)) {
         flow_reset(flow, reason, true);
-    } else if (clock_ms() - inspection->paused_at >= settings.wait_ms && can_inject_421(flow)) {
-        flow_reset(flow, "a limit for messages or recipients is exhausted, try again later", true);
     }
 }
 
@@ -200,22 +232,21 @@ static void track_reply_packet(struct inspection *inspection, const struct packe
 }
 
 static void stop_inspecting_if_encrypted(struct flow *flow) {
-    if ((flow->inspection->smtp.is_lost || flow->state.is_opaque) &&
-        flow->held.packet.bytes == NULL && flow->state.stage <= FLOW_OPEN) {
-        flow->state.is_opaque = true;
+    if ((flow->wire->inspection->smtp.is_lost || flow->wire->talk == SMTP_UNKNOWN) &&
+        flow->wire->held.packet.bytes == NULL && flow->stage <= FLOW_OPEN) {
+        flow->wire->talk = SMTP_UNKNOWN;
         flow->is_dirty = true;
         start_or_stop_message_counting(flow, false);
         flow_set_conntrack_labels(flow);
-        report_uncountable_messages(flow, false);
+        counting_lose_sight(flow);
     }
 }
 
 /* Data passes unseen in a SYN, in a flowtable, or while conntrack has lost the labels. */
 static void skip_unseen_data(struct flow *flow, uint32_t next) {
-    struct inspection *inspection = flow->inspection;
+    struct inspection *inspection = flow->wire->inspection;
     if (next - inspection->followed > 1) { /* more than the program's FIN */
-        count_first_message_if_owed(flow);
-        flow->state.is_paid = false;
+        counting_assume_message(flow);
         smtp_tracker_join(&inspection->smtp);
     }
     inspection->followed = next;
@@ -223,10 +254,12 @@ static void skip_unseen_data(struct flow *flow, uint32_t next) {
 }
 
 static void follow_sequence_of_program(struct flow *flow, const struct packet *packet) {
-    struct inspection *inspection = flow->inspection;
+    struct inspection *inspection = flow->wire->inspection;
     const uint32_t next = packet->seq + packet->data_size;
     if (!inspection->is_in_step) {
-        flow->state.is_paid = flow->state.is_paid && packet->seq == inspection->followed;
+        if (flow->payment == PAYMENT_PAID && packet->seq != inspection->followed) {
+            flow->payment = PAYMENT_NONE;
+        }
         inspection->is_in_step = true;
         inspection->followed = inspection->seen = packet->seq;
     }
@@ -241,7 +274,7 @@ static void follow_sequence_of_program(struct flow *flow, const struct packet *p
 }
 
 void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool is_reply) {
-    struct inspection *inspection = flow->inspection;
+    struct inspection *inspection = flow->wire->inspection;
     const struct packet *packet = &queued->packet;
     if (!is_reply) {
         follow_sequence_of_program(flow, packet);
@@ -259,21 +292,19 @@ void inspect_packet_for_messages(struct flow *flow, struct queued *queued, bool 
         packet_drop(&queued->ticket); /* it is behind a held or lost packet, and TCP repeats it */
     } else {
         flow_hold_packet(flow, queued);
-        if (flow->held.packet.bytes != NULL) {
+        if (flow->wire->held.packet.bytes != NULL) {
             pass_admitted_commands(flow);
         }
     }
     stop_inspecting_if_encrypted(flow);
 }
 
-void refresh_flow_message_limits(struct flow *flow) {
-    if (flow->rules != segment_facts.rules && flow->state.claim == CLAIM_HELD &&
-        gate_segment.result == SLOTSHARE_OK) {
-        flow_note_message_limits(flow, flow_look_up_limits(flow));
+void continue_inspection(struct flow *flow) {
+    if (counting_refresh_limits(flow)) {
         start_or_stop_message_counting(flow, false);
         flow_set_conntrack_labels(flow);
     }
-    if (flow->inspection != NULL && flow->held.packet.bytes != NULL) {
+    if (flow->wire->inspection != NULL && flow->wire->held.packet.bytes != NULL) {
         pass_admitted_commands(flow);
         stop_inspecting_if_encrypted(flow);
     }

@@ -23,6 +23,7 @@
 #include "tools/lib/service.h"
 #include "tools/lib/supervisor.h"
 #include "tools/slotshare-gate/packet.h"
+#include "tools/slotshare-gate/smtp_tracker.h"
 
 enum {
     GATE_MARK = 25, /**< of the relay's own packets, which the firewall lets pass */
@@ -45,10 +46,11 @@ struct settings {
     bool off, relay, version;
     bool ends_idle_early;    /**< --idle was given */
     bool has_zones;          /**< the kernel has conntrack zones; only known in the direct mode */
-    int64_t syn_wait_ms;     /**< wait_ms, or less if connect() would give up before */
+    int64_t slot_wait_ms;    /**< wait_ms, or less if connect() would give up before */
     struct ports further;    /**< of `ports` */
     struct binding *binding; /**< of `bindings` */
     size_t binding_count, binding_room;
+    const struct mode *mode;
 };
 extern struct settings settings;
 
@@ -85,8 +87,19 @@ void gate_file_path(const char *ending, char out[PATH_MAX]);
 /** Open a file next to the segment, or create it. @return -1, after a message */
 int gate_open_file(const char *ending, mode_t mode);
 
-/** The operations of one mode, direct or relay. They are called in this order. */
+struct flow;
+
+/** Whether a waiting flow may ask for a slot. */
+enum standing {
+    STANDING_READY,
+    STANDING_SECOND,  /**< not yet: another attempt of its program comes first */
+    STANDING_HOPELESS /**< only for one that nobody waits for: its address does not answer */
+};
+
+/** The operations of one mode, direct or relay. */
 struct mode {
+    /* ---- on the process, in this order ---- */
+
     /** Prepare, before the firewall leads connections here. @return false, after a message */
     bool (*start)(void);
     /** Take over the slots of the previous gate. NULL: its connections never go on here */
@@ -99,6 +112,32 @@ struct mode {
     void (*sweep)(void);
     /** Stop, and close the segment. is_off: no further gate will start */
     void (*stop)(bool is_off);
+
+    /* ---- on a flow (flow.h) ---- */
+
+    size_t part_size; /**< of its own part of a flow */
+    /** A waiting flow has got its names. Can be NULL */
+    void (*named)(struct flow *flow);
+    /** NULL: each flow is ready */
+    enum standing (*standing)(const struct flow *flow);
+    /** Is the program of a waiting flow likely to be there? NULL: otherwise the flow has ended */
+    bool (*still_waits)(const struct flow *flow, int64_t now);
+    /** It has its claim. is_new: it was waiting, so let it connect */
+    void (*admitted)(struct flow *flow, bool is_new);
+    /** Answer a waiting flow with a 421. The mode may put that off until a later call. */
+    void (*refuse)(struct flow *flow, const char *reason);
+    /** Keep it for the next gate. NULL: its connections never go on there */
+    void (*save)(struct flow *flow);
+    /** Look at it, once in each sweep. */
+    void (*check)(struct flow *flow, int64_t now);
+    /** What is an open flow doing? SMTP_BUSY: it must not be closed now */
+    enum smtp_phase (*phase)(const struct flow *flow);
+    /** Close an idle flow in an orderly way. @return false: it is not idle after all */
+    bool (*close_idle)(struct flow *flow, const char *reason);
+    /** End its connection to the receiver at once. */
+    void (*cut)(struct flow *flow, const char *reason);
+    /** It ends, so give up what the mode has for it. Its slot is released next. */
+    void (*ended)(struct flow *flow);
 };
 extern const struct mode direct_mode, relay_mode;
 
@@ -253,7 +292,7 @@ void gate_segment_note_result(int result);
  * Open the segment, or close it if it is lost and no longer used. Call this often.
  * @return false: another version needs a new segment, so start again
  */
-bool gate_segment_maintain(const struct mode *mode);
+bool gate_segment_maintain(void);
 
 /** Close the segment, and leave the slots to the next gate. */
 void gate_segment_hand_over(void);

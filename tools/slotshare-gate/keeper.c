@@ -59,16 +59,13 @@ static int open_socket(bool listens) {
 
 /* ---- the child ---- */
 
-static struct flow_state *open_flows;
+static struct path *open_flows;
 static size_t open_count, open_room;
 
-static void remember_open_flow(const struct flow_state *state, uint32_t row) {
-    (void)row;
-    struct flow_state *copy = state->claim == CLAIM_HELD
-                                  ? array_add(&open_flows, &open_count, &open_room, sizeof *copy)
-                                  : NULL;
+static void remember_open_flow(const struct path *path) {
+    struct path *copy = array_add(&open_flows, &open_count, &open_room, sizeof *copy);
     if (copy != NULL) {
-        *copy = *state;
+        *copy = *path;
     }
 }
 
@@ -94,7 +91,7 @@ static void wait_until_connections_end(int listener) {
     enum { LOOK_MS = 200 };
     conntrack_reset_after_fork();
     flows_probe_sock_diag();
-    flow_store_read(remember_open_flow);
+    flow_store_read_holders(remember_open_flow);
     /* After a reset by the program, the receiver needs a moment to notice. */
     for (int64_t end = open_count > 0 ? INT64_MAX : 0; clock_ms() < end;) {
         if (poll(&(struct pollfd){.fd = listener, .events = POLLIN}, 1, LOOK_MS) > 0 &&

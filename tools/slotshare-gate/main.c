@@ -172,7 +172,6 @@ int gate_open_file(const char *ending, mode_t mode) {
 
 /* ---- the loop ---- */
 
-static const struct mode *mode;
 static int signals;
 static bool stopped, restarts; /* the first has precedence */
 
@@ -205,9 +204,9 @@ static int run_event_loop(void) {
     }
     do {
         gate_handle_events(SWEEP_MS);
-        mode->sweep();
+        settings.mode->sweep();
         status_expire_old_notes();
-    } while (gate_segment_maintain(mode) && !restarts && !firewall_upkeep_has_failed());
+    } while (gate_segment_maintain() && !restarts && !firewall_upkeep_has_failed());
     firewall_upkeep_stop();
     return firewall_upkeep_has_failed() ? EX_OSERR : EX_TEMPFAIL;
 }
@@ -244,8 +243,9 @@ static bool switch_on(enum gate_mode chosen) {
         service_log("cannot start: %s", strerror(errno));
         return false;
     }
-    return reverse_names_start() && mode->start() && firewall_update() && status_publish(chosen) &&
-           gate_segment_maintain(mode) && (mode->check_path == NULL || mode->check_path());
+    return reverse_names_start() && settings.mode->start() && firewall_update() &&
+           status_publish(chosen) && gate_segment_maintain() &&
+           (settings.mode->check_path == NULL || settings.mode->check_path());
 }
 
 static int remove_rules_and_files(void) {
@@ -362,13 +362,13 @@ static void limit_syn_wait(void) {
     const int fd = open("/proc/sys/net/ipv4/tcp_syn_retries", O_RDONLY | O_CLOEXEC);
     const long retries = read(fd, text, sizeof text - 1) > 0 ? strtol(text, NULL, 10) : 0;
     (void)close(fd);
-    settings.syn_wait_ms = settings.wait_ms;
+    settings.slot_wait_ms = settings.wait_ms;
     if (retries > 0 && retries < RETRIES_DEFAULT &&
         settings.wait_ms > ((INT64_C(2) << retries) - 2) * 1000) {
-        settings.syn_wait_ms = ((INT64_C(2) << retries) - 2) * 1000;
+        settings.slot_wait_ms = ((INT64_C(2) << retries) - 2) * 1000;
         service_log("programs wait for at most %d s, because net.ipv4.tcp_syn_retries is %ld; "
                     "raise that, or use --relay",
-                    (int)(settings.syn_wait_ms / 1000), retries);
+                    (int)(settings.slot_wait_ms / 1000), retries);
     }
 }
 
@@ -399,7 +399,7 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
         }
     }
     settings.relay = chosen != GATE_DIRECT;
-    mode = settings.relay ? &relay_mode : &direct_mode;
+    settings.mode = settings.relay ? &relay_mode : &direct_mode;
     if (!settings.relay) {
         limit_syn_wait();
     }
@@ -436,7 +436,7 @@ int main(int argc, char **argv) {
     service_log("on; %sif this process is killed, mail %s", settings.relay ? "it is a relay; " : "",
                 settings.holds ? "waits" : "passes");
     status = run_event_loop();
-    mode->stop(stopped);
+    settings.mode->stop(stopped);
     if (stopped) {
         status = remove_rules_and_files();
         service_log("off");

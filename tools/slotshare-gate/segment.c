@@ -14,7 +14,6 @@
 #include "tools/slotshare-gate/keeper.h"
 
 struct segment_facts segment_facts;
-static const struct mode *mode;
 
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
     struct segment_location place = settings.place;
@@ -32,19 +31,19 @@ static int open_segment(struct supervisor *self, slotshare **out, char *error, s
 
 static void hand_slots_to_keeper(struct supervisor *self) {
     int kept = keeper_inherited_fd();
-    if (kept < 0 || mode->take_over == NULL || !mode->take_over(kept)) {
+    if (kept < 0 || settings.mode->take_over == NULL || !settings.mode->take_over(kept)) {
         keeper_hold_unadopted_slots();
         kept = slotshare_keep_fd(self->handle);
     }
     if (kept >= 0) {
-        keeper_start(kept, mode->take_over != NULL);
+        keeper_start(kept, settings.mode->take_over != NULL);
     }
 }
 
 static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
     static struct watcher queue;
     (void)self;
-    queue.handle = mode->fetch;
+    queue.handle = settings.mode->fetch;
     return gate_watch_fd(fd, EPOLLIN, &queue);
 }
 
@@ -88,10 +87,9 @@ void gate_segment_note_result(int result) {
     }
 }
 
-bool gate_segment_maintain(const struct mode *chosen) {
+bool gate_segment_maintain(void) {
     const int64_t now = clock_ms();
     struct slotshare_segment_stat stat;
-    mode = chosen;
     if (now >= gate_segment.due_at && supervisor_is_retiring(&gate_segment) &&
         gate_segment.uses == 0) {
         supervisor_close(&gate_segment);
