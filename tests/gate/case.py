@@ -17,6 +17,7 @@ from internet import PATIENCE, Host, Network, Receiver, name_server
 
 MX = "mx.slow.example"
 COUNTER = "host:" + MX
+GREETING = b"220 receiver\r\n"
 addresses = (f"198.18.1.{n}" for n in itertools.count(1))
 # Connects, prints the beginning of the greeting, and keeps the connection until its input ends.
 CLIENT = ("import socket, sys; s = socket.create_connection((sys.argv[1], 25)); print(s.recv(3).decode(), flush=True); "

@@ -17,12 +17,11 @@ import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from case import CLIENT, MX, Case, burst, connect, limit, send
+from case import CLIENT, GREETING, MX, Case, burst, connect, limit, send
 from internet import HERE, PATIENCE, SKIPPED, Host, Network, enter, eventually, kill_children
 
 EACH_HOST = "[global]\ncluster_max_outbound_connections = 1\ncount_per = host\n"
 TCP_TIMESTAMP = 24
-GREETING = b"220 receiver\r\n"
 
 
 def finish(client: socket.socket) -> bytes:
@@ -358,28 +357,6 @@ class Ending(Case):
             self.assertLess(time.monotonic() - began, PATIENCE)
         self.assertNotIn("no slot is free", self.host.log())
 
-    def test_an_unfinished_greeting_is_not_idle(self) -> None:
-        """postscreen pauses after the first line. The other connection is younger, but it must go first."""
-        self.host.gate("--idle", "1")
-        listener = self.stack.enter_context(socket.create_server((self.address, 587)))
-        slow, server = self.open(587), self.stack.enter_context(listener.accept()[0])
-        server.sendall(b"220-wait\r\n")
-        self.assertEqual(slow.recv(100), b"220-wait\r\n")
-        idle = self.open()
-        self.assertEqual(idle.recv(100), GREETING)
-        self.greeted()
-        self.assertRaises(BlockingIOError, server.recv, 1, socket.MSG_DONTWAIT)  # it has got no FIN
-
-    def test_idle_means_the_same_under_a_limit_for_messages(self) -> None:
-        """Commands then reach the gate by another path. The connection between messages is younger, but it must go first."""
-        self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
-        self.host.gate("--idle", "5")
-        within, between = (self.stack.enter_context(contextlib.closing(connect(self.host))) for _ in range(2))
-        self.assertEqual(within.mail("a@sender.example")[0], 250)
-        send(between)
-        self.greeted()
-        self.assertEqual(within.rcpt("b@slow.example")[0], 250)
-
     def test_a_pool_that_sends_noop_after_a_restart_is_idle(self) -> None:
         """To count messages, the next gate must assume that one has begun. That must not make a connection look busy."""
         self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
@@ -390,17 +367,6 @@ class Ending(Case):
         self.assertEqual((within.mail("a@sender.example")[0], between.noop()[0], between.noop()[0]), (250, 250, 250))
         self.greeted()
         self.assertEqual(within.rcpt("b@slow.example")[0], 250)
-
-    def test_only_one_idle_connection_ends_for_one_waiter(self) -> None:
-        self.host.gate("--idle", "0.1")
-        def spares_one() -> bool:
-            eventually("all slots are free", lambda: self.counter()["in_use"] == 0)
-            with self.open() as one, self.open() as other:
-                self.assertEqual((one.recv(100), other.recv(100)), (GREETING, GREETING))
-                with self.greeted():
-                    return self.receiver.open == 2
-        eventually("only one ends", spares_one)  # if a receiver is slow to close, another connection must go
-        self.assertEqual(self.receiver.most, 2)
 
     def test_a_late_reply_reaches_a_program_whose_connection_was_ended(self) -> None:
         """With pipelining, the receiver has sent last while it still checks a message."""
@@ -425,21 +391,6 @@ class Ending(Case):
                 self.assertFalse(waiter.done())
                 server.close()
                 waiter.result()
-
-    def test_a_busy_connection_is_cut_only_at_the_deadline_of_drain(self) -> None:
-        hosts = [self.host, Host(self.stack)]
-        members = "".join(f"member n{i} = tcp://{host.address}:7941\n" for i, host in enumerate(hosts))
-        for i, host in enumerate(hosts):
-            host.configure(f"[cluster]\nreplicate = outbound_domains\ntls = off\ninsecure = yes\ndrain = 2\n{members}{limit(4)}",
-                           f"name = n{i}\nstate = {host.folder}")
-            host.start("slotshare-bridge", "--config", host.config, stderr=subprocess.DEVNULL)
-            host.gate()
-        for _ in range(3):
-            self.greeted()
-        for _ in range(2):
-            self.greeted(network=hosts[1])
-        self.assertIn("the slot of this connection has ended", self.host.log())
-        self.assertLessEqual(self.receiver.most, 4)
 
 
 class Zones(Case):

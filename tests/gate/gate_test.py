@@ -1,6 +1,6 @@
 #!/usr/bin/python3
 # SPDX-License-Identifier: MIT
-"""slotshare-gate keeps the limits for programs that know nothing about it."""
+"""slotshare-gate keeps the limits for programs that know nothing about it. relay_test.py runs these tests, too."""
 import contextlib
 import json
 import os
@@ -17,7 +17,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from case import CLIENT, COUNTER, MX, Case, burst, connect, limit, send
+from case import CLIENT, COUNTER, GREETING, MX, Case, burst, connect, limit, send
 from internet import BIN, PATIENCE, Host, enter, eventually, name_server
 
 
@@ -26,7 +26,7 @@ class Gate(Case):
 
     def test_on_and_off(self) -> None:
         gate = self.host.gate()
-        self.assertEqual(self.tables(), ["slotshare_gate", "slotshare_hold", "slotshare_queue", "slotshare_queue"])
+        self.assertEqual(self.tables(), ["slotshare_gate", "slotshare_hold", *["slotshare_queue"] * (0 if Host.mode else 2)])
         self.assertIn("another gate runs", self.host.call("slotshare-gate")[1])
         self.host.shell("nft flush ruleset")  # as a reload of the firewall does
         burst([self.host] * 12)
@@ -192,10 +192,16 @@ class Gate(Case):
     def counted(self) -> Any:
         return self.counter("limit:both,messages")["takes"]
 
+    def expect_refusal_by_receiver(self, client: socket.socket) -> None:
+        if Host.mode:  # a relay has accepted the connection
+            self.assertRegex(client.recv(200), b"^421 4.4.1 .*Connection refused")
+        else:
+            self.assertRaises(ConnectionRefusedError, client.recv, 100)
+
     def test_a_connection_without_a_message_uses_no_quota(self) -> None:
         self.rated_gate(100, 10)
         for _ in range(2):
-            self.assertRaises(ConnectionRefusedError, self.open, 25, "198.18.5.2")
+            self.expect_refusal_by_receiver(self.begin("198.18.5.2"))
             connect(self.host).quit()  # a health check
             burst([self.host])
         self.assertEqual(self.counted(), 2)
@@ -215,7 +221,7 @@ class Gate(Case):
         dead = self.begin("198.18.5.2")
         eventually("it waits", lambda: self.counter("limit:both")["waiting"])
         busy.close()
-        self.assertRaises(ConnectionRefusedError, dead.recv, 100)
+        self.expect_refusal_by_receiver(dead)
         return int(self.counted() - before)
 
     def test_a_wait_for_a_slot_uses_no_quota(self) -> None:
@@ -231,6 +237,8 @@ class Gate(Case):
         eventually("one message counts once", is_passed_on)  # a count is passed on only for a few seconds
 
     def test_a_message_that_passes_while_the_gate_is_dead_counts(self) -> None:
+        if Host.mode:
+            self.skipTest("the connections of a relay end with it")
         gate = self.rated_gate(100, 5)
         with connect(self.host) as client:
             gate.kill()
@@ -333,6 +341,56 @@ class Gate(Case):
             eventually("its slot is free", lambda: self.counter()["in_use"] == 4)
             return bool(self.counter()["limit"] < 8)
         eventually("the limit is lower", is_lowered)
+
+    # ---- eviction ----
+
+    def test_an_unfinished_greeting_is_not_idle(self) -> None:
+        """postscreen pauses after the first line. The other connection is younger, but it must go first."""
+        self.host.gate("--idle", "1")
+        listener = self.stack.enter_context(socket.create_server((self.address, 587)))
+        slow, server = self.open(587), self.stack.enter_context(listener.accept()[0])
+        server.sendall(b"220-wait\r\n")
+        self.assertEqual(slow.recv(100), b"220-wait\r\n")
+        idle = self.open()
+        self.assertEqual(idle.recv(100), GREETING)
+        self.greeted()
+        self.assertRaises(BlockingIOError, server.recv, 1, socket.MSG_DONTWAIT)  # it has got no FIN
+
+    def test_idle_means_the_same_under_a_limit_for_messages(self) -> None:
+        """Commands then reach the gate by another path. The connection between messages is younger, but it must go first."""
+        self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n")
+        self.host.gate("--idle", "5")
+        within, between = (self.stack.enter_context(contextlib.closing(connect(self.host))) for _ in range(2))
+        self.assertEqual(within.mail("a@sender.example")[0], 250)
+        send(between)
+        self.greeted()
+        self.assertEqual(within.rcpt("b@slow.example")[0], 250)
+
+    def test_only_one_idle_connection_ends_for_one_waiter(self) -> None:
+        self.host.gate("--idle", "0.1")
+        def spares_one() -> bool:
+            eventually("all slots are free", lambda: self.counter()["in_use"] == 0)
+            with self.open() as one, self.open() as other:
+                self.assertEqual((one.recv(100), other.recv(100)), (GREETING, GREETING))
+                with self.greeted():
+                    return self.receiver.open == 2
+        eventually("only one ends", spares_one)  # if a receiver is slow to close, another connection must go
+        self.assertEqual(self.receiver.most, 2)
+
+    def test_a_busy_connection_is_cut_only_at_the_deadline_of_drain(self) -> None:
+        hosts = [self.host, Host(self.stack)]
+        members = "".join(f"member n{i} = tcp://{host.address}:7941\n" for i, host in enumerate(hosts))
+        for i, host in enumerate(hosts):
+            host.configure(f"[cluster]\nreplicate = outbound_domains\ntls = off\ninsecure = yes\ndrain = 2\n{members}{limit(4)}",
+                           f"name = n{i}\nstate = {host.folder}")
+            host.start("slotshare-bridge", "--config", host.config, stderr=subprocess.DEVNULL)
+            host.gate()
+        for _ in range(3):
+            self.greeted()
+        for _ in range(2):
+            self.greeted(network=hosts[1])
+        self.assertIn("the slot of this connection has ended", self.host.log())
+        self.assertLessEqual(self.receiver.most, 4)
 
     # ---- programs that ask themselves ----
 

@@ -224,6 +224,7 @@ class Host(Network):
     """A host with the addresses 10.N.0.2, 10.N.0.3 and fd00:N::2, and a folder for its segment."""
 
     numbers = itertools.count(1)
+    mode: tuple[str, ...] = ()  # the options that choose the mode of each gate
 
     def __init__(self, stack: contextlib.ExitStack, config: str = "") -> None:
         super().__init__(stack)
@@ -265,7 +266,7 @@ class Host(Network):
         with open(os.path.join(self.folder, "log"), "a", encoding="utf-8") as log:
             starts = self.log().count(": on;")
             gate = self.start(*before, "slotshare-gate", "--config", self.config, "--wait", str(PATIENCE),
-                              *(("--idle", str(PATIENCE)) if idle else ()), *options, stderr=log, **more)
+                              *(("--idle", str(PATIENCE)) if idle else ()), *self.mode, *options, stderr=log, **more)
         eventually("the gate is on", lambda: self.log().count(": on;") > starts or gate.poll() is not None)
         assert gate.poll() is None, self.log()
         return gate

@@ -2,18 +2,26 @@
 # SPDX-License-Identifier: MIT
 """slotshare-gate --relay, and when the gate chooses that mode itself."""
 import contextlib
-import json
 import os
 import signal
-import smtplib
 import socket
 import subprocess
 import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
+from unittest import mock
 
+import gate_test
 from case import MX, Case, burst, connect, limit, send
-from internet import PATIENCE, enter, eventually, kill_children
+from internet import PATIENCE, Host, enter, eventually, kill_children
+
+
+class SameDecisions(gate_test.Gate):
+    """The tests of the direct mode's decisions, with each gate a relay."""
+
+    def setUp(self) -> None:
+        super().setUp()
+        self.stack.enter_context(mock.patch.object(Host, "mode", ("--relay",)))
 
 
 class Relay(Case):
@@ -70,42 +78,6 @@ class Relay(Case):
         client.close()
         self.assertEqual((gate.wait(PATIENCE), self.tables()), (0, []))
 
-    def test_nothing_passes_during_a_restart(self) -> None:
-        self.host.configure(limit(0))
-        gate = self.relay()
-        gate.send_signal(signal.SIGHUP)
-        def is_back() -> bool:
-            with contextlib.suppress(OSError), self.host.inside():
-                socket.create_connection((MX, 25), 0.01).close()
-            return self.host.log().count(": on;") == 2
-        with ThreadPoolExecutor() as pool:
-            for done in [pool.submit(eventually, "it is on again", is_back) for _ in range(4)]:
-                done.result()
-        self.assertIn(b"421 ", self.open().recv(100))
-        self.assertEqual((gate.poll(), self.receiver.peers), (None, []))
-
-    def test_containers(self) -> None:
-        self.host.configure(limit(2, 'host "*.slow.example"'))
-        one, other = self.host.container(2), self.host.container(3)
-        self.relay()
-        burst([one, other] * 4)
-        burst([one, self.host] * 2)
-        self.expect(12, 2)
-        self.assertEqual(set(self.receiver.peers), {self.host.address})
-        # Mail for this host and its containers is not outgoing, even if it arrives over a veth.
-        subprocess.run(["ip", "route", "add", "172.17.0.0/24", "via", self.host.address], check=True)
-        with other.inside():
-            inner = self.listen("172.17.0.3")
-        with self.host.inside():
-            own = self.listen("0.0.0.0")
-        self.greeted(25, "172.17.0.3", one)
-        self.stack.enter_context(socket.create_connection(("172.17.0.3", 25), PATIENCE)).recv(100)
-        self.greeted(25, self.host.address, one)
-        self.greeted(25, self.host.address)
-        self.greeted(25, "127.0.0.1")
-        self.assertEqual((inner.peers, len(own.peers)), (["172.17.0.2", self.host.address[:-1] + "1"], 3))
-        self.assertEqual(sum(counter["takes"] for counter in self.host.counters().values()), 12)
-
     def test_refusals_name_slotshare(self) -> None:
         self.host.configure(limit(1) + limit(0, 'host "198.18.2.1"'))
         self.relay("--wait", "0.5")
@@ -127,21 +99,15 @@ class Relay(Case):
         self.expect(10, 2)
         self.assertGreaterEqual(self.receiver.verbs.count(b"EHLO"), 8)
 
-    def test_each_recipient_counts(self) -> None:
-        def deliver(client: smtplib.SMTP, recipients: int) -> None:
-            client.sendmail("a@sender.example", [f"{n}@slow.example" for n in range(recipients)], "Hello")
-        self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 100/1\n"
-                            "cluster_outbound_throttle_recipients = 10/1\n")
+    def test_a_program_that_sends_all_the_time_gives_way_between_messages(self) -> None:
+        self.host.configure(limit(1))
         self.relay()
-        with connect(self.host) as client:
-            for recipients in (3, 8):  # the second message waits for room
-                deliver(client, recipients)
-            with self.assertRaisesRegex(smtplib.SMTPDataError, "421.*slotshare.*11 recipients"):
-                deliver(client, 11)
-        with connect(self.host) as client:
-            client.docmd("STARTTLS")
-        self.assertEqual(sorted(counter["takes"] for counter in self.host.counters().values()), [2, 3, 3])
-        self.expect(2, 2)
+        with connect(self.host) as busy, ThreadPoolExecutor() as pool:
+            other = pool.submit(burst, [self.host])
+            eventually("the other one has sent", lambda: (send(busy), other.done())[1])
+            other.result()
+            send(busy)
+        self.assertEqual((len(self.receiver.peers) >= 3, self.receiver.most), (True, 1))
 
     def test_one_slot_of_a_program_is_for_one_connection(self) -> None:
         self.host.configure(limit(1))
@@ -162,13 +128,6 @@ class Relay(Case):
                 threading.Thread(target=send).start()"""
         self.assertEqual(self.host.call("slotshare", "run", "--host", MX, "--", sys.executable, "-c", code), (0, ""))
         self.expect(5, 1)
-
-    def test_its_connections_are_no_bypass(self) -> None:
-        self.relay()
-        self.greeted(), self.greeted(), self.open(), self.open()
-        eventually("they wait", lambda: self.counter()["waiting"])
-        found = json.loads(self.host.call("slotshare", "status", "--json")[1])["without_slot"]
-        self.assertEqual((found["count"], found["connections"], found["slots"]), (0, 2, 2))
 
     def test_killed_and_mail_passes(self) -> None:
         gate = self.relay("--if-ended", "pass")

@@ -157,7 +157,9 @@ static void check_flow(struct flow *flow, int64_t now) {
 }
 
 static void cut_flow(struct flow *flow, const char *reason) {
-    flow_reset(flow, reason, false);
+    if (flow->stage != FLOW_CONNECTING) { /* that yields a slot of a full limit by itself */
+        flow_reset(flow, reason, false);
+    }
 }
 
 /* ---- the connections of the previous gate ---- */
@@ -333,8 +335,7 @@ static void stop_direct_mode(bool is_off) {
 const struct mode direct_mode = {.start = start_direct_mode,
                                  .take_over = take_over_previous_gate_flows,
                                  .check_path = check_conntrack_and_packet_path,
-                                 .fetch = admission_handle_granted_slots,
-                                 .sweep = flows_sweep,
+
                                  .stop = stop_direct_mode,
                                  .part_size = sizeof(struct wire),
                                  .named = pair_happy_eyeballs_attempts,

@@ -245,7 +245,7 @@ bool counting_refresh_limits(struct flow *flow);
 int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum smtp_step step);
 
 /** A step waits, after this result. @return why the flow must end; NULL: try again later */
-const char *counting_pause(struct flow *flow, int result);
+const char *counting_pause(struct flow *flow, const struct smtp_tracker *smtp, int result);
 
 /** A message may have passed unseen, or nobody will see it. Count it if it is owed. */
 void counting_assume_message(struct flow *flow);
@@ -264,6 +264,13 @@ void counting_note_unseen_turn(struct flow *flow);
 
 /** End the connections that must give up their slots. Call this at each sweep. */
 void eviction_sweep(int64_t now);
+
+/** Has it been silent for so long that it may be closed? */
+bool flow_is_idle(const struct flow *flow, int64_t now);
+
+/** Ask whether a busy flow that can give way at no cost should. If so, it must.
+ * @param turn_ms  for so long it keeps a slot that only waiters of this host want */
+bool eviction_takes_slot(struct flow *flow, int64_t turn_ms);
 
 /* ---- the direct mode ---- */
 

@@ -4,7 +4,7 @@
  * Many programs do not reconnect when a pooled connection was closed, so ending an idle one can
  * lose a message, too. It is the last resort: when a waiter is about to be refused, and then only
  * one connection for each such waiter. With the default --wait of 25 s, that is after 20 s. With
- * --idle, every waiter counts at once.
+ * --idle, and in the relay, every waiter counts at once.
  *
  * A busy connection is only cut at a deadline that the cluster relies on, or when it has been
  * silent for longer than SMTP allows. */
@@ -41,7 +41,7 @@ static enum smtp_phase phase_of(const struct flow *flow, int64_t now) {
 }
 
 /* The less the gate knows, the longer it waits, because the program may be preparing a message. */
-static bool flow_is_idle(const struct flow *flow, int64_t now) {
+bool flow_is_idle(const struct flow *flow, int64_t now) {
     static const int times[] = {[SMTP_IDLE] = 1, [SMTP_UNKNOWN] = 5, [SMTP_IN_MAIL] = 30};
     const enum smtp_phase phase = phase_of(flow, now);
     return phase != SMTP_BUSY && now - flow->active_at >= times[phase] * settings.idle_ms;
@@ -205,8 +205,7 @@ void eviction_sweep(int64_t now) {
     struct flow *flow;
     bool has_candidate = false;
     cds_list_for_each_entry(flow, &flows, place) {
-        if (flow->claim == CLAIM_HELD &&
-            (flow->stage == FLOW_OPEN || flow->stage == FLOW_LEAVING)) {
+        if (flow->claim == CLAIM_HELD && flow->stage != FLOW_CUT) {
             close_if_share_was_lost(flow, now);
             has_candidate =
                 has_candidate || flow_is_idle(flow, now) || flow_is_silent_too_long(flow, now);
@@ -217,4 +216,24 @@ void eviction_sweep(int64_t now) {
         pass_at =
             now + (count_waiters_per_limit(now) && evict_for_waiters(now) ? CHECK_MS : PASS_MS);
     }
+}
+
+bool eviction_takes_slot(struct flow *flow, int64_t turn_ms) {
+    static int64_t count_at;
+    const int64_t now = clock_ms();
+    if (flow->claim != CLAIM_HELD || flow->excess_at != 0) {
+        return flow->claim == CLAIM_HELD;
+    }
+    if (now - flow->since < turn_ms) {
+        return false;
+    }
+    if (now >= count_at) {
+        count_at = now + PASS_MS;
+        (void)count_waiters_per_limit(now);
+    }
+    if (!slot_is_wanted_by_waiter(flow)) {
+        return false;
+    }
+    adjust_waiter_counts(flow, -1);
+    return true;
 }

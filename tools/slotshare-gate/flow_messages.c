@@ -62,16 +62,22 @@ int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum
     return result;
 }
 
-const char *counting_pause(struct flow *flow, int result) {
+const char *counting_pause(struct flow *flow, const struct smtp_tracker *smtp, int result) {
     static char reason[256];
-    flow->paused_at = flow->paused_at != 0 ? flow->paused_at : clock_ms();
+    const int64_t now = clock_ms();
+    flow->paused_at = flow->paused_at != 0 ? flow->paused_at : now;
+    const int64_t overdue_ms = now - flow->paused_at - settings.wait_ms;
+    /* A 421 must not take the place of a reply that the receiver owes, which may accept a message.
+     */
+    if (smtp->awaited > 0 && smtp->messages > 0 && overdue_ms < REPLY_PATIENCE_MS) {
+        return NULL;
+    }
     if (result == SLOTSHARE_ERECIPIENTS) {
         explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
         return reason;
     }
-    return clock_ms() - flow->paused_at >= settings.wait_ms
-               ? "a limit for messages or recipients is exhausted, try again later"
-               : NULL;
+    return overdue_ms >= 0 ? "a limit for messages or recipients is exhausted, try again later"
+                           : NULL;
 }
 
 void counting_assume_message(struct flow *flow) {
@@ -155,13 +161,6 @@ static int count_missed_steps(struct flow *flow) {
     return SLOTSHARE_OK;
 }
 
-/* A 421 must not take the place of a reply that the receiver owes, which may accept a message. */
-static bool can_inject_421(const struct flow *flow) {
-    const struct inspection *inspection = flow->wire->inspection;
-    return inspection->smtp.awaited == 0 || inspection->smtp.messages == 0 ||
-           clock_ms() - flow->paused_at >= settings.wait_ms + REPLY_PATIENCE_MS;
-}
-
 /* Let as much of the held packet pass as the limits admit. */
 static void pass_admitted_commands(struct flow *flow) {
     struct inspection *inspection = flow->wire->inspection;
@@ -205,8 +204,8 @@ static void pass_admitted_commands(struct flow *flow) {
         flow_accept_held_packet(flow, false);
         return;
     }
-    const char *reason = counting_pause(flow, result);
-    if (reason != NULL && can_inject_421(flow)) {
+    const char *reason = counting_pause(flow, &inspection->smtp, result);
+    if (reason != NULL) {
         flow_reset(flow, reason, true);
     }
 }

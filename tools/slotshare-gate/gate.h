@@ -44,7 +44,7 @@ struct settings {
     int64_t wait_ms, idle_ms, listen;
     bool holds; /**< if_ended is "wait" */
     bool off, relay, version;
-    bool ends_idle_early;    /**< --idle was given */
+    bool ends_idle_early;    /**< --idle was given, or it is a relay */
     bool has_zones;          /**< the kernel has conntrack zones; only known in the direct mode */
     int64_t slot_wait_ms;    /**< wait_ms, or less if connect() would give up before */
     struct ports further;    /**< of `ports` */
@@ -106,10 +106,6 @@ struct mode {
     bool (*take_over)(int kept);
     /** Test that connections arrive. NULL: no test. @return false, after a message */
     bool (*check_path)(void);
-    /** Continue the connections for which the library's queue has a result. */
-    void (*fetch)(struct watcher *self, uint32_t events);
-    /** Look at all connections, every SWEEP_MS, but not while events are handled. */
-    void (*sweep)(void);
     /** Stop, and close the segment. is_off: no further gate will start */
     void (*stop)(bool is_off);
 

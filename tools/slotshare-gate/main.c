@@ -25,7 +25,7 @@
 #include "shm/util/text.h"
 #include "tools/lib/admin_client.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare-gate/gate.h"
+#include "tools/slotshare-gate/flow.h"
 #include "tools/slotshare-gate/keeper.h"
 
 const char service_program[] = "slotshare-gate";
@@ -37,7 +37,8 @@ enum {
 /* The packages set this variable to 1 when they upgrade a gate that is enabled, and so a relay. */
 static const char keep_relay[] = "SLOTSHARE_GATE_RELAY";
 
-struct settings settings = {.wait_ms = 25000, .listen = 7925, .if_ended = "wait"};
+struct settings settings = {
+    .wait_ms = 25000, .listen = 7925, .if_ended = "wait", .mode = &direct_mode};
 
 #define AT(field) offsetof(struct settings, field)
 static const struct option_row option_rows[] = {
@@ -204,7 +205,7 @@ static int run_event_loop(void) {
     }
     do {
         gate_handle_events(SWEEP_MS);
-        settings.mode->sweep();
+        flows_sweep();
         status_expire_old_notes();
     } while (gate_segment_maintain() && !restarts && !firewall_upkeep_has_failed());
     firewall_upkeep_stop();
@@ -362,7 +363,6 @@ static void limit_syn_wait(void) {
     const int fd = open("/proc/sys/net/ipv4/tcp_syn_retries", O_RDONLY | O_CLOEXEC);
     const long retries = read(fd, text, sizeof text - 1) > 0 ? strtol(text, NULL, 10) : 0;
     (void)close(fd);
-    settings.slot_wait_ms = settings.wait_ms;
     if (retries > 0 && retries < RETRIES_DEFAULT &&
         settings.wait_ms > ((INT64_C(2) << retries) - 2) * 1000) {
         settings.slot_wait_ms = ((INT64_C(2) << retries) - 2) * 1000;
@@ -400,7 +400,10 @@ static enum gate_mode choose_direct_or_relay_mode(const struct gate_report *prev
     }
     settings.relay = chosen != GATE_DIRECT;
     settings.mode = settings.relay ? &relay_mode : &direct_mode;
-    if (!settings.relay) {
+    settings.slot_wait_ms = settings.wait_ms;
+    if (settings.relay) {
+        settings.ends_idle_early = true;
+    } else {
         limit_syn_wait();
     }
     return chosen;

@@ -10,7 +10,7 @@
 
 #include "shm/system/clock.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare-gate/gate.h"
+#include "tools/slotshare-gate/flow.h"
 #include "tools/slotshare-gate/keeper.h"
 
 struct segment_facts segment_facts;
@@ -41,9 +41,8 @@ static void hand_slots_to_keeper(struct supervisor *self) {
 }
 
 static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
-    static struct watcher queue;
+    static struct watcher queue = {admission_handle_granted_slots};
     (void)self;
-    queue.handle = settings.mode->fetch;
     return gate_watch_fd(fd, EPOLLIN, &queue);
 }
 
