@@ -2,7 +2,7 @@ add_subdirectory(man)
 
 # Install the pages with the folders that they have here, because they link to each other.
 file(GLOB pages RELATIVE ${CMAKE_SOURCE_DIR} CONFIGURE_DEPENDS
-     ${CMAKE_SOURCE_DIR}/docs/*.md ${CMAKE_SOURCE_DIR}/docs/*/*.md ${CMAKE_SOURCE_DIR}/docs/*.svg
+     ${CMAKE_SOURCE_DIR}/docs/*.md ${CMAKE_SOURCE_DIR}/docs/*/*.md ${CMAKE_SOURCE_DIR}/docs/*.svg ${CMAKE_SOURCE_DIR}/docs/*.png
      ${CMAKE_SOURCE_DIR}/docs/monitoring/* ${CMAKE_SOURCE_DIR}/tools/adapters/*/README.md ${CMAKE_SOURCE_DIR}/tools/containers/*
      ${CMAKE_SOURCE_DIR}/tests/*/README.md)
 foreach(page ${pages} README.md SECURITY.md CONTRIBUTING.md LICENSE tools/examples/mailworker/session.c)

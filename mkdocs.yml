@@ -1,0 +1,60 @@
+# The manual as a site: `mkdocs serve`, or `mkdocs build` into build/site. Paths are relative to this file: see docs/mkdocs_hook.py.
+site_name: slotshare
+site_description: Connection and rate limits for outbound mail, shared by all your mail servers
+site_dir: build/site
+use_directory_urls: false
+strict: true
+hooks: [docs/mkdocs_hook.py]
+theme:
+  name: readthedocs
+  highlightjs: false
+nav:
+  - Home: README.md
+  - Start:
+      - Tutorial: docs/tutorial.md
+      - Installing: docs/install.md
+      - Questions: docs/faq.md
+  - Your mail server:
+      - Postfix: docs/mta/postfix.md
+      - Exim: docs/mta/exim.md
+      - Haraka: docs/mta/haraka.md
+      - KumoMTA: docs/mta/kumomta.md
+      - Any program: docs/mta/gate.md
+      - msmtp and the like: docs/mta/other-programs.md
+  - Limits:
+      - Recipes: docs/recipes.md
+      - Migrating: docs/migrating.md
+  - Operating:
+      - A cluster: docs/cluster.md
+      - Containers: docs/containers.md
+      - Ansible: docs/ansible.md
+      - Monitoring: docs/monitoring.md
+      - Runbook: docs/runbook.md
+      - Upgrading: docs/upgrading.md
+  - Background:
+      - Concepts: docs/concepts.md
+      - Guarantees: docs/guarantees.md
+      - Performance: docs/performance.md
+      - Security: SECURITY.md
+  - Reference:
+      - Configuration: docs/reference/configuration.md
+      - Messages: docs/reference/messages.md
+      - Adapters: docs/reference/adapters.md
+      - Clusters: docs/reference/cluster.md
+      - Platforms: docs/reference/platforms.md
+      - Glossary: docs/reference/glossary.md
+      - Compatibility: docs/reference/compatibility.md
+      - Changelog: CHANGELOG.md
+  - Your own programs:
+      - C: docs/mta/your-own.md
+      - Python: tools/adapters/python/README.md
+      - Node: tools/adapters/node/README.md
+      - The socket protocol: docs/reference/socket-protocol.md
+  - Development:
+      - Contributing: CONTRIBUTING.md
+      - Architecture: docs/internals/architecture.md
+      - Testing: docs/internals/testing.md
+      - Shared memory: docs/internals/shared-memory.md
+      - The protocol: docs/internals/protocol.md
+      - Its rules: docs/internals/protocol-rules.md
+      - Terms: docs/internals/terms.md
