@@ -26,6 +26,7 @@ enum { ADDRESS_TEXT = 16 };
  * address, as Debian's installer does with "127.0.1.1 HOST". Not thread-safe, because of
  * gethostent().
  * @param address  the loopback address there; ADDRESS_TEXT bytes
- * @return false: no, or its URL has an address or "localhost", or all members are on this host
+ * @return false: no, or its URL has an address or "localhost", or all members are on this host.
+ *         A sole member with TLS counts as having others
  */
 bool address_is_loopback_alias(const struct conf *conf, char *name, size_t size, char *address);

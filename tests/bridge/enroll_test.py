@@ -52,6 +52,11 @@ class Life(Case):
         for one in others:
             one.close()
 
+        with self.subTest("a join does not undo the push at the next start of the CA host"):
+            first.kill()
+            first.start_bridge()
+            self.assertTrue(first.status().get("adopted"))
+
         with self.subTest("the file of the second host lists two members, but nothing warns of that"):
             draft = Path(cluster.directory, "draft.ini")
             draft.write_text(Path(second.config).read_text().replace("= 9", "= 2"))
@@ -255,6 +260,20 @@ class Refusals(Case):
             before = host.files()
             self.assertEqual(host.command("init", "--address", "127.0.0.1", "--port", host.port)[0], status)
             self.assertEqual(host.files(), before)
+
+
+class Timers(Case):
+    def test_init_keeps_a_drain_and_join_warns_of_a_shorter_one(self):
+        first = self.host("mta1", "[cluster]\ndrain = 600\n" + Cluster.LIMITS)
+        invitation = first.invite()
+        first.start_bridge()
+        first.serve()
+        self.assertIn("drain_ms=600000", first.log())
+        second = self.host("mta2", "[cluster]\ndrain = 900\n")
+        done = subprocess.run([SLOTSHARE, "join", "--config", second.config, "--port", second.port, *invitation],
+                              capture_output=True, text=True, check=True)
+        self.assertIn("drain = 900", done.stderr)
+        self.assertIn("drain = 600", Path(second.config).read_text())
 
 
 class Parsers(unittest.TestCase):

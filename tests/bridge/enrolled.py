@@ -39,7 +39,7 @@ class Member(Node):
         cluster.nodes.append(self)
 
     def command(self, *words, **options):
-        done = subprocess.run([SLOTSHARE, words[0], "--config", self.config, *words[1:]], capture_output=True, text=True,
+        done = subprocess.run([*self.prefix, SLOTSHARE, words[0], "--config", self.config, *words[1:]], capture_output=True, text=True,
                               timeout=3 * PATIENCE, check=False, **options)
         return done.returncode, done.stdout + done.stderr * bool(done.returncode)
 
@@ -57,7 +57,7 @@ class Member(Node):
         self.stop_service()
         path = Path(self.log_file + ".enroll")
         with path.open("w") as log:
-            self.service = subprocess.Popen([SLOTSHARE, "enroll", "--config", self.config], stderr=log)
+            self.service = subprocess.Popen([*self.prefix, SLOTSHARE, "enroll", "--config", self.config], stderr=log)
         wait_for("the enrollment server", lambda: "listening" in path.read_text())
 
     def stop_service(self):

@@ -228,6 +228,36 @@ static void save_config_file_if_writable(const struct edit *edit, const char *pr
     }
 }
 
+static bool bridge_has_member(const json_t *status, const char *name) {
+    const json_t *members = json_object_get(status, "members");
+    for (size_t i = 0; i < json_array_size(members); i++) {
+        if (strcmp(field_text(json_array_get(members, i), "name"), name) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Make the change in the text. replaces: an added member may have a line with another URL */
+static int edit_member_list(struct edit *edit, const struct command *self,
+                            const struct settings *settings, char **operand, bool adding,
+                            bool replaces) {
+    int status = EX_OK;
+    if (!adding || (replaces && conf_member_find(edit->conf, operand[1]) != NULL)) {
+        status = remove_member_line(edit, self, operand[1]);
+        if (status == EX_OK) {
+            status = validate_config_text(edit);
+        }
+    }
+    if (status == EX_OK && adding) {
+        status = add_member_line(edit, self, settings, operand[1], operand[2]);
+        if (status == EX_OK) {
+            status = validate_config_text(edit);
+        }
+    }
+    return status;
+}
+
 static int change_members(const struct command *self, const struct settings *settings,
                           char **operand, bool adding) {
     struct edit edit;
@@ -238,6 +268,9 @@ static int change_members(const struct command *self, const struct settings *set
         status = ask_bridge_status(&settings->ask, &answer);
         path = field_text(answer, "file");
     }
+    /* An edit would let an outdated file replace the one that another member has pushed. */
+    const bool outdated = *field_text(answer, "adopted") != '\0';
+    const bool was_removed = answer != NULL && !bridge_has_member(answer, operand[1]);
     if (status == EX_OK) {
         status = config_edit_open(&edit, self->program, path);
     }
@@ -249,13 +282,9 @@ static int change_members(const struct command *self, const struct settings *set
     const struct conf_member *member = conf_member_find(edit.conf, operand[1]);
     const bool done =
         adding ? member != NULL && strcmp(member->url, operand[2]) == 0 : member == NULL;
-    const bool edits = !done || settings->config != NULL;
+    const bool edits = settings->config != NULL || (!done && !outdated);
     if (edits) {
-        status = adding ? add_member_line(&edit, self, settings, operand[1], operand[2])
-                        : remove_member_line(&edit, self, operand[1]);
-    }
-    if (status == EX_OK) {
-        status = validate_config_text(&edit);
+        status = edit_member_list(&edit, self, settings, operand, adding, was_removed);
     }
     if (status == EX_OK && settings->dead) {
         status = declare_member_dead(&settings->ask, operand[1]);
@@ -267,7 +296,9 @@ static int change_members(const struct command *self, const struct settings *set
         }
     } else if (status == EX_OK) {
         status = change_cluster_membership(settings, operand, adding);
-        if (!edits) {
+        if (outdated) {
+            printf("%s: not changed, because a file of 'reload --all' replaces it\n", edit.path);
+        } else if (!edits) {
             printf("%s: has %s member, so the file needs no change\n", edit.path,
                    adding ? "this" : "no such");
         } else if (status == EX_OK || status == EX_TEMPFAIL) {

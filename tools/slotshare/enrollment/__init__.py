@@ -13,6 +13,7 @@ Each module imports only those below it:
     renewal              a member's side of renewals
     authority            the CA host's side of all requests
     host                 this host: its files, its bridge and its services
+    addresses            the addresses of this host
     protocol             tokens, addresses, and messages over TLS
     certificates         calls of openssl
     config               edits of slotshare.ini

@@ -38,6 +38,11 @@ def get(files: Files, section: str, key: str) -> str | None:
     return next((value for name, value in found if name.lower() == key), None)
 
 
+def seconds(files: Files, timer: str, default: float) -> float:
+    number = re.match(r"[0-9]+(\.[0-9]+)?", get(files, "cluster", timer) or "")
+    return float(number[0]) if number else default
+
+
 def section_text(files: Files, section: str) -> str:
     return "".join(line for text in files.values() for name, line in lines(text) if name == section)
 

@@ -112,7 +112,7 @@ class Server:
                 if answer["certificate"] and answer["ready"]:
                     log(f"{peer}: issued a certificate for {message['name']}")
         except (Failure, OSError) as error:
-            if channel is None and isinstance(error, ssl.SSLEOFError):
+            if channel is None and isinstance(error, (ssl.SSLEOFError, ssl.SSLZeroReturnError)):
                 return  # a check whether the port is open
             (log if known else self.log_stranger)(f"{peer}: refused: {error}")
             if channel is not None and (known or isinstance(error, Failure)):
@@ -152,8 +152,9 @@ def main(words: list[str]) -> int:
         return 0
     if record.get("authority"):
         listen = config.get(host.files(), "node", "listen")  # behind NAT, the host does not have its own address
-        address = listen.rpartition("//")[2].rpartition(":")[0].strip("[]").replace("*", "0.0.0.0") if listen else record["host"]
-        threading.Thread(target=Server(host, address, record["port"]).run, daemon=True).start()
-        log(f"listening on {protocol.join_address(address, record['port'])}")
+        address = listen.rpartition("//")[2].rpartition(":")[0].strip("[]") if listen else record["host"]
+        server = Server(host, address, record["port"])
+        threading.Thread(target=server.run, daemon=True).start()
+        log(f"listening on {protocol.join_address(*server.listener.getsockname()[:2])}")
     keep_renewed(host)
     return 0

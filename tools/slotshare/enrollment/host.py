@@ -12,7 +12,6 @@ import json
 import math
 import os
 import pwd
-import re
 import shutil
 import signal
 import socket
@@ -79,21 +78,6 @@ def files_of(line: bytes) -> config.Files:
     except (ValueError, KeyError, TypeError):
         raise Failure(UNAVAILABLE, "the bridge has not sent its configuration; restart it, and try again") from None
     return files
-
-
-def default_address() -> str:
-    """Return the IPv4 address of the interface with the default route, or of the only one."""
-    routes = [line.split() for line in read(Path("/proc/net/route")).splitlines()[1:]]
-    defaults = sorted((int(route[6]), route[0]) for route in routes if route[1] == route[7] == "00000000")
-    names = {defaults[0][1]} if defaults else {route[0] for route in routes} - {"lo"}
-    if len(names) == 1:
-        with socket.socket(type=socket.SOCK_DGRAM) as handle:
-            try:
-                get_address = 0x8915  # SIOCGIFADDR
-                return socket.inet_ntoa(fcntl.ioctl(handle, get_address, struct.pack("40s", names.pop().encode()))[20:24])
-            except OSError:
-                pass
-    raise Failure(USAGE, "cannot tell at which address the other members reach this host: name it with --address")
 
 
 class Host:
@@ -245,8 +229,7 @@ class Host:
         return status if status.get("epoch") else {}
 
     def session_seconds(self) -> float:
-        session = re.match(r"[0-9]+(\.[0-9]+)?", config.get(self.files(), "cluster", "session") or "")
-        return float(session[0]) if session else 6
+        return config.seconds(self.files(), "session", 6)
 
     def is_in_contact(self, member: Message) -> bool:
         """As the bridge sees it when a member is declared dead: there was a message within a session."""

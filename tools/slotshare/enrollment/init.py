@@ -6,9 +6,10 @@ import json
 import sys
 
 from . import certificates, config, protocol
+from .addresses import default_address
 from .authority import Authority
 from .base import REFUSED, UNAVAILABLE, USAGE, Failure, number, parse, read
-from .host import Host, call, default_address, next_step, wait_for
+from .host import Host, call, next_step, wait_for
 from .protocol import BRIDGE_PORT, ENROLL_PORT, Message
 
 HELP = """Usage: slotshare init [OPTION]...
@@ -20,6 +21,8 @@ services slotshare-bridge and slotshare-enroll. If the host limits mail already,
 slots and quotas go on. Each printed command works once, so run 'slotshare init' again for the
 next host: it then only prints another one. Members must reach each other on TCP port 7946,
 and this host on port 7947. On a member whose file has lost [cluster], this only restores it.
+
+Timers such as 'drain' cannot change while a cluster runs. Write them into [cluster] first.
 
 Options:
   -c, --config FILE       the configuration (default: /etc/slotshare/slotshare.ini)
@@ -73,7 +76,8 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
         raise Failure(REFUSED, f"{host.committed_path()}: this host was in a cluster. To found another one, run 'slotshare leave' first")
     if host.key.exists() and host.record() is None:
         raise Failure(REFUSED, f"{host.key} is there already. Move it away, or write [cluster] yourself to use it")
-    settings = {"replicate": "outbound_domains", f"member {name}": protocol.bridge_url(address, port)}
+    replicate = config.get(host.files(), "cluster", "replicate") or "outbound_domains"
+    settings = {"replicate": replicate, f"member {name}": protocol.bridge_url(address, port)}
     files = host.as_member(config.put(host.files(), "cluster", settings), name)
     host.check(files)
     check_port(host, address, port)
@@ -100,7 +104,7 @@ def restore_section(host: Host, name: str) -> None:
     if not host.status():
         raise Failure(UNAVAILABLE, f"{host.path} has no [cluster]. Start slotshare-bridge, which still has it, and try again")
     section = config.section_text(Authority(host).configuration({})["files"], "cluster").strip("\n")
-    files = host.files()
+    files = config.without_section(host.files(), "cluster")
     files = host.as_member({**files, "": f"{files[''].rstrip()}\n\n{section}\n"}, name)
     host.check(files)
     host.save(files)
@@ -116,14 +120,14 @@ def main(words: list[str]) -> int:
     host = Host(options)
     host.lock()
     record = host.record()
-    is_first = not config.section_text(host.files(), "cluster")
+    is_first = not config.has_members(host.files())
     if is_first and record is not None and host.committed_path().exists():
         restore_section(host, record["name"])
         return 0
     if is_first:
         found(host, port, enroll_port, days)
     elif record is None:
-        raise Failure(REFUSED, f"{host.path} has a [cluster] with certificates of your own. Add hosts with 'slotshare member add'")
+        raise Failure(REFUSED, f"{host.path} has a [cluster] whose members you have listed yourself. Add hosts with 'slotshare member add'")
     elif "new-ca" in options:
         replace_authority(host, record, enroll_port, days)
     elif not record.get("authority"):

@@ -70,11 +70,18 @@ def check_offer(host: Host, offer: Message, name: str) -> None:
             raise Failure(UNAVAILABLE, printable(f"cannot connect to {member} at {url}: {why}. Open that port. The token is still valid"))
 
 
+def warn_of_shorter_drain(host: Host, answer: Message) -> None:
+    own, theirs = (config.seconds(files, "drain", 30) for files in (host.files(), answer["files"]))
+    if theirs < own:
+        print(f"warning: drain = {own:g} in {host.path} becomes the cluster's {theirs:g}, so a connection that lasts longer can "
+              "exceed a limit. See \"Changing the timers\" in the manual", file=sys.stderr)
+
+
 def open_port(host: Host, address: str, port: int) -> contextlib.AbstractContextManager[socket.socket | None]:
     """Listen in place of the bridge, so that the CA host can try the port. Behind NAT, this host does not have its address."""
     is_behind_nat = config.get(host.files(), "node", "listen") is not None
     try:
-        return protocol.listen(("::" if ":" in address else "0.0.0.0") if is_behind_nat else address, port)
+        return protocol.listen("*" if is_behind_nat else address, port)
     except OSError as error:
         if error.errno == errno.EADDRINUSE and host.record() is not None:
             return contextlib.nullcontext()  # the bridge of an earlier attempt
@@ -123,6 +130,7 @@ def main(words: list[str]) -> int:
     else:
         renewal.renew(host)
     if not has_state:
+        warn_of_shorter_drain(host, answer)
         host.save(own_files(host, answer, name))
     left = host.start(bridge=not has_state)
     if has_state:

@@ -93,7 +93,17 @@ def unreachable(host: str, port: int) -> str | None:
     return None
 
 
+def is_loopback_alias(host: str) -> bool:
+    """Debian's installer writes "127.0.1.1 HOST" into /etc/hosts, while other hosts find the real address of that name."""
+    found = str(socket.getaddrinfo(host, None, type=socket.SOCK_STREAM)[0][4][0])
+    return host not in (found, "localhost") and ipaddress.ip_address(found).is_loopback
+
+
 def listen(host: str, port: int) -> socket.socket:
+    """Listen as the bridge does: "*", "::" and an alias of loopback mean all addresses of both families."""
+    if host in ("*", "::") or is_loopback_alias(host):
+        both = socket.has_dualstack_ipv6()
+        return socket.create_server(("", port), family=socket.AF_INET6 if both else socket.AF_INET, dualstack_ipv6=both)
     family, _, _, _, address = socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)[0]
     return socket.create_server(address, family=family)
 
