@@ -15,6 +15,12 @@
 #define THREE                                                                                      \
     "[node]\nname = a\n[cluster]\nreplicate = outbound_domains\ntls = off\nmember a = "            \
     "tcp://127.0.0.1:1\nmember b = tcp://127.0.0.1:2\nmember c = tcp://127.0.0.1:3\n"
+#define NO_HOST(name)                                                                              \
+    "1: host " name " probably never matches, because it looks like the domain of addresses: "     \
+    "write it as a domain, or name the hosts that 'slotshare mx " name "' lists"
+#define NO_BINDING                                                                                 \
+    "1: \"a@b.example\" probably never matches: a binding is no sender's address, but the name "   \
+    "under which the mail server sends, such as a transport of Postfix"
 #define OPEN_PAGE(host)                                                                            \
     "2: untrusted hosts may reach http://" host ":80, and the status page has no login: write an " \
     "address of your own network, or http://*:80 if only your network reaches this host"
@@ -30,6 +36,15 @@ TEST(probably_a_mistake) {
         {LIMIT "bindings = *-new\n" MAX "9\n",
          "1: \"*-new\" is the name of one binding: a pattern ends in *, and only domains and hosts "
          "can have exceptions"},
+        {"[host \"gmail.com\"]\n" MAX "9\n", NO_HOST("gmail.com")},
+        {LIMIT "hosts = google.com *.google.com\n" MAX "9\n", NULL},
+        {LIMIT "hosts = web.de\n" MAX "9\n", NO_HOST("web.de")},
+        {LIMIT "hosts = yahoo.co.uk\n" MAX "9\n", NO_HOST("yahoo.co.uk")},
+        {LIMIT "hosts = smtp.google.com mx.web.de *.co.uk *.com relay.lan relay\ndomains = "
+               "gmail.com\n" MAX "9\n",
+         NULL},
+        {"[binding \"a@b.example\"]\n" MAX "9\n", NO_BINDING},
+        {LIMIT "bindings = a@b.example\n" MAX "9\n", NO_BINDING},
         {LIMIT "bindings = new-* old\n" MAX "9\n", NULL},
         {LIMIT "bindings = 'bulk'\n" MAX "9\n", "1: \"'bulk'\" is the name of one binding: write "
                                                 "names without quotes, and plain spaces between "
