@@ -24,6 +24,7 @@ struct option {
     void (*set)(struct parse *parse); /**< stores the value, or reports an error */
     bool argument;                    /**< for options such as "member NAME = ..." */
     bool repeats;                     /**< can appear more than once in its section */
+    bool alias;                       /**< a short name for the option in the row before */
     size_t line; /**< where parse.object stores the option's line; 0: nowhere */
 
     /* For functions that set several options: */

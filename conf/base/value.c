@@ -56,22 +56,35 @@ bool value_parse_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uin
     return *text == '\0' && value >= min_ms && value <= max_ms;
 }
 
-bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out) {
+int64_t value_parse_unit(const char *text) {
     static const struct {
-        char name[2];
+        const char *name[5];
         int seconds;
-    } units[] = {{"s", 1}, {"m", 60}, {"h", 3600}, {"d", 86400}};
+    } units[] = {{{"s", "sec", "second", "seconds"}, 1},
+                 {{"m", "min", "minute", "minutes"}, 60},
+                 {{"h", "hr", "hour", "hours"}, 3600},
+                 {{"d", "day", "days"}, 86400}};
+    for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
+        for (const char *const *name = units[i].name; *name != NULL; name++) {
+            if (strcmp(text, *name) == 0) {
+                return units[i].seconds;
+            }
+        }
+    }
+    return 0;
+}
+
+bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out) {
     int64_t number = 0;
     if (!value_parse_next_number(&text, 1, max, &number)) {
         return false;
     }
-    for (size_t i = 0; i < sizeof units / sizeof *units; i++) {
-        if (strcmp(text, units[i].name) == 0 && number <= max / units[i].seconds) {
-            *out = number * units[i].seconds;
-            return *out >= min;
-        }
+    const int64_t unit = value_parse_unit(text + strspn(text, " \t"));
+    if (unit == 0 || number > max / unit) {
+        return false;
     }
-    return false;
+    *out = number * unit;
+    return *out >= min;
 }
 
 bool value_parse_back_off(const char *text, struct conf_back_off *out) {

@@ -19,7 +19,10 @@ bool value_parse_next_number(const char **text, int64_t min, int64_t max, int64_
 /** Parse seconds such as 6 or 0.5, with at most three decimals. @return as above */
 bool value_parse_seconds(const char *text, uint32_t min_ms, uint32_t max_ms, uint32_t *out);
 
-/** Parse a time such as 10s or 1h. @param out  seconds. @return as above */
+/** Return the seconds of a unit such as h, min or day; 0: it is none. */
+int64_t value_parse_unit(const char *text);
+
+/** Parse a time such as 10s, 15min or 1h. @param out  seconds. @return as above */
 bool value_parse_duration(const char *text, int64_t min, int64_t max, int64_t *out);
 
 /** Parse "no", or a text such as "50% for 1h". @return as above */

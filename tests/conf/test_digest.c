@@ -138,3 +138,35 @@ TEST(names) {
     assert_int_equal(errors.count, 1);
     conf_errors_free(&errors);
 }
+
+TEST(short_names_and_units_are_the_same_limits) {
+    static const struct {
+        const char *spelled, *plain;
+    } rows[] = {
+        {"connections = 5", "cluster_max_outbound_connections = 5"},
+        {"connections = auto", "cluster_max_outbound_connections = auto"},
+        {"connection_rate = 10/min", "cluster_outbound_throttle_connections = 10/60"},
+        {"message_rate = 100/h", "cluster_outbound_throttle_messages = 100/3600"},
+        {"message_rate = 100/1m", "cluster_outbound_throttle_messages = 100/60"},
+        {"message_rate = 50/15min", "cluster_outbound_throttle_messages = 50/900"},
+        {"message_rate = 50 / 2 hours", "cluster_outbound_throttle_messages = 50/7200"},
+        {"message_rate = 3/s", "cluster_outbound_throttle_messages = 3"},
+        {"recipient_rate = 300/day", "cluster_outbound_throttle_recipients = 300/86400"},
+    };
+    for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
+        const struct conf *conf[2];
+        void *rules[2];
+        size_t size[2];
+        for (int j = 0; j < 2; j++) {
+            char text[600] = "[node]\nname = a\n" CLUSTER MEMBERS "[host \"x\"]\n";
+            support_append(text, sizeof text, "%s\n", j == 0 ? rows[i].spelled : rows[i].plain);
+            conf[j] = with(text);
+            assert_int_equal(ruleset_compile(conf[j], &rules[j], &size[j]), 0);
+            (void)support_keep(rules[j]);
+        }
+        assert_int_equal(conf[0]->limits, 1);
+        assert_int_equal(conf_digest(conf[0]), conf_digest(conf[1]));
+        assert_int_equal(size[0], size[1]);
+        assert_memory_equal(rules[0], rules[1], size[0]);
+    }
+}

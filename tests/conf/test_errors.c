@@ -145,22 +145,33 @@ TEST(options_in_general) {
          "7: unknown option \"slots\": this section has name, replicate, member NAME, witness "
          "NAME, reserve, session, drain, take_over_after, tls, insecure, certificate, key, ca\n"},
         {"[host \"h\"]\nserver_max_outbound_connections = 3\n",
-         "2: unknown option \"server_max_outbound_connections\": this section has "
-         "cluster_max_outbound_connections, max_outbound_connections, "
-         "cluster_outbound_throttle_connections, cluster_outbound_throttle_messages, "
+         "2: unknown option \"server_max_outbound_connections\": did you mean "
+         "\"connections\"?\n"},
+        {"[limit \"l\"]\nconections = 3\nfirst = a\n",
+         "2: unknown option \"conections\": did you mean \"connections\"?\n"},
+        {"[limit \"l\"]\nMessage-Rate = 3\n",
+         "2: unknown option \"Message-Rate\": did you mean \"message_rate\"?\n"},
+        {"[limit \"l\"]\nconnections = 3\nhsots = a\n",
+         "3: unknown option \"hsots\": did you mean \"hosts\"?\n"},
+        {"[limit \"l\"]\nmax_connections = 3\n",
+         "2: unknown option \"max_connections\": did you mean \"connections\"?\n"},
+        {"[limit \"l\"]\n" MAX "3\nconnections = 4\n",
+         "3: connections is set twice in this section, first in line 2: remove one\n"},
+        {"[host \"h\"]\nspeed = 3\n",
+         "2: unknown option \"speed\": this section has "
+         "cluster_max_outbound_connections, connections, max_outbound_connections, "
+         "cluster_outbound_throttle_connections, connection_rate, "
+         "cluster_outbound_throttle_messages, message_rate, "
          "outbound_throttle_connections, outbound_throttle_messages, "
-         "cluster_outbound_throttle_recipients, outbound_throttle_recipients, count_per, "
+         "cluster_outbound_throttle_recipients, recipient_rate, outbound_throttle_recipients, "
+         "count_per, "
          "enforce, back_off, warm_up, hours, first\n"},
         {"[host \"h\"]\n"
          "cluster_max_outbound_connections now = 3\n",
-         "2: unknown option \"cluster_max_outbound_connections now\": this section has "
-         "cluster_max_outbound_connections, max_outbound_connections, "
-         "cluster_outbound_throttle_connections, cluster_outbound_throttle_messages, "
-         "outbound_throttle_connections, outbound_throttle_messages, "
-         "cluster_outbound_throttle_recipients, outbound_throttle_recipients, count_per, "
-         "enforce, back_off, warm_up, hours, first\n"},
+         "2: unknown option \"cluster_max_outbound_connections now\": did you mean "
+         "\"cluster_max_outbound_connections\"?\n"},
         {"[binding_group \"g\"]\nbindings = a\nbinding = b\n",
-         "3: unknown option \"binding\": this section has bindings\n"},
+         "3: unknown option \"binding\": did you mean \"bindings\"?\n"},
         {"[node]\n= 3\n",
          "2: unknown option \"\": this section has name, segment, directory, "
          "state, follow, log, log_level, "
@@ -196,10 +207,7 @@ TEST(lines) {
         {"[node]\rname = a\r",
          "1: holds the control character 0x0d: save the file as plain text (UTF-8)\n"},
         {"; \x7f\n", "1: holds the control character 0x7f: save the file as plain text (UTF-8)\n"},
-        {"[node]\nnames = a\n",
-         "2: unknown option \"names\": this section "
-         "has name, segment, directory, state, follow, log, log_level, "
-         "listen, http, ignore_connections_to, counters, counters_max, owners, slots\n"},
+        {"[node]\nnames = a\n", "2: unknown option \"names\": did you mean \"name\"?\n"},
     };
     SUPPORT_WRONG(rows);
     static const char with_nul[] = "[node]\nname = a\0b\n[nodd]\n";
@@ -254,9 +262,10 @@ TEST(rates) {
     ": write N/S for N in any S seconds, such as 100/60, 500/1h or 3000/31d (N up to 1000000, S "  \
     "up "                                                                                          \
     "to 31 days), or -1 for none\n"
-    static const char *const bad[] = {"x",     "1.5",   "1/0",  "1/2678401", "1000001", "-2",
-                                      "-1/5",  "1/2/3", "/5",   "5/",        "0/5",     "5/1m",
-                                      "5/32d", "5/h",   "5 60", "+5",        "1/-1",    "1/2.5"};
+    static const char *const bad[] = {"x",     "1.5",     "1/0",  "1/2678401", "1000001", "-2",
+                                      "-1/5",  "1/2/3",   "/5",   "5/",        "0/5",     "5/1M",
+                                      "5/32d", "5/month", "5/0h", "5/1mo",     "5/h1",    "5 60",
+                                      "+5",    "1/-1",    "1/2.5"};
     for (size_t i = 0; i < sizeof bad / sizeof *bad; i++) {
         char text[100];
         char errors[300];
