@@ -85,10 +85,6 @@ int config_source_locate(const char *path, struct conf **place, bool *whole,
 
 /* ---- no segment ------------------------------------------------------------------------------ */
 
-/* Where the bridge finds the configuration of a host: as packaged, and as installed from source. */
-static const char *const usual[] = {"/etc/slotshare/slotshare.ini",
-                                    "/usr/local/etc/slotshare/slotshare.ini"};
-
 /* Does this host have limits? out: what to do about the missing segment */
 static bool host_has_limits(const char *path, char *out, size_t size) {
     static const struct conf none;
@@ -134,11 +130,12 @@ static int fail_no_segment(const struct segment *segment, const char *config, bo
         return SLOTSHARE_EGONE;
     }
     bool limits = config != NULL && host_has_limits(config, what, sizeof what);
-    for (size_t i = 0; !limits && i < sizeof usual / sizeof *usual; i++) {
+    for (size_t i = 0; !limits && i < CONF_USUAL_FILES; i++) {
+        const char *usual = conf_usual_file[i];
         /* A process that has changed its root directory can reach the host's only by relative
          * paths. */
-        limits = host_has_limits(usual[i], what, sizeof what) ||
-                 (segment->path[0] != '/' && host_has_limits(usual[i] + 1, what, sizeof what));
+        limits = host_has_limits(usual, what, sizeof what) ||
+                 (segment->path[0] != '/' && host_has_limits(usual + 1, what, sizeof what));
     }
     error_set(error, "%s: %s. %s", segment->path,
               stale ? "is from before the last boot of this host" : "there is no such segment",

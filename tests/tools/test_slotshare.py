@@ -144,7 +144,37 @@ class Check(Case):
                                                                         LIMIT))
         self.assertEqual((status, errors), (0, ""))
         self.assertEqual(out, f"{self.path('test.ini')}: good: 1 limit (1 host), no cluster, "
-                              "this node is mta1, segment slotshare\n")
+                              "this node is mta1, segment slotshare\n"
+                              '[host "edge.omniti.com"]: at most 2 connections at once\n')
+
+    def test_each_limit_in_words(self):
+        status, out, _ = self.call(SLOTSHARE, "check", self.config(
+            '[limit "google"]\nhosts = *.google.com !a.google.com\ncount_per = binding\nconnections = 1\n'
+            'message_rate = 50/15min\n[limit "new"]\nbindings = a b c d e f\nrecipient_rate = 300/day\n'
+            "warm_up = 20 + 50% daily from 2099-01-01\nenforce = no\n"
+            '[host "*.b.example"]\ncount_per = host\nmax_outbound_connections = 3\nhours = 9-17 UTC\n'
+            '[global]\nconnections = 0\nconnection_rate = 10/90\n'))
+        google = ", for each binding, to the MX hosts *.google.com, not to the MX hosts a.google.com"
+        self.assertEqual((status, out.splitlines()[1:]), (0, [
+            '[limit "google"]: at most 1 connection at once' + google,
+            '[limit "google"]: at most 50 messages per 15 minutes' + google,
+            '[limit "new"]: at most 20 recipients per day, from the bindings a b c d and 2 more, rising daily to 300, '
+            "but not enforced",
+            '[host "*.b.example"]: at most 3 connections at once on each host by itself, for each MX host, '
+            "closed outside its hours",
+            "[global]: no connections, so mail waits, for each domain",
+            "[global]: at most 10 connections per 90 seconds"]))
+
+    def test_the_file_of_the_host_is_the_default(self):
+        private = ["unshare", "--mount", *([] if os.getuid() == 0 else ["--map-root-user"]), "sh", "-ec",
+                   'mount --no-mtab --bind "$0" /usr/local/etc; exec "$@"', self.folder]
+        if self.call(*private, "true")[0] != 0:
+            self.skipTest("needs a mount namespace")
+        os.mkdir(self.path("slotshare"))
+        self.write("slotshare/slotshare.ini", LIMIT)
+        status, out, _ = self.call(*private, SLOTSHARE, "check")
+        self.assertEqual(status, 0)
+        self.assertIn("/usr/local/etc/slotshare/slotshare.ini: good: 1 limit", out)
 
     def test_empty_and_missing_files(self):
         status, _, errors = self.call(SLOTSHARE, "check", self.config(""))
@@ -194,7 +224,10 @@ class Check(Case):
         self.assertEqual((status, errors), (0, f"warning: {file}:4: with two members, neither has a majority alone: if one "
                                                "fails, the other has only its reserve. Add a third member, or a witness\n"))
         self.assertEqual(out, f"{file}: good: 3 limits (2 domain, 1 global), cluster slotshare of "
-                              "2 members, this node is b, segment bulk\n")
+                              "2 members, this node is b, segment bulk\n"
+                              "[global]: at most 9 connections at once in the whole cluster, for each domain\n"
+                              '[domain "yahoo.com"]: at most 5 connections at once in the whole cluster\n'
+                              '[domain "aol.com"]: no limit for connections in the whole cluster\n')
 
     def test_every_error_is_told_with_its_place(self):
         file = self.config("[global]\n"
@@ -263,11 +296,11 @@ class Check(Case):
             self.assertTrue(errors.startswith(file + named + ": "), errors)
 
     def test_usage(self):
-        for words in ([], ["a.ini", "b.ini"]):
+        for words, told in (([], "there is no /etc/slotshare/slotshare.ini: name a file"),
+                            (["a.ini", "b.ini"], "name one configuration file")):
             status, out, errors = self.call(SLOTSHARE, "check", *words)
             self.assertEqual((status, out), (USAGE, ""))
-            self.assertEqual(errors, "slotshare check: name one configuration file; "
-                                     "see 'slotshare check --help'\n")
+            self.assertEqual(errors, f"slotshare check: {told}; see 'slotshare check --help'\n")
 
     def test_nothing_is_created(self):
         self.call(SLOTSHARE, "check", self.config())

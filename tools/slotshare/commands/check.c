@@ -9,6 +9,7 @@
 #include "conf/check/truncation.h"
 #include "conf/cluster/member_url.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/limit_words.h"
 
 enum { EXIT_NO_BRIDGE = 3, EXIT_NO_CLUSTER = 4 };
 
@@ -114,27 +115,42 @@ static void warn_of_empty_or_missing_files(const struct conf *conf, const char *
     }
 }
 
+/* @return NULL: this host has none */
+static const char *find_file_of_host(void) {
+    for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
+        if (access(conf_usual_file[i], F_OK) == 0 || errno != ENOENT) {
+            return conf_usual_file[i];
+        }
+    }
+    return NULL;
+}
+
 static int run_check(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct conf_errors errors = {0};
     struct conf *conf = NULL;
     const int first = command_parse_or_exit(self, argc, argv, &settings);
-    if (argc - first != 1) {
+    if (argc - first > 1) {
         return command_usage(self, "name one configuration file");
     }
+    const char *path = first < argc ? argv[first] : find_file_of_host();
+    if (path == NULL) {
+        return command_usage(self, "there is no /etc/slotshare/slotshare.ini: name a file");
+    }
     int status = 1;
-    if (conf_load(argv[first], &conf, &errors) == 0 && conf_loses_cluster(conf)) {
+    if (conf_load(path, &conf, &errors) == 0 && conf_loses_cluster(conf)) {
         print_line(stderr, "%s: %s", conf->file, CONF_LOSES_CLUSTER);
     } else if (conf != NULL) {
         print_conf_warnings(conf);
         warn_of_local_host_problems(conf);
         if (!settings.bridge) { /* the bridge reports these itself */
-            warn_of_empty_or_missing_files(conf, argv[first]);
+            warn_of_empty_or_missing_files(conf, path);
         }
         print_config_summary(conf);
+        print_limits_in_words(conf);
         status = command_flush_stdout(self->program, EX_OK);
         if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&
-            !conf_is_empty(conf, argv[first])) {
+            !conf_is_empty(conf, path)) {
             status = EXIT_NO_BRIDGE;
         } else if (status == EX_OK && settings.cluster && !conf->clustered) {
             status = EXIT_NO_CLUSTER;
@@ -147,12 +163,13 @@ static int run_check(const struct command *self, int argc, char **argv) {
 
 const struct command command_check = {
     .program = "slotshare check",
-    .synopsis = "[OPTION]... FILE",
+    .synopsis = "[OPTION]... [FILE]",
     .summary = "check a configuration file",
     .details =
         "Prints all errors on standard error, as 'file:line: message'. If there are none,\n"
-        "prints a summary on standard output. Prints a warning for each valid line that looks\n"
-        "like a mistake.",
+        "prints a summary on standard output, and then each limit in words. Prints a warning for\n"
+        "each valid line that looks like a mistake. The default FILE is\n"
+        "/etc/slotshare/slotshare.ini, or else the same below /usr/local.",
     .options = option_rows,
     .exits = "  0      the file is good\n"
              "  1      the file has errors, or cannot be read\n"

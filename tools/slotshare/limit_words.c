@@ -1,0 +1,129 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/limit_words.h"
+
+#include <stdlib.h>
+
+#include "conf/base/name.h"
+#include "conf/base/parser.h"
+#include "tools/slotshare/commands.h"
+
+enum { NAMES_SHOWN = 4 };
+
+/* Write " per hour" or " per 15 minutes". */
+static void write_window(FILE *out, uint32_t seconds) {
+    static const struct {
+        const char *name;
+        uint32_t seconds;
+    } units[] = {{"day", 86400}, {"hour", 3600}, {"minute", 60}, {"second", 1}};
+    size_t i = 0;
+    while (seconds % units[i].seconds != 0) {
+        i++;
+    }
+    if (seconds == units[i].seconds) {
+        fprintf(out, " per %s", units[i].name);
+    } else {
+        fprintf(out, " per %u %ss", seconds / units[i].seconds, units[i].name);
+    }
+}
+
+/* Write "at most 5 connections at once". */
+static void write_amount(FILE *out, const struct conf_limit *limit, int32_t most) {
+    const bool is_rate = conf_is_rate_limit(limit->option);
+    const char *unit = is_rate ? name_option[limit->option].unit : "connections";
+    if (most < 0) {
+        fprintf(out, "no limit for %s%s", is_rate ? "the rate of " : "", unit);
+    } else if (most == 0) {
+        fputs("no connections, so mail waits", out);
+    } else {
+        fprintf(out, "at most %d %.*s", (int)most, (int)strlen(unit) - (most == 1), unit);
+        if (is_rate) {
+            write_window(out, limit->seconds);
+        } else {
+            fputs(" at once", out);
+        }
+    }
+}
+
+/* Write what has a counter of its own, besides the names in the header. */
+static void write_counters(FILE *out, const struct conf_limit *limit) {
+    static const char *const names[] = {"binding", "domain", "MX host"}; /* as enum conf_part */
+    unsigned named = section_name_kinds_of_scope(limit->scope);
+    if (limit->scope == SLOTSHARE_SCOPE_GLOBAL || limit->each) {
+        named &= ~(unsigned)CONF_PART_RECEIVER;
+    }
+    const char *before = ", for each";
+    for (unsigned i = 0; i < sizeof names / sizeof *names; i++) {
+        if ((limit->parts & ~named & 1u << i) != 0) {
+            fprintf(out, "%s %s", before, names[i]);
+            before = " and";
+        }
+    }
+}
+
+/* Write the names of one kind that a [limit] lists. parts: enum conf_part bits */
+static void write_names(FILE *out, const struct conf *conf, const struct conf_limit *limit,
+                        unsigned parts, const char *before) {
+    unsigned count = 0;
+    for (uint32_t i = limit->selector; i < limit->selector + limit->selectors; i++) {
+        if ((conf->selector[i].part & parts) != 0 && ++count <= NAMES_SHOWN) {
+            fprintf(out, "%s %s", count == 1 ? before : "", conf->selector[i].name);
+        }
+    }
+    if (count > NAMES_SHOWN) {
+        fprintf(out, " and %u more", count - NAMES_SHOWN);
+    }
+}
+
+static void write_limit(FILE *out, const struct conf *conf, const struct conf_limit *limit) {
+    char header[CONF_SECTION_TEXT];
+    const int32_t most = conf_limit_while_open(conf, limit);
+    fprintf(out, "%s: ", section_format_header(limit, header));
+    write_amount(out, limit, most);
+    if (conf_is_per_node(limit->option)) {
+        fputs(" on each host by itself", out);
+    } else if (conf->clustered) {
+        fputs(" in the whole cluster", out);
+    }
+    write_counters(out, limit);
+    write_names(out, conf, limit, CONF_PART_BINDING | CONF_PART_PREFIX, ", from the bindings");
+    write_names(out, conf, limit, CONF_PART_DOMAIN, ", to the domains");
+    write_names(out, conf, limit, CONF_PART_NOT_DOMAIN, ", not to the domains");
+    write_names(out, conf, limit, CONF_PART_HOST, ", to the MX hosts");
+    write_names(out, conf, limit, CONF_PART_NOT_HOST, ", not to the MX hosts");
+    if (conf_has_warm_up(&limit->warm_up) && (uint32_t)most < limit->warm_up.last) {
+        fprintf(out, ", rising daily to %u", limit->warm_up.last);
+    }
+    if (limit->hours != 0) {
+        fputs(", closed outside its hours", out);
+    }
+    if (limit->observed) {
+        fputs(", but not enforced", out);
+    }
+}
+
+static int compare_by_line(const void *one, const void *other) {
+    const uint32_t a = (*(const struct conf_limit *const *)one)->line;
+    const uint32_t b = (*(const struct conf_limit *const *)other)->line;
+    return (a > b) - (a < b);
+}
+
+void print_limits_in_words(const struct conf *conf) {
+    const struct conf_limit **order = calloc(conf->limits + 1, sizeof(void *));
+    if (order == NULL) {
+        return;
+    }
+    for (size_t i = 0; i < conf->limits; i++) {
+        order[i] = &conf->limit[i];
+    }
+    qsort(order, conf->limits, sizeof(void *), compare_by_line);
+    for (size_t i = 0; i < conf->limits; i++) {
+        char text[4096] = "";
+        FILE *out = fmemopen(text, sizeof text - 1, "w");
+        if (out != NULL) {
+            write_limit(out, conf, order[i]);
+            (void)fclose(out);
+            print_wrapped(4, "%s", text);
+        }
+    }
+    free(order);
+}

@@ -1,0 +1,7 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Say the limits of a file in words, so that its author sees whether they are what was meant. */
+#include "conf/conf.h"
+
+/** Print a line for each limit, in the order of the file. */
+void print_limits_in_words(const struct conf *conf);
