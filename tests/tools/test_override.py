@@ -8,7 +8,7 @@ import time
 import unittest
 
 from support import (BAD_CONFIG, CONFIG, FULL, HOST, LIMIT_LINE, SHMSTAT, SLOTSHARE, UNAVAILABLE,
-                     USAGE, Case, eventually)
+                     USAGE, Case, eventually, serve_dns)
 
 NAMES = ("--host", HOST)
 
@@ -126,6 +126,42 @@ class Override(Case):
         status, _, errors = self.override("set", "--limit", "none", "0", "--for", "1h")
         self.assertEqual(status, BAD_CONFIG)
         self.assertIn("no [limit] of this name", errors)
+
+    def test_a_name_stands_for_its_section(self):
+        server = serve_dns({"mx": {"gmail.com": [[5, "in.google.com", 60], [10, "backup.b.example", 60]],
+                                   "both.example": [[5, "in.google.com", 60], [5, "mx.b.example", 60]],
+                                   "b.example": [[5, "mx.b.example", 60]], "free.example": [[5, "mx.free.example", 60]]}},
+                           self.addCleanup)
+        self.make_segment('[limit "google"]\nhosts = *.google.com\nconnections = 5\nmessage_rate = 9/s\n'
+                          '[limit "all"]\nconnections = 99\n[host "*.b.example"]\nconnections = 4\n'
+                          '[domain "d.example"]\nconnections = 3\n[binding "bulk"]\nconnections = 7\n')
+        for words, change in ((["gmail.com"], '[limit "google"]: 5 -> 1'), (["google"], '[limit "google"]: 5 -> 1'),
+                              (["in.google.com"], '[limit "google"]: 5 -> 1'), (["bulk"], '[binding "bulk"]: 7 -> 1'),
+                              (["--rate", "messages", "both.example"], '[limit "google"] for messages: 9 -> 1'),
+                              (["B.example"], '[host "*.b.example"]: 4 -> 1'), (["d.example"], '[domain "d.example"]: 3 -> 1'),
+                              (["free.example"], '[domain "free.example"]: 1')):
+            self.assertIn(f"\n{change} until ", self.done("--server", server, "set", *words, "1", "--for", "1h"))
+            self.assertIn(change.rpartition(": ")[0], self.done("list"))
+            self.done("--server", server, "clear", *words)
+        for words, status, told in ((["both.example"], BAD_CONFIG, 'can mean [limit "google"], [host "*.b.example"]'),
+                                    (["gmail"], BAD_CONFIG, 'no limit "gmail". The file has [limit "all"], [limit "google"]'),
+                                    (["--limit", "gmail"], BAD_CONFIG, 'no limit "gmail". The file has [limit "all"]'),
+                                    (["google", "--binding", "b"], USAGE, "either by NAME, or by options")):
+            done = self.override("--server", server, "set", *words, "1", "--for", "1h")
+            self.assertEqual(done[0], status)
+            self.assertIn(told, done[2])
+        self.assertEqual(self.done("list"), "none\n")
+        self.done("--server", server, "set", "gmail.com", "0", "--for", "15min")
+        self.assertEqual(self.take("--host", "in.google.com"), FULL)
+
+    def test_a_binding_that_nothing_has_used(self):
+        self.make_segment('[global]\ncount_per = binding\nconnections = 5\n[limit "l"]\nbindings = new-*\nconnections = 5\n')
+        self.assertEqual(self.take("--binding", "smtp"), 0)
+        for binding in "smtp", "new-1":
+            self.done("set", "1", "--binding", binding, "--for", "1h")
+        status, _, errors = self.override("set", "1", "--binding", "shop.example", "--for", "1h")
+        self.assertEqual(status, 0)
+        self.assertIn('warning: no mail has been counted here for a binding "shop.example"', errors)
 
     def start_closed(self, limits):
         hour = (time.gmtime().tm_hour + 6) % 24

@@ -1,0 +1,234 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/override_target.h"
+
+#include <stdlib.h>
+#include <strings.h>
+#include <sysexits.h>
+
+#include <slotshare/stat.h>
+
+#include "conf/base/name.h"
+#include "conf/base/parser.h"
+#include "tools/slotshare/mx_lookup.h"
+
+enum { BINDING, DOMAIN, HOST }; /* the parts of section_matches_name() */
+enum { SHOWN = 10 };
+
+/* ---- the section of a name ---- */
+
+/* The different sections that a name can mean. */
+struct candidates {
+    const struct conf_limit *limit[SHOWN];
+    size_t count;
+};
+
+static bool is_same_section(const struct conf_limit *one, const struct conf_limit *other) {
+    return one->scope == other->scope && strcmp(one->binding, other->binding) == 0 &&
+           strcmp(one->name, other->name) == 0;
+}
+
+static void add_candidate(struct candidates *found, const struct conf_limit *limit) {
+    for (size_t i = 0; i < found->count; i++) {
+        if (is_same_section(found->limit[i], limit)) {
+            return;
+        }
+    }
+    if (found->count < SHOWN) {
+        found->limit[found->count++] = limit;
+    }
+}
+
+static void print_candidates(const struct candidates *found) {
+    char header[CONF_SECTION_TEXT];
+    for (size_t i = 0; i < found->count; i++) {
+        fprintf(stderr, "%s %s", i > 0 ? "," : "",
+                text_make_printable((char *)section_format_header(found->limit[i], header)));
+    }
+    fputs(found->count == SHOWN ? ", ...\n" : "\n", stderr);
+}
+
+/* Add the sections whose header has just this name. A host is left to add_sections_of_mail(),
+ * because a domain that was mistaken for one would match here. */
+static void add_sections_of_name(const struct conf *conf, const char *name,
+                                 struct candidates *found) {
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        const bool is_binding_or_limit =
+            limit->scope == SLOTSHARE_SCOPE_LIMIT || limit->scope == SLOTSHARE_SCOPE_BINDING;
+        if ((is_binding_or_limit && strcasecmp(limit->binding, name) == 0) ||
+            (limit->scope == SLOTSHARE_SCOPE_DOMAIN && strcasecmp(limit->name, name) == 0)) {
+            add_candidate(found, limit);
+        }
+    }
+}
+
+/* Add the sections that name this receiver, for any binding. Of scopes, only the one that applies
+ * counts. An override of a rate needs that rate. */
+static void add_sections_of_mail(const struct conf *conf, const char *domain, const char *host,
+                                 enum conf_option option, struct candidates *found) {
+    const struct conf_limit *scope = NULL;
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        const bool names_receiver =
+            limit->name[0] != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
+        if (!names_receiver || conf_limit_while_open(conf, limit) < 0 ||
+            (option != CONF_OPEN && limit->option != option) ||
+            !section_matches_name(conf, limit, BINDING, NULL) ||
+            !section_matches_name(conf, limit, DOMAIN, domain) ||
+            !section_matches_name(conf, limit, HOST, host)) {
+            continue;
+        }
+        if (limit->scope == SLOTSHARE_SCOPE_LIMIT) {
+            add_candidate(found, limit);
+        } else if (scope == NULL || (scope->scope == limit->scope && name_is_pattern(scope->name) &&
+                                     strlen(limit->name) >= strlen(scope->name))) {
+            scope = limit;
+        }
+    }
+    if (scope != NULL) {
+        add_candidate(found, scope);
+    }
+}
+
+static bool has_limits_by_host(const struct conf *conf) {
+    bool any = false;
+    for (size_t i = 0; i < conf->limits && !any; i++) {
+        any = conf->limit[i].scope == SLOTSHARE_SCOPE_HOST ||
+              (conf->limit[i].listed & CONF_PART_HOST) != 0;
+    }
+    return any;
+}
+
+/* Add the sections of a domain's best MX hosts. A name without any can be a host itself. */
+static void add_sections_of_receiver(const char *program, const struct conf *conf, const char *name,
+                                     const char *server, enum conf_option option,
+                                     struct candidates *found) {
+    struct mx_list mx = {.count = 0};
+    if (has_limits_by_host(conf)) {
+        (void)mx_look_up(program, name, server, &mx);
+    }
+    for (size_t i = 0; i < mx.count && mx.host[i].preference == mx.host[0].preference; i++) {
+        add_sections_of_mail(conf, name, mx.host[i].name, option, found);
+    }
+    if (mx.count == 0) {
+        add_sections_of_mail(conf, name, name, option, found);
+    }
+    if (found->count == 0) {
+        fputs(mx.error, stderr);
+    }
+    free(mx.host);
+}
+
+static void print_named_limits(const char *program, const struct conf *conf, const char *name) {
+    struct candidates all = {.count = 0};
+    for (size_t i = 0; i < conf->limits; i++) {
+        if (conf->limit[i].scope == SLOTSHARE_SCOPE_LIMIT) {
+            add_candidate(&all, &conf->limit[i]);
+        }
+    }
+    fprintf(stderr, "%s: there is no limit \"%s\"%s", program, name,
+            all.count > 0 ? ". The file has" : ": name a domain, or a section by its options");
+    print_candidates(&all);
+}
+
+int override_find_section(const struct ask *ask, const char *name, const char *server,
+                          enum conf_option option, struct conf_limit *out) {
+    struct candidates found = {.count = 0};
+    struct conf *conf = load_file_in_force(ask);
+    if (conf == NULL) {
+        fprintf(stderr,
+                "%s: no valid file is in force to look the name up in: use --limit, --domain or "
+                "--host\n",
+                ask->program);
+        return EX_UNAVAILABLE;
+    }
+    *out = (struct conf_limit){.scope = SLOTSHARE_SCOPE_DOMAIN};
+    const bool is_receiver = strchr(name, '.') != NULL &&
+                             name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) > 0;
+    add_sections_of_name(conf, name, &found);
+    if (found.count == 0 && is_receiver) {
+        add_sections_of_receiver(ask->program, conf, out->name, server, option, &found);
+    }
+    int status = EX_OK;
+    if (found.count == 1) {
+        *out = *found.limit[0];
+    } else if (found.count > 1) {
+        fprintf(stderr, "%s: choose by --limit, --domain, --host or --binding. %s can mean",
+                ask->program, name);
+        print_candidates(&found);
+        status = EX_CONFIG;
+    } else if (!is_receiver) {
+        print_named_limits(ask->program, conf, name);
+        status = EX_CONFIG;
+    }
+    conf_free(conf);
+    return status;
+}
+
+/* ---- what to tell the operator ---- */
+
+void override_print_change(const struct ask *ask, const struct conf_override *override) {
+    char text[CONF_SECTION_TEXT];
+    const struct conf_limit section = conf_override_to_limit(override);
+    struct conf *conf = load_file_in_force(ask);
+    const struct conf_limit *old = conf != NULL ? section_find(conf, conf->limits, &section) : NULL;
+    print_line(stdout, "%s: %s%s%s until %s", conf_format_section_and_option(&section, text),
+               old != NULL ? text_limit(old->limit).text : "", old != NULL ? " -> " : "",
+               text_limit(override->limit).text, text_day_and_time((int64_t) override->until).text);
+    conf_free(conf);
+}
+
+void override_suggest_limits(const struct ask *ask, const char *name) {
+    struct conf *conf = load_file_in_force(ask);
+    struct candidates found = {.count = 0};
+    if (conf == NULL) {
+        return;
+    }
+    add_sections_of_name(conf, name, &found);
+    if (found.count == 0) {
+        print_named_limits(ask->program, conf, name);
+    }
+    conf_free(conf);
+}
+
+struct binding_search {
+    const char *wanted;
+    bool any, found;
+};
+
+static int note_binding(const struct slotshare_counter_stat *counter, void *arg) {
+    struct binding_search *search = arg;
+    struct name_parts parts;
+    if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL) {
+        search->any = true;
+        search->found = strcasecmp(parts.connection.binding, search->wanted) == 0;
+    }
+    return search->found;
+}
+
+static bool file_names_binding(const struct conf *conf, const char *binding) {
+    bool found = false;
+    for (size_t i = 0; i < conf->limits && !found; i++) {
+        found = !section_matches_name(conf, &conf->limit[i], BINDING, NULL) &&
+                section_matches_name(conf, &conf->limit[i], BINDING, binding);
+    }
+    return found;
+}
+
+void override_warn_of_unknown_binding(const struct ask *ask, const char *binding) {
+    struct binding_search search = {.wanted = binding};
+    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct slotshare_segment_stat stat;
+    if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
+        (void)slotshare_stat_counters(source.handle, note_binding, &search);
+    }
+    segment_reader_close(&source);
+    struct conf *conf = search.any && !search.found ? load_file_in_force(ask) : NULL;
+    if (conf != NULL && !file_names_binding(conf, binding)) {
+        print_line(stderr,
+                   "warning: no mail has been counted here for a binding \"%s\". 'shmstat --idle' "
+                   "lists those that have",
+                   binding);
+    }
+    conf_free(conf);
+}

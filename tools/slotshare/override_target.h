@@ -1,0 +1,24 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Find the section that the NAME of `slotshare override` stands for, and say what it changes. */
+#include "tools/slotshare/commands.h"
+
+/**
+ * Find the section of the file in force that has this name, or that limits the mail to this domain
+ * or MX host. A domain that no section limits stands for itself.
+ *
+ * @param server  name server, as for mx_look_up()
+ * @param out     gets the scope and the names of the section
+ * @return the exit status; other than EX_OK: after a message
+ */
+int override_find_section(const struct ask *ask, const char *name, const char *server,
+                          enum conf_option option, struct conf_limit *out);
+
+/** Print a line such as '[limit "google"]: 5 -> 2 until 10:21'. */
+void override_print_change(const struct ask *ask, const struct conf_override *override);
+
+/** If the file in force has no [limit] of this name, print those that it has. */
+void override_suggest_limits(const struct ask *ask, const char *name);
+
+/** Warn if mail is counted by binding, and neither that mail nor the file has this one. */
+void override_warn_of_unknown_binding(const struct ask *ask, const char *binding);
