@@ -6,25 +6,25 @@ use_directory_urls: false
 strict: true
 hooks: [docs/mkdocs_hook.py]
 theme:
-  name: readthedocs
+  name: mkdocs
   highlightjs: false
+markdown_extensions: [sane_lists]
 nav:
-  - Home: README.md
   - Start:
+      - Overview: README.md
       - Tutorial: docs/tutorial.md
       - Installing: docs/install.md
       - Questions: docs/faq.md
-  - Your mail server:
+  - Mail servers:
       - Postfix: docs/mta/postfix.md
       - Exim: docs/mta/exim.md
       - Haraka: docs/mta/haraka.md
       - KumoMTA: docs/mta/kumomta.md
       - Any program: docs/mta/gate.md
       - msmtp and the like: docs/mta/other-programs.md
-  - Limits:
+  - Operating:
       - Recipes: docs/recipes.md
       - Migrating: docs/migrating.md
-  - Operating:
       - A cluster: docs/cluster.md
       - Containers: docs/containers.md
       - Ansible: docs/ansible.md
@@ -45,12 +45,11 @@ nav:
       - Glossary: docs/reference/glossary.md
       - Compatibility: docs/reference/compatibility.md
       - Changelog: CHANGELOG.md
-  - Your own programs:
-      - C: docs/mta/your-own.md
-      - Python: tools/adapters/python/README.md
-      - Node: tools/adapters/node/README.md
+      - The C API: docs/mta/your-own.md
+      - The Python API: tools/adapters/python/README.md
+      - The Node API: tools/adapters/node/README.md
       - The socket protocol: docs/reference/socket-protocol.md
-  - Development:
+  - Internals:
       - Contributing: CONTRIBUTING.md
       - Architecture: docs/internals/architecture.md
       - Testing: docs/internals/testing.md
