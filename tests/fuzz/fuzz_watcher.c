@@ -1,11 +1,13 @@
 /* SPDX-License-Identifier: MIT */
 /* What the Postfix adapter parses. Each input is tried as a request to the watcher, as a line of
- * `postqueue -j`, as a DNS answer, and as an SMTP dialogue in which '|' changes the side. */
+ * `postqueue -j`, as a DNS answer, as a message of the queue manager, and as an SMTP dialogue in
+ * which '|' changes the side. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "tests/fuzz/input.h"
 #include "tools/adapters/postfix/dialogue.h"
+#include "tools/adapters/postfix/queue_manager.h"
 #include "tools/adapters/postfix/shim.h"
 #include "tools/slotshare-watcher/request.h"
 
@@ -61,12 +63,25 @@ static void as_dialogue(const char *data, size_t size) {
     }
 }
 
+static void as_queue_manager(const char *data, size_t size) {
+    struct queue_manager whole = {0};
+    queue_manager_on_read(&whole, 0, "flags", sizeof "flags");
+    struct queue_manager cut = whole;
+    queue_manager_on_read(&whole, 0, data, size);
+    for (size_t i = 0; i < size; i++) {
+        queue_manager_on_read(&cut, 0, data + i, 1);
+    }
+    must(whole.recipients == cut.recipients, "the cuts matter");
+    (void)queue_manager_on_write(&whole, 0, data, size);
+}
+
 int LLVMFuzzerTestOneInput(const uint8_t *data, size_t size) {
     struct turn turn;
     as_request((const char *)data, size);
     listing_parse((const char *)data, size,
                   &(struct listing_handlers){check_message, check_deferral});
     as_dialogue((const char *)data, size);
+    as_queue_manager((const char *)data, size);
     next_hop_reset();
     (void)next_hop_learn_dns_answer(data, (int)size, &turn);
     return 0;

@@ -60,3 +60,14 @@ def differences(without, with_slotshare):
                     kinds[f"{key[2]} differs in {field}"].append(f"{where}: {now!r} instead of {was!r}")
     for kind, cases in kinds.items():
         yield f"{len(cases)} x {kind}, such as {cases[0]}"
+
+
+def vain_attempts(ledger):
+    """Count for each receiver how often it was asked and took no mail: its sessions without a message."""
+    return collections.Counter(session.host for session in ledger.sessions if not session.messages)
+
+
+def further_attempts(without, limited):
+    """Return a sentence for each receiver that was asked in vain more than twice as often with slotshare, plus ten."""
+    return [f"{host} was asked {count} times in vain instead of {without[host]}"
+            for host, count in limited.items() if count > 2 * without[host] + 10]

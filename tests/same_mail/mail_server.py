@@ -24,6 +24,7 @@ OUTPUT = "/var/log/output.log"
 class MailServer:
     own = ()  # directories in which this machine may have the files of its own mail server
     logs = (OUTPUT,)
+    compares_attempts = False  # whether a site also fails if a receiver is asked much more often
     queue_id = ""  # a pattern for the id in the reply to a submission
 
     def __init__(self, host, options):

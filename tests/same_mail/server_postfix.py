@@ -40,6 +40,7 @@ def table(pairs):
 class Postfix(MailServer):
     own = ("etc/postfix", "var/spool/postfix", "var/lib/postfix")
     logs = ("/var/log/postfix.log", OUTPUT)
+    compares_attempts = True
     queue_id = r"queued as (\w+)"
 
     @staticmethod

@@ -48,6 +48,16 @@ class Differences(unittest.TestCase):
         self.assertNotEqual(differences(message(), message(at=9), kills=[(5, 6)]), [])
         self.assertNotEqual(differences(kills=[(0, 10)]), [])
 
+    def test_attempts(self):
+        def asked(times, messages=0):
+            seen = Ledger()
+            seen.sessions += [Session("mx", "a", 1, messages=messages) for _ in range(times)]
+            return fates.vain_attempts(seen)
+
+        self.assertEqual(fates.further_attempts(asked(3), asked(16)), [])
+        self.assertEqual(fates.further_attempts(asked(3), asked(17)), ["mx was asked 17 times in vain instead of 3"])
+        self.assertEqual(fates.further_attempts(asked(3), asked(99, messages=1)), [])
+
     def test_bounce(self):
         report = "Action: failed\r\nFinal-Recipient: rfc822;u@one.example\r\n" + fates.text("m0", "s")
         self.assertEqual(differences(message(), message(sender="", text=report)),

@@ -396,6 +396,30 @@ class WatcherTest(WatcherCase):
         eventually("the retry", lambda: "A1" in self.retried())
         self.assertNotIn("B1", self.retried())
 
+    def test_retries_pause_for_a_next_hop_that_fails(self):
+        """They go on when other mail gets through. A message that is retried for another next hop does not ask it either."""
+        self.begin(ONE, main_cf="minimal_backoff_time = 1h\n")
+
+        def deliver(outcome, name="NEW"):
+            client = self.job(name=name)
+            client.recv(9)
+            client.send(f"done {outcome}".encode())
+            self.ask(client, "status")
+
+        for _ in range(5):
+            deliver("failed")
+        self.list_queue([("A1", refusal())])
+        self.await_listings(3)
+        self.assertEqual(self.retried(), [])
+        self.list_queue([("A1", refusal()), ("BOTH", refusal(domain="b.example", host="free.example"))])
+        eventually("the retry for the other next hop", self.retried)
+        client = self.job(name="BOTH")
+        client.recv(9)
+        self.assertRegex(self.connect(client)[0], "^dnot tried")
+        self.assertNotIn("A1", self.retried())
+        deliver("served")
+        eventually("the retry", lambda: "A1" in self.retried())
+
     def test_no_retry_overrides_defer_transports(self):
         self.begin(ONE, main_cf="defer_transports = uucp, slow\n", deferred=[
             ("PAUSED", refusal("slow")), ("PARTLY", refusal(), "deferred transport"), ("OTHER", refusal())])
@@ -534,6 +558,12 @@ def connect(host, port, service=None):
     address = socket.getaddrinfo(host, service, socket.AF_INET)[0][4][0]
     kept["socket"] = socket.socket()
     kept["socket"].connect((address, port))
+def hear_queue_manager(*words):
+    ours, theirs = kept["manager"] = socket.socketpair()
+    theirs.sendall("".join(f"{word}\\0" for word in ("flags", 3, *words, "")).encode())
+    os.close(kept["file"])
+    os.read(ours.fileno(), 999)
+    begin()
 def begin():
     kept["file"] = os.open("active/A1", os.O_RDWR | os.O_CREAT)
 def say(text):
@@ -650,6 +680,16 @@ class ShimTest(WatcherCase):
                             request, attached = socket.recv_fds(watcher, 9000, 1)[:2]
                             copies[request] = len([os.close(fd) for fd in attached])
                         self.assertEqual({request for request, count in copies.items() if count}, {b"alias 0"} if is_passed else set())
+
+    def test_all_recipients_are_counted_at_mail_from(self):
+        """The queue manager says how many they are. A client's HELO name cannot."""
+        self.begin('[host "127.0.0.1"]\ncluster_outbound_throttle_recipients = 9/60\n')
+        smtp = self.smtp()
+        smtp("hear_queue_manager('log_helo_name', 'recipient_count', 8, '', 'recipient_count', 3)")
+        self.assertIsNone(smtp(f"connect('127.0.0.1', {self.port})"))
+        for command in ("MAIL FROM:<a>", "RCPT TO:<b>", "RCPT TO:<c>", "RCPT TO:<d>"):
+            smtp(rf"say('{command}\r\n')")
+            self.assertEqual(self.in_use("host:127.0.0.1,recipients"), 3)
 
     def test_recipients_are_counted_and_content_is_not(self):
         self.begin('[host "127.0.0.1"]\ncluster_outbound_throttle_recipients = 4/1\n')

@@ -186,19 +186,28 @@ void connection_send_quit(struct connection *connection) {
 
 /* ---- polling ---- */
 
-bool connections_time_out(const char *address) {
+enum address_state connections_state_of_address(const char *address) {
     enum { UNANSWERED_MS = 1000 };
-    bool times_out = false;
+    enum address_state state = ADDRESS_OPEN;
     const struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
-        if (strcmp(connection->address, address) == 0 && connection->ends.family != AF_UNSPEC) {
-            if (connection_tcp_state(&connection->ends) != TCP_SYN_SENT) {
-                return false;
-            }
-            times_out = times_out || now - connection->opened_at >= UNANSWERED_MS;
+        if (strcmp(connection->address, address) != 0) {
+            continue;
         }
+        const bool is_new = now - connection->opened_at < UNANSWERED_MS;
+        if (connection->use != USE_BUSY || connection->in_transaction) {
+            return ADDRESS_OPEN;
+        }
+        /* Without its ends, smtp(8) is only about to call connect(). */
+        const bool is_unanswered = connection->ends.family == AF_UNSPEC
+                                       ? is_new
+                                       : connection_tcp_state(&connection->ends) == TCP_SYN_SENT;
+        if (!is_unanswered) {
+            return ADDRESS_OPEN;
+        }
+        state = is_new && state != ADDRESS_SILENT ? ADDRESS_CALLED : ADDRESS_SILENT;
     }
-    return times_out;
+    return state;
 }
 
 /* @return for how long after its close by our side the receiver may still count it; -1: it is open

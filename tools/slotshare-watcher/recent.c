@@ -10,7 +10,7 @@
 
 #include "tools/slotshare-watcher/watcher.h"
 
-enum { ROWS = 8192, KEPT_MS = 60000 };
+enum { ROWS = 8192, KEPT_MS = 60000, RETRIED_MS = 10000 };
 
 static struct {
     uint64_t hash;
@@ -19,9 +19,10 @@ static struct {
 
 void recent_facts_set(enum recent_fact fact, const char *name, bool is_true) {
     const uint64_t hash = XXH3_64bits_withSeed(name, strlen(name), fact);
+    const int kept_ms = fact == RECENT_RETRIED ? RETRIED_MS : KEPT_MS;
     if (is_true || rows[hash % ROWS].hash == hash) {
         rows[hash % ROWS].hash = hash;
-        rows[hash % ROWS].until = is_true ? now + KEPT_MS : 0;
+        rows[hash % ROWS].until = is_true ? now + kept_ms : 0;
     }
 }
 

@@ -66,8 +66,12 @@ static bool handle_request(struct client *client, const struct request *request)
         send_status(client->fd);
         return true;
     }
+    if (client->job != NULL) {
+        next_hops_note_outcome(client->job->next_hop, request->outcome);
+    }
     end_job(client);
-    if (request->was_refused) { /* also for deleted mail, which can suspend its destination */
+    if (request->outcome ==
+        OUTCOME_REFUSED) { /* also for deleted mail, which can suspend its destination */
         backlog_expect_more_deferrals();
     }
     if (request->verb == VERB_JOB) {

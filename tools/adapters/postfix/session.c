@@ -86,7 +86,7 @@ static bool is_tracked_plaintext(int fd, enum layer layer) {
 
 bool session_may_write(int fd, enum layer layer, const char *data, size_t size) {
     if (fd != session.fd && layer == LAYER_SOCKET) {
-        delivery_before_write(fd);
+        delivery_before_write(fd, data, size);
         detect_session_on_new_fd(fd, data, size);
     }
     if (fd != session.fd) {
@@ -103,8 +103,10 @@ bool session_may_write(int fd, enum layer layer, const char *data, size_t size) 
         dialogue_on_write(&after, data, size);
         const unsigned recipients = dialogue_recipients(&after);
         if (recipients > session.allowed) { /* a write can be repeated */
-            session.allowed = recipients;
-            if (!delivery_ask_to_send(recipients, session.verdict == VERDICT_GO_RATED)) {
+            /* Without PIPELINING they come one by one, and a limit could run out in between. */
+            const unsigned all = delivery_uncounted_recipients();
+            session.allowed = all > recipients ? all : recipients;
+            if (!delivery_ask_to_send(session.allowed, session.verdict == VERDICT_GO_RATED)) {
                 session.verdict = VERDICT_DEFER;
             }
         }
@@ -126,6 +128,8 @@ void session_after_read(int fd, enum layer layer, const char *data, ssize_t size
     session.is_used |= fd == session.fd;
     if (size > 0 && is_tracked_plaintext(fd, layer)) {
         dialogue_on_read(&session.dialogue, data, (size_t)size, report_reply);
+    } else if (size > 0 && fd != session.fd) {
+        delivery_after_read(fd, data, (size_t)size);
     }
 }
 

@@ -1,0 +1,82 @@
+# SPDX-License-Identifier: MIT
+"""Sites in which Postfix's attempts could cost a receiver, a quota or other mail more than without slotshare."""
+
+import json
+import time
+
+from sites import POSTFIX
+from trial import SENDER, site, to
+
+
+def until_deferred(t, count):
+    def deferred():
+        return sum(len(server.files("/var/spool/postfix/deferred")) for server in t.servers)
+    t.until("the mail is deferred", lambda: deferred() >= count, deferred)
+
+
+def until_left_alone(t):
+    """Wait until the receivers have had connections, and then none for a while."""
+    t.until("a receiver is asked", lambda: t.ledger.sessions)
+    t.until("it is left alone", lambda: time.monotonic() - t.ledger.sessions[-1].began > 5)
+
+
+def backlog_for_a_blocking_receiver(t, messages, limited, greeting):
+    """The limit of one host opens for a backlog, while mx.one.example refuses. After a while, that recovers."""
+    blocking = t.receiver("mx.one.example", "one.example", greeting=greeting)
+    t.receiver("mx.two.example", "two.example")
+    limit = t.limit(host=limited, connections=5, closed=True)
+    t.start()
+    t.send(messages)
+    until_deferred(t, len(messages))
+    t.open(limit)
+    until_left_alone(t)
+    blocking.greeting = ""
+    t.finish(flush=True)
+
+
+@site(*POSTFIX, short=POSTFIX)
+def blocked(t):
+    """The receiver of a backlog greets with 421. Retries pause as Postfix's own would."""
+    backlog_for_a_blocking_receiver(t, to("one.example", 60), "mx.one.example", "421 4.7.0 blocked for now")
+
+
+@site(*POSTFIX)
+def blocked_for_good(t):
+    """The same with a greeting of 554."""
+    backlog_for_a_blocking_receiver(t, to("one.example", 60), "mx.one.example", "554 5.7.1 not from you")
+
+
+@site(*POSTFIX)
+def blocked_beside_a_limit(t):
+    """Each message also has a recipient at a receiver without a limit, which blocks us. Retries for the other leave it alone."""
+    backlog_for_a_blocking_receiver(t, [(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(60)],
+                                    "mx.two.example", "421 4.7.0 blocked for now")
+
+
+@site(*POSTFIX, short=POSTFIX)
+def list_under_a_quota(t):
+    """A list's messages go to a relay without PIPELINING, in parallel sessions. Each is counted once, with all its recipients."""
+    t.receiver("relay.example", pipelining=False, refuse=lambda _: time.sleep(0.02))
+    t.limit(host="relay.example", recipients=(100, 8))
+    t.start(relay="relay.example:25")
+    t.send([(SENDER, [f"r{n}x{i}@one.example" for i in range(25)]) for n in range(10)])
+    t.finish()
+    if t.with_slotshare:
+        counted = sum(counter["takes"] for server in t.servers
+                      for counter in json.loads(server.run("shmstat", "--json", "--idle"))["counters"]
+                      if counter["name"].endswith(",recipients"))
+        t.require(counted == 10, f"recipients were counted in {counted} steps instead of 10")
+
+
+@site(*POSTFIX, short=POSTFIX)
+def dead_host_of_a_provider(t):
+    """One host of a provider drops SYNs. Mail for its other host arrives while those attempts still wait."""
+    t.mx("dead.provider.example", ["old.example"])
+    t.drop_syns(t.address("dead.provider.example"))
+    t.receiver("good.provider.example", "one.example")
+    t.limit(host="*.provider.example", connections=5, scope=False)
+    t.start(connect_timeout=600)
+    stuck = t.send(to("old.example", 5), prefix="dead")
+    time.sleep(2)
+    t.send(to("one.example", 5))
+    t.finish(stays=len(stuck))
