@@ -178,6 +178,46 @@ TEST(built_in) {
     EXPECT(NULL, rows);
 }
 
+/* These are made up: each has the words of a limit, and is about one recipient. */
+TEST(one_recipient_lowers_nothing) {
+    static const char *const replies[] = {
+        "550 5.2.121 Recipient's per hour message receive limit from specific sender exceeded",
+        "550 5.2.122 Recipient's per hour message receive limit exceeded",
+        "450 4.2.1 The recipient has reached the daily limit of messages",
+        "450 4.7.1 This recipient has exceeded the hourly limit",
+        "452 4.2.2 Daily quota of this mailbox exceeded",
+        "452 Mailbox has reached its daily quota",
+        "451 Hourly receiving limit reached for this account",
+        "450 4.7.1 User has received its maximum of messages for today",
+        "450 4.7.1 Too many messages to a@b.example this hour",
+        "451 Too many messages for <a@b.example> today",
+        "450 4.7.1 Rate limit per recipient exceeded",
+        "450 4.7.1 Per-recipient rate limit exceeded",
+        "451 4.7.1 Rate limit for this mailbox exceeded: 100 per hour",
+        "450 4.2.1 The user is receiving mail at an unusual rate",
+        "450 4.7.1 <a@b.example>: Recipient address rejected: user is receiving too many messages",
+        "450 4.7.1 <a@b.example>: Recipient is receiving messages too fast",
+        "451 Too many connections to this mailbox",
+        "452 4.2.1 Mailbox busy: too many concurrent connections",
+        "450 4.7.1 Too many emails to this user, slow down",
+        "450 4.7.1 Too much mail for a@b.example",
+        "451 Ratelimit \"to\" exceeded",
+        "450 Recipient mailbox rate limited, daily maximum reached",
+        "550 Recipient exceeds the frequency limit of incoming mail",
+        "550 The recipient has exceeded the receiving frequency limit",
+        "451 4.7.1 Recipient throttled, try again later",
+        "451 Destination address is rate limited",
+        "450 4.7.1 Empfaenger hat zu viele Nachrichten erhalten",
+        "450 Trop de messages pour ce destinataire",
+        "450 Demasiados mensajes para este destinatario",
+        "452 4.2.2 Mailbox quota exceeded for today",
+        "450 User cannot receive more than 100 messages per hour",
+    };
+    for (size_t i = 0; i < sizeof replies / sizeof *replies; i++) {
+        expect(NULL, &(struct row){replies[i], REPLY_IGNORED}, 1);
+    }
+}
+
 /* An operator's line wins, also over the operator's earlier lines. */
 TEST(of_the_operator) {
     static const struct row rows[] = {
