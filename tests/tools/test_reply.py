@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """slotshare reply: what receivers' replies mean."""
+import gzip
 import unittest
 
 from support import BAD_CONFIG, SLOTSHARE, USAGE, Case
@@ -15,6 +16,19 @@ smtp;550 5.1.1 no such user
 250 ok
 \x1b[31m
 """
+# Four replies of receivers, and then lines that only look so.
+MIXED = r"""mta postfix/smtp[9]: 4A16: host a.mx.b.example[192.0.2.1] refused to talk to me: 421 too many connections
+== b@b.example defer (-44) H=c.mx.b.example [192.0.2.1]:587 DT=0s: SMTP error from remote mail server after RCPT TO:<b@b.example>: \
+421-4.7.0 We see too\n421 4.7.0 many connections from you
+{"MESSAGE":"4B: host mx.c.example[192.0.2.1] said: 451 rate limit exceeded","_AUDIT_SESSION":"4"}
+mta postfix/smtp[9]: 4C: to=<a@c.example>, relay=mx.c.example[192.0.2.1]:25, status=bounced (host mx.c.example[192.0.2.1] said: 554 no)
+mta postfix/smtpd[7]: NOQUEUE: reject: RCPT from unknown[192.0.2.9]: 554 5.7.1 Client host [192.0.2.9] blocked using list.example
+H=(x) [192.0.2.9] F=<a@x.example> temporarily rejected RCPT <b@here.example>: 451 rate limit exceeded
+mta postfix/error[8]: 4D: status=deferred (delivery temporarily suspended: host a.example[192.0.2.1] said: 421 too many connections)
+mta postfix/smtp[9]: 4E: to=<a@c.example>, status=sent (250 OK: 512 bytes)
+mta postfix/smtp[9]: 4F: host a.example[192.0.2.1] refused to talk to me: 421 4.4.5 slotshare: no slot is free
+mta postfix/qmgr[2]: 4E: removed
+""".replace("\\\n", "")
 
 
 class Reply(Case):
@@ -33,6 +47,31 @@ class Reply(Case):
                               "ignored   550 5.1.1 no such user\n"
                               "other     250 ok\n"
                               "other     ?[31m\n")
+
+    def test_real_logs(self):
+        plain, packed = self.write("mail.log", MIXED), self.path("mail.log.gz")
+        with gzip.open(packed, "wt") as file:
+            file.write(MIXED)
+        found = (0, "too_many  a.mx.b.example 421 too many connections\n"
+                    "too_many  c.mx.b.example 421-4.7.0 We see too\\n421 4.7.0 many connections from you\n"
+                    "too_fast  mx.c.example 451 rate limit exceeded\n"
+                    "other     mx.c.example 554 no)\n", "")
+        self.assertEqual(self.call(SLOTSHARE, "reply", plain), found)
+        self.assertEqual(self.call(SLOTSHARE, "reply", packed), found)
+        self.assertEqual(self.call("sh", "-c", f"cat {packed} | {SLOTSHARE} reply"), found)
+        self.assertEqual(self.call(SLOTSHARE, "reply", "--summary", plain, packed, plain),
+                         (0, "REPLIES MEANING   RECEIVER\n      6 too_many  *.mx.b.example\n"
+                             "      3 other     mx.c.example\n      3 too_fast  mx.c.example\n", ""))
+        piped = self.call("sh", "-c", f"{SLOTSHARE} reply <{plain}")[1]
+        self.assertEqual([line.split()[0] for line in piped.splitlines()], ["too_many", "too_many", "too_fast"] + 7 * ["other"])
+
+    def test_logs_that_cannot_be_read(self):
+        with open(self.path("cut.gz"), "wb") as file:
+            file.write(gzip.compress(MIXED.encode())[:-20])
+        for path in self.path("cut.gz"), self.path("missing.log"), self.folder:
+            status, _, errors = self.call(SLOTSHARE, "reply", path)
+            self.assertEqual(status, 66)
+            self.assertIn(f"slotshare reply: {path}: ", errors)
 
     def test_every_built_in_line_can_be_taken_out(self):
         status, out, errors = self.call(SLOTSHARE, "reply", "--list")

@@ -1,71 +1,207 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * slotshare reply: show how slotshare classifies an SMTP reply, such as "too many connections", and
- * by which rule.
+ * by which rule; or find and count the replies in logs.
  */
 #include <ctype.h>
+#include <errno.h>
+#include <fcntl.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/wait.h>
 #include <sysexits.h>
+#include <unistd.h>
 
 #include "conf/backoff/classify_reply.h"
+#include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/log_line.h"
 
 struct settings {
     const char *config;
-    bool list;
+    bool list, summary;
 };
 
 static const struct option_row option_rows[] = {
     {'c', OPTION_TEXT, "config", "FILE", AT(config), 0, 0,
      "also use the lines in [defaults] of this configuration file"},
     {'l', OPTION_FLAG, "list", NULL, AT(list), 0, 0, "print the built-in lines, and end"},
+    {'s', OPTION_FLAG, "summary", NULL, AT(summary), 0, 0,
+     "count the replies in logs by receiver and meaning"},
     OPTION_ROW_HELP,
 };
 
-/* Return where the reply begins in a line of a log or of a delivery report: "host H said: 421 ...".
- */
-static const char *find_reply_in_log_line(const char *line) {
-    for (const char *at = line; *at != '\0'; at++) {
-        const char *before = at - (at > line + 1 && at[-1] == ' ' ? 2 : 1);
-        if ((*at == '4' || *at == '5') && isdigit((unsigned char)at[1]) &&
-            isdigit((unsigned char)at[2]) && (at[3] == ' ' || at[3] == '-') &&
-            (at == line || strchr(":;(", *before) != NULL)) {
-            return at;
-        }
-    }
-    return line;
+static const char *meaning_name(enum reply_meaning meaning) {
+    return reply_option[meaning] != NULL ? reply_option[meaning] : "other";
 }
 
-static enum reply_meaning print_classified_reply(const struct ruleset *rules, const char *line,
-                                                 struct reply_rule *rule) {
-    const char *reply = find_reply_in_log_line(line);
-    const enum reply_meaning meaning = reply_classify(rules, reply, rule);
-    const char *option = reply_option[meaning];
-    print_line(stdout, "%-9s %s", option != NULL ? option : "other", reply);
-    return meaning;
-}
+/* ---- a typed reply ---- */
 
-static void print_matching_rule(enum reply_meaning meaning, const struct reply_rule *rule) {
-    if (meaning != REPLY_UNKNOWN) {
-        printf("          by \"%s = %.*s\"", reply_option[meaning], (int)rule->length, rule->text);
-        printf(rule->source != NULL ? ", which is built in (%s)\n" : " of the configuration file\n",
-               rule->source);
-    }
-}
-
-static void classify_standard_input(const struct ruleset *rules) {
+static void explain_reply(const struct ruleset *rules, const char *text) {
+    struct log_line line;
     struct reply_rule rule;
+    log_line_parse(text, &line);
+    const enum reply_meaning meaning = reply_classify(
+        rules, line.reply[0] == '\0' && line.text == text ? text : line.reply, &rule);
+    print_line(stdout, "%-9s %s", meaning_name(meaning), line.text);
+    if (meaning != REPLY_UNKNOWN) {
+        printf("          by \"%s = %.*s\"", reply_option[meaning], (int)rule.length, rule.text);
+        printf(rule.source != NULL ? ", which is built in (%s)\n" : " of the configuration file\n",
+               rule.source);
+    }
+}
+
+/* ---- logs ---- */
+
+struct reader {
+    const char *program;
+    const struct ruleset *rules;
+    bool every_line; /* print a line for each that is read, and no receiver */
+    json_t *counts;  /* for --summary: "MEANING RECEIVER" -> a number; NULL: print each reply */
+};
+
+static void count_reply(json_t *counts, enum reply_meaning meaning, const char *host) {
+    char receiver[NAME_RECEIVER_SIZE];
+    char key[NAME_RECEIVER_SIZE + 16];
+    name_of_receiver(host, NULL, receiver);
+    (void)snprintf(key, sizeof key, "%-9s %s", meaning_name(meaning),
+                   receiver[0] != '\0' ? receiver : "-");
+    const json_int_t before = json_integer_value(json_object_get(counts, key));
+    (void)json_object_set_new_nocheck(counts, key, json_integer(before + 1));
+}
+
+static void read_line(const struct reader *reader, const char *text) {
+    struct log_line line;
+    json_t *entry = text[0] == '{' ? json_loads(text, 0, NULL) : NULL; /* journalctl -o json */
+    const char *message = json_string_value(json_object_get(entry, "MESSAGE"));
+    log_line_parse(message != NULL ? message : text, &line);
+    const enum reply_meaning meaning = reply_classify(reader->rules, line.reply, NULL);
+    if (reader->every_line) {
+        print_line(stdout, "%-9s %s", meaning_name(meaning), line.text);
+    } else if (line.reply[0] != '\0' && reader->counts != NULL) {
+        count_reply(reader->counts, meaning, line.host);
+    } else if (line.reply[0] != '\0') {
+        print_line(stdout, "%-9s %s %s", meaning_name(meaning),
+                   line.host[0] != '\0' ? line.host : "-", line.text);
+    }
+    json_decref(entry);
+}
+
+static void read_lines(const struct reader *reader, FILE *log) {
     char *line = NULL;
     size_t size = 0;
-    while (getline(&line, &size, stdin) >= 0) {
+    while (getline(&line, &size, log) >= 0) {
         line[strcspn(line, "\r\n")] = '\0';
         if (*line != '\0') {
-            (void)print_classified_reply(rules, line, &rule);
+            read_line(reader, line);
         }
     }
     free(line);
+}
+
+/* Pass the log through gzip, and end. gzip cannot read it itself, because stdio has its beginning.
+ */
+_Noreturn static void feed_gzip(FILE *log, int out) {
+    char block[BUFSIZ];
+    /* NOLINTNEXTLINE(cert-env33-c): the command is constant */
+    FILE *gzip = dup2(out, STDOUT_FILENO) >= 0 ? popen("gzip -dc", "w") : NULL;
+    size_t size = sizeof block;
+    while (gzip != NULL && size > 0) {
+        size = fwrite(block, 1, fread(block, 1, sizeof block, log), gzip);
+    }
+    _exit(gzip != NULL && pclose(gzip) == 0 ? EXIT_SUCCESS : EXIT_FAILURE);
+}
+
+/* @return false: gzip has failed */
+static bool read_compressed(struct reader reader, FILE *log) {
+    int ends[2];
+    int status = EXIT_FAILURE;
+    if (fflush(stdout) != 0 || pipe2(ends, O_CLOEXEC) != 0) {
+        return false;
+    }
+    const pid_t child = fork();
+    if (child == 0) {
+        (void)close(ends[0]);
+        feed_gzip(log, ends[1]);
+    }
+    (void)close(ends[1]);
+    FILE *plain = fdopen(ends[0], "r");
+    if (plain == NULL) {
+        (void)close(ends[0]);
+    } else {
+        reader.every_line = false;
+        read_lines(&reader, plain);
+        (void)fclose(plain);
+    }
+    return child > 0 && waitpid(child, &status, 0) == child && status == 0 && plain != NULL;
+}
+
+static int read_log(const struct reader *reader, FILE *log, const char *name) {
+    enum { GZIP_MAGIC = 0x1f };
+    if (ungetc(getc(log), log) != GZIP_MAGIC) {
+        read_lines(reader, log);
+    } else if (!read_compressed(*reader, log)) {
+        print_line(stderr, "%s: %s: gzip cannot unpack all of it", reader->program, name);
+        return EX_NOINPUT;
+    }
+    if (ferror(log) != 0) {
+        print_line(stderr, "%s: %s: %s", reader->program, name, strerror(errno));
+        return EX_NOINPUT;
+    }
+    return EX_OK;
+}
+
+static int read_file(const struct reader *reader, const char *path) {
+    FILE *log = fopen(path, "re");
+    if (log == NULL) {
+        print_line(stderr, "%s: %s: %s", reader->program, path, strerror(errno));
+        return EX_NOINPUT;
+    }
+    const int status = read_log(reader, log, path);
+    (void)fclose(log);
+    return status;
+}
+
+struct total {
+    const char *key;
+    json_int_t count;
+};
+
+static int compare_totals(const void *one, const void *other) {
+    const struct total *a = one;
+    const struct total *b = other;
+    return a->count != b->count ? (a->count < b->count) - (a->count > b->count)
+                                : strcmp(a->key, b->key);
+}
+
+static int print_summary(const char *program, json_t *counts) {
+    struct total *totals = calloc(json_object_size(counts) + 1, sizeof *totals);
+    size_t size = 0;
+    const char *key;
+    json_t *count;
+    if (totals == NULL) {
+        return command_fail(program, SLOTSHARE_ESYSTEM, "out of memory");
+    }
+    json_object_foreach(counts, key, count) {
+        totals[size++] = (struct total){key, json_integer_value(count)};
+    }
+    qsort(totals, size, sizeof *totals, compare_totals);
+    puts("REPLIES MEANING   RECEIVER");
+    for (size_t i = 0; i < size; i++) {
+        print_line(stdout, "%7lld %s", (long long)totals[i].count, totals[i].key);
+    }
+    free(totals);
+    return EX_OK;
+}
+
+/* ---- the command ---- */
+
+/* Is an operand a file, also a missing one, and no reply? */
+static bool is_file_name(const char *operand) {
+    return access(operand, F_OK) == 0 ||
+           (!isdigit((unsigned char)operand[0]) && strchr(operand, ' ') == NULL &&
+            strpbrk(operand, "./") != NULL);
 }
 
 static int run_reply(const struct command *self, int argc, char **argv) {
@@ -82,24 +218,40 @@ static int run_reply(const struct command *self, int argc, char **argv) {
     }
     int status =
         settings.config != NULL ? load_rules(self->program, settings.config, &rules) : EX_OK;
-    const struct ruleset *used = settings.config != NULL ? &rules : NULL;
+    struct reader reader = {.program = self->program,
+                            .rules = settings.config != NULL ? &rules : NULL,
+                            .counts = settings.summary ? json_object() : NULL};
     for (int i = first; status == EX_OK && i < argc; i++) {
-        print_matching_rule(print_classified_reply(used, argv[i], &rule), &rule);
+        if (settings.summary || is_file_name(argv[i])) {
+            status = read_file(&reader, argv[i]);
+        } else {
+            explain_reply(reader.rules, argv[i]);
+        }
     }
     if (status == EX_OK && first == argc) {
-        classify_standard_input(used);
+        reader.every_line = !settings.summary && (!isatty(STDOUT_FILENO) || isatty(STDIN_FILENO));
+        status = read_log(&reader, stdin, "standard input");
     }
+    if (status == EX_OK && settings.summary) {
+        status = print_summary(self->program, reader.counts);
+    }
+    json_decref(reader.counts);
     unload_rules(&rules);
     return status == EX_OK ? command_flush_stdout(self->program, EX_OK) : status;
 }
 
 const struct command command_reply = {
     .program = "slotshare reply",
-    .synopsis = "[OPTION]... [REPLY]...",
+    .synopsis = "[OPTION]... [REPLY | FILE]...",
     .summary = "print what receivers' replies mean for limits",
     .details =
-        "Without REPLY, reads one reply from each line of standard input. The line can be one\n"
-        "of a mail server's log. Prints a meaning before each reply:\n"
+        "A FILE is a log of Postfix or Exim, or the output of journalctl, also as JSON or "
+        "gzipped.\n"
+        "Prints the meaning, the receiver and the text of each 4xx and 5xx reply in it, except\n"
+        "those of this host's own server. Without operands, reads standard input. If that is "
+        "plain\n"
+        "text and the output is no terminal, prints a meaning and a text for every line instead.\n"
+        "The meanings are:\n"
         "\n"
         "  too_many   too many connections are open: back_off lowers their limit\n"
         "  too_fast   connections or messages come too fast: back_off lowers their rate\n"
@@ -111,6 +263,7 @@ const struct command command_reply = {
     .options = option_rows,
     .exits = "  0      done\n"
              "  64     wrong usage\n"
+             "  66     a FILE cannot be read\n"
              "  71     an error of the operating system\n"
              "  78     the configuration file has errors, or cannot be read",
     .run = run_reply,
