@@ -2,7 +2,6 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """slotshare init, join and enroll, with real bridges on loopback."""
-import contextlib
 import json
 import os
 import random
@@ -11,15 +10,17 @@ import socket
 import ssl
 import subprocess
 import sys
+import threading
 import time
 import unittest
 from pathlib import Path
+from unittest import mock
 
-from bridges import BUILD, SLOTSHARE, Cluster, free_ports, wait_for
+from bridges import BUILD, PATIENCE, SLOTSHARE, Cluster, free_ports, wait_for
 from enrolled import DAY, PUBLISHER, Case
 
 sys.path.insert(0, os.path.join(BUILD, "share", "slotshare"))
-from enrollment import base, certificates, config, protocol  # noqa: E402
+from enrollment import base, certificates, config, enroll, protocol  # noqa: E402
 from enrollment.host import Host, files_of  # noqa: E402
 
 
@@ -86,7 +87,9 @@ class Life(Case):
 
         with self.subTest("renewal"):
             self.assertEqual(second.renew(days=100), "")
+            key = (second.etc / "node.key").read_text()
             self.assertIn("renewed", second.renew(days=130))
+            self.assertNotEqual((second.etc / "node.key").read_text(), key)
             issued = (second.etc / "node.pem").read_text()
             second.renew(days=130)
             self.assertEqual((second.etc / "node.pem").read_text(), issued, "a wrong clock gets a certificate each minute")
@@ -135,14 +138,51 @@ class Life(Case):
         self.assertEqual(fifth.members(), ["mta2", "mta3", "mta5"])
 
 
-class Expired(Case):
+class CaHost(Case):
     def test_the_ca_host_renews_its_own_certificate_without_its_bridge(self):
         """The bridge does not start with a certificate that has expired."""
         first = self.host("mta1", Cluster.LIMITS)
         first.invite()
-        with contextlib.suppress(base.Failure):  # the rest of a renewal needs the bridge
-            first.renew(days=370)
+        first.renew(days=370)
         self.assertGreater(certificates.validity((first.etc / "node.pem").read_text())[1], time.time() + 700 * DAY)
+
+    def test_a_crash_between_the_key_and_the_certificate(self):
+        first = self.host("mta1", Cluster.LIMITS)
+        first.invite()
+        Host({"config": first.config}).save_key(certificates.new_key())
+        first.renew()
+        first.start_bridge()
+
+    def test_a_retired_ca_host(self):
+        def warnings():
+            return [one["text"] for one in second.status()["trouble"] if one["kind"] == "certificate"]
+
+        first, second = self.host("mta1", Cluster.LIMITS), self.host("mta2")
+        self.add(second, self.found(first))
+        self.assertIn("init --new-ca", second.ask("member", "remove", "mta1", "--wait", "150")[1])
+        first.stop_service()
+        first.kill()
+        self.assertIn("init --new-ca", second.command("enroll", "--renew")[1])
+        self.assertEqual(warnings(), [])
+        os.utime(second.etc / "enrollment", (time.time() - DAY - 60,) * 2)
+        self.assertIn("init --new-ca", wait_for("the warning", warnings)[0])
+        second.kill()  # as when its certificate has expired
+        second.invite("--new-ca")
+        second.start_bridge()
+        os.utime(second.etc / "enrollment", (time.time() - DAY - 60,) * 2)
+        second.renew()
+        wait_for("the end of the warning", lambda: not warnings())
+
+    def test_the_listener_outlasts_a_lack_of_threads(self):
+        first = self.host("mta1", Cluster.LIMITS)
+        pin, _ = protocol.read_token(first.invite()[1])
+        address = "127.0.0.1", int(first.enroll_port)
+        threading.Thread(target=enroll.Server(Host({"config": first.config}), *address).run, daemon=True).start()
+        with mock.patch("threading.Thread.start", side_effect=RuntimeError("can't start new thread")):
+            for _ in range(enroll.STRANGERS_PER_ADDRESS + 1):
+                with socket.create_connection(address, PATIENCE) as connection:
+                    self.assertEqual(connection.recv(1), b"")
+        protocol.connect(*address, pin).connection.close()
 
 
 class Overwritten(Case):

@@ -1,9 +1,14 @@
 /* SPDX-License-Identifier: MIT */
 /* Health checks of this node: shm/monitor/health/list.h. The sampler checks the segment, and this
  * file adds what only the bridge knows. */
-#include "bridge/daemon/status/health_local.h"
+#include <limits.h>
+#include <string.h>
+#include <sys/stat.h>
+#include <time.h>
+
 #include "bridge/daemon/base/config_diff.h"
 #include "bridge/daemon/base/members.h"
+#include "bridge/daemon/status/health_local.h"
 #include "bridge/daemon/status/health_quota.h"
 #include "bridge/daemon/status/health_tables.h"
 #include "bridge/daemon/status/sampler.h"
@@ -163,6 +168,29 @@ static void add_problem_if_node_was_removed(const struct daemon *daemon, struct 
     }
 }
 
+/* slotshare-enroll sets the time of its directory whenever the CA host has answered. */
+static void add_problem_if_ca_host_is_silent(const struct daemon *daemon,
+                                             struct problem_list *out) {
+    char path[PATH_MAX];
+    struct stat status;
+    const char *slash = strrchr(daemon->config_path, '/');
+    (void)snprintf(path, sizeof path, "%.*senrollment",
+                   slash != NULL ? (int)(slash + 1 - daemon->config_path) : 0, daemon->config_path);
+    if (stat(path, &status) != 0 || time(NULL) - status.st_mtime < WALL_DAY_S) {
+        return;
+    }
+    const struct problem_facts facts = {
+        .kind = "certificate",
+        .about = "CA host",
+        .level = PROBLEM_WARNING,
+        .since = status.st_mtime,
+        .cost = "no certificate is renewed or revoked",
+        .advice = "if that host is gone, run 'slotshare init --new-ca' on one member; otherwise "
+                  "restart slotshare-enroll here and there, and test with",
+        .command = "slotshare enroll --renew"};
+    problem_add(out, &facts, "no contact with the CA host");
+}
+
 static bool node_is_witness(const struct daemon *daemon) {
     const struct conf *committed = daemon->configs.committed.conf;
     const struct conf_member *self =
@@ -187,6 +215,7 @@ static void add_membership_problems(struct daemon *daemon, struct problem_list *
     add_uncommitted_config_problem(daemon, out);
     add_ineffective_override_problems(&daemon->status, out);
     add_duplicate_member_problem(daemon, out);
+    add_problem_if_ca_host_is_silent(daemon, out);
     problem_add_certificates(out, net_certificates_expiry(daemon->net));
 }
 

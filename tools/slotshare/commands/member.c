@@ -2,6 +2,7 @@
 /* slotshare member: add a member to the cluster, or remove one. */
 #include <errno.h>
 #include <fcntl.h>
+#include <limits.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
@@ -190,6 +191,22 @@ static void print_next_steps(const struct settings *settings, char **operand, bo
     }
 }
 
+/* After 'slotshare init' or 'join', say what the removal of the CA host needs. Only that host knows
+ * that it is the one. */
+static void print_hint_of_ca_host(const struct edit *edit, const char *name) {
+    char path[PATH_MAX];
+    const char *slash = strrchr(edit->conf->ca, '/');
+    const int length = slash != NULL ? (int)(slash - edit->conf->ca) : 0;
+    (void)snprintf(path, sizeof path, "%.*s/enrollment", length, edit->conf->ca);
+    const bool enrolled = access(path, F_OK) == 0;
+    (void)snprintf(path, sizeof path, "%.*s/enrollment/ca.key", length, edit->conf->ca);
+    if (enrolled && (access(path, F_OK) != 0 || strcmp(name, edit->conf->node) == 0)) {
+        printf("If %s is the CA host, the others need a new one before their certificates expire.\n"
+               "Then run on one of them: slotshare init --new-ca\n",
+               name);
+    }
+}
+
 static int declare_member_dead(const struct ask *ask, const char *name) {
     json_t *answer = NULL;
     const int status =
@@ -307,6 +324,9 @@ static int change_members(const struct command *self, const struct settings *set
     }
     if (status == EX_OK || status == EX_TEMPFAIL) {
         print_next_steps(settings, operand, adding);
+        if (!adding) {
+            print_hint_of_ca_host(&edit, operand[1]);
+        }
     }
     config_edit_close(&edit);
     return status;

@@ -92,9 +92,9 @@ def write(path: Path, text: str, mode: int, owner: tuple[int, int] | None = None
     descriptor, new = tempfile.mkstemp(dir=path.parent, prefix=".slotshare.")
     try:
         with open(descriptor, "wb") as file:
+            os.fchmod(descriptor, mode)  # first, because the service may not change the files of other users
             if owner is not None:
                 os.fchown(descriptor, *owner)
-            os.fchmod(descriptor, mode)
             file.write(text.encode("utf-8", "surrogateescape"))
             file.flush()
             os.fsync(descriptor)

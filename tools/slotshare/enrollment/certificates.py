@@ -119,6 +119,11 @@ def have_same_key(certificate: str, csr: str) -> bool:
     return openssl("x509", "-in", "it", "-noout", "-pubkey", it=certificate) == openssl("req", "-in", "it", "-noout", "-pubkey", it=csr)
 
 
+def is_of_key(certificate: str, key: str) -> bool:
+    public = attempt("pkey", "-in", "it", "-pubout", it=key).stdout
+    return bool(public) and public == attempt("x509", "-in", "it", "-noout", "-pubkey", it=certificate).stdout
+
+
 def validity(certificate: str) -> tuple[int, int]:
     """Return when it was issued, and when it expires."""
     dates = openssl("x509", "-in", "it", "-noout", "-startdate", "-enddate", it=certificate).splitlines()

@@ -12,7 +12,7 @@ from collections import Counter
 
 from . import config, protocol, renewal
 from .authority import Authority
-from .base import BAD_CONFIG, UNAVAILABLE, USAGE, Failure, parse, printable
+from .base import BAD_CONFIG, LATER, UNAVAILABLE, USAGE, Failure, parse, printable, read
 from .host import Host
 
 HELP = """Usage: slotshare enroll [OPTION]...
@@ -20,9 +20,9 @@ HELP = """Usage: slotshare enroll [OPTION]...
 Keep the certificates of 'slotshare init' and 'slotshare join' valid.
 
 This is the service slotshare-enroll, which both commands start. It renews this member's
-certificate after a third of its lifetime, and fetches the list of revoked certificates each
-minute. On the CA host, it also answers joins and renewals. Mail does not depend on it until a
-certificate expires.
+key and certificate after a third of their lifetime, and fetches the list of revoked certificates
+each minute. On the CA host, it also answers joins and renewals. Mail does not depend on it until
+a certificate expires.
 
 Options:
   -c, --config FILE       the configuration (default: /etc/slotshare/slotshare.ini)
@@ -35,6 +35,7 @@ Exit status:
   64     wrong usage
   69     the CA host does not answer, its port is in use, or openssl failed
   71     an error of the operating system
+  75     not renewed yet, because other members do not trust the new CA
   77     no permission: use sudo
   78     this host was not set up by 'slotshare init' or 'slotshare join'
 """
@@ -42,6 +43,7 @@ Exit status:
 STRANGERS_MAX, STRANGERS_PER_ADDRESS = 128, 8
 STRANGER_SECONDS, CLIENT_SECONDS = 20, 120
 CONTACT_SECONDS, TICK_SECONDS, LOG_SECONDS = 60, 5, 10
+EXHAUSTED = MemoryError, RuntimeError  # the second: no further thread
 
 
 def log(text: str) -> None:
@@ -73,22 +75,35 @@ class Server:
                 self.quiet_until, self.unlogged = time.monotonic() + LOG_SECONDS, 0
 
     def run(self) -> None:
+        """Outlast a lack of descriptors, threads or memory, which ends with the connections that cause it."""
         while True:
             try:
-                connection, (peer, *_) = self.listener.accept()
-            except OSError as error:
-                self.log_stranger(f"cannot accept a connection: {error.strerror}")
-                time.sleep(1)
-                continue
-            with self.lock:
-                has_room = self.strangers[peer] < STRANGERS_PER_ADDRESS and sum(self.strangers.values()) < STRANGERS_MAX
-                if has_room:
-                    self.strangers[peer] += 1
+                self.accept()
+            except (OSError, *EXHAUSTED) as error:
+                with contextlib.suppress(MemoryError):
+                    self.log_stranger(f"cannot accept a connection: {str(error) or 'out of memory'}")
+                time.sleep(0.1)
+
+    def accept(self) -> None:
+        connection, (peer, *_) = self.listener.accept()
+        with self.lock:
+            has_room = self.strangers[peer] < STRANGERS_PER_ADDRESS and sum(self.strangers.values()) < STRANGERS_MAX
             if has_room:
-                threading.Thread(target=self.serve, args=(connection, peer), daemon=True).start()
-            else:
-                connection.close()
-                self.log_stranger(f"{peer}: refused: too many connections that have shown no secret")
+                self.strangers[peer] += 1
+        if not has_room:
+            connection.close()
+            self.log_stranger(f"{peer}: refused: too many connections that have shown no secret")
+            return
+        try:
+            threading.Thread(target=self.serve, args=(connection, peer), daemon=True).start()
+        except EXHAUSTED:
+            connection.close()
+            self.forget_stranger(peer)
+            raise
+
+    def forget_stranger(self, peer: str) -> None:
+        with self.lock:
+            self.strangers -= Counter([peer])
 
     def serve(self, plain: socket.socket, peer: str) -> None:
         known = False
@@ -102,8 +117,7 @@ class Server:
                 self.authority.authenticate(message)
                 known = True
             finally:
-                with self.lock:
-                    self.strangers -= Counter([peer])
+                self.forget_stranger(peer)
             if message["command"] == "join":
                 self.authority.join(channel, message, lambda text: log(f"{peer}: {text}"))
             else:
@@ -111,7 +125,7 @@ class Server:
                 channel.send(**answer)
                 if answer["certificate"] and answer["ready"]:
                     log(f"{peer}: issued a certificate for {message['name']}")
-        except (Failure, OSError) as error:
+        except (Failure, OSError, *EXHAUSTED) as error:
             if channel is None and isinstance(error, (ssl.SSLEOFError, ssl.SSLZeroReturnError)):
                 return  # a check whether the port is open
             (log if known else self.log_stranger)(f"{peer}: refused: {error}")
@@ -148,7 +162,10 @@ def main(words: list[str]) -> int:
     if record is None:
         raise Failure(BAD_CONFIG, "this host was not set up by 'slotshare init' or 'slotshare join'")
     if "renew" in options:
-        print(renewal.renew(host, now=True) or "not renewed yet: other members do not trust the new CA. Run 'slotshare join' there")
+        before, changes = read(host.certificate), renewal.renew(host, now=True)
+        if read(host.certificate) == before:
+            raise Failure(LATER, "not renewed yet: other members do not trust the new CA. Run 'slotshare join' there")
+        print(changes)
         return 0
     if record.get("authority"):
         listen = config.get(host.files(), "node", "listen")  # behind NAT, the host does not have its own address

@@ -24,7 +24,7 @@ from pathlib import Path
 
 from . import config
 from .base import BAD_CONFIG, LATER, UNAVAILABLE, USAGE, Failure, read, write
-from .protocol import NAME, Message, is_host
+from .protocol import BRIDGE_PORT, NAME, Message, is_host, split_address
 
 BIN = Path(__file__).resolve().parents[3] / "bin"
 BRIDGE = BIN / "slotshare-bridge" if (BIN / "slotshare-bridge").exists() else BIN.parent / "sbin/slotshare-bridge"
@@ -173,11 +173,16 @@ class Host:
         store(self.enrollment / "member.json", record)
 
     def save_key(self, key: str) -> None:
-        try:
-            user = pwd.getpwnam("slotshare") if os.geteuid() == 0 else None
-        except KeyError:
-            user = None
-        write(self.key, key, 0o400, (user.pw_uid, user.pw_gid) if user else None)
+        """The bridge must be able to read it: it gets the owner and the mode of the last one, or else the package's user."""
+        mode, owner = 0o400, None
+        if self.key.exists():
+            old = self.key.stat()
+            mode, owner = old.st_mode & 0o640, (old.st_uid, old.st_gid)
+        elif os.geteuid() == 0:
+            with contextlib.suppress(KeyError):
+                user = pwd.getpwnam("slotshare")
+                owner = user.pw_uid, user.pw_gid
+        write(self.key, key, mode, owner)
 
     def save_public(self, path: Path, text: str) -> None:
         if read(path) != text:
@@ -227,6 +232,13 @@ class Host:
         code, text = self.slotshare("status", "--json")
         status: Message = json.loads(text) if code == 0 else {}
         return status if status.get("epoch") else {}
+
+    def own_address(self) -> tuple[str, int] | None:
+        """Return where the other members connect to this one."""
+        urls = [one["url"] for one in self.status().get("members", []) if one["self"]]
+        urls += [config.get(self.files(), "cluster", f"{role} {(self.record() or {}).get('name', '').lower()}")
+                 for role in ("member", "witness")]
+        return next((split_address(url, BRIDGE_PORT) for url in urls if url), None)
 
     def session_seconds(self) -> float:
         return config.seconds(self.files(), "session", 6)

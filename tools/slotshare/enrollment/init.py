@@ -90,10 +90,11 @@ def found(host: Host, port: int, enroll_port: int, days: int) -> None:
 
 
 def replace_authority(host: Host, record: Message, enroll_port: int, days: int) -> None:
-    own = [member["url"] for member in host.status().get("members", []) if member["self"]]
-    if not own:
-        raise Failure(UNAVAILABLE, "--new-ca needs the bridge of this member: start it")
-    address = host.options.get("address") or protocol.split_address(own[0], BRIDGE_PORT)[0]
+    """This needs no bridge, because none starts once the certificates have expired."""
+    own = host.own_address()
+    if own is None:
+        raise Failure(REFUSED, "the cluster has removed this host: run 'slotshare init --new-ca' on a member")
+    address = host.options.get("address") or own[0]
     if not record.get("authority"):
         check_port(host, address, enroll_port)
     create_authority(host, record["name"], address, enroll_port, days, is_new=False)
@@ -139,7 +140,8 @@ def main(words: list[str]) -> int:
     if created or needs_bridge or host.has_units() and call("systemctl", "is-active", "slotshare-enroll")[0] != 0:
         notes.append(host.start(needs_bridge))
         if host.has_units():
-            host.await_session()
+            if "new-ca" not in options:  # the others may be cut off until they have joined again
+                host.await_session()
             wait_for(lambda: protocol.unreachable(record["host"], record["port"]) is None, 20)
     if is_first:
         notes = [f"{record['name']} is a cluster of one, and its CA host.", *notes, next_step()]

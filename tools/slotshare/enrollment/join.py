@@ -121,13 +121,15 @@ def main(words: list[str]) -> int:
             answer = channel.ask(command="go")
 
     renewal.check_answer(answer, request, name, pin)
-    host.save_record(name=name, host=server[0], port=server[1], pin=pin, secret=field(answer, "secret", str))
-    Authority(host).remove()
-    host.save_key(key)
-    host.save_public(host.ca, answer["ca"])
-    if field(answer, "ready", bool):
-        host.save_public(host.certificate, answer["certificate"])
-    else:
+    host.enrollment.mkdir(mode=0o700, exist_ok=True)
+    with host.certificates_lock():
+        host.save_record(name=name, host=server[0], port=server[1], pin=pin, secret=field(answer, "secret", str))
+        Authority(host).remove()
+        host.save_public(host.ca, answer["ca"])
+        if field(answer, "ready", bool):
+            host.save_key(key)
+            host.save_public(host.certificate, answer["certificate"])
+    if not answer["ready"]:
         renewal.renew(host)
     if not has_state:
         warn_of_shorter_drain(host, answer)
