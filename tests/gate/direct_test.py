@@ -532,6 +532,7 @@ class Restart(Case):
     def test_the_service_manager_keeps_the_slots(self) -> None:
         manager = self.manager()
         gate = self.host.gate()
+        self.assertIn(b"FDSTOREREMOVE=1", manager.recv(100))
         message, (stored,), _, _ = socket.recv_fds(manager, 100, 1)
         self.stack.callback(os.close, stored)
         self.assertIn(b"FDSTORE=1", message)
@@ -540,7 +541,8 @@ class Restart(Case):
         kill_children(gate)  # as systemd does
         gate.kill()
         gate.wait()
-        self.host.gate(before=("bash", "-c", f'LISTEN_PID=$$ LISTEN_FDS=1 exec "$@" 3<&{stored}', "sh"), pass_fds=[stored])
+        as_systemd = f'LISTEN_PID=$$ LISTEN_FDS=1 LISTEN_FDNAMES=slots exec "$@" 3<&{stored}'
+        self.host.gate(before=("bash", "-c", as_systemd, "sh"), pass_fds=[stored])
         self.assertEqual((worker.poll(), self.counter()["in_use"]), (None, 2))
         self.assertEqual((finish(busy[0]), worker.wait(PATIENCE)), (b"250", 0))
 

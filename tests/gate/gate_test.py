@@ -144,6 +144,13 @@ class Gate(Case):
         self.assertIn(b"421 4.3.2 slotshare", self.open(25, self.address, self.host.container()).recv(200))
         self.assertEqual(self.receiver.most, 1)
 
+    def test_a_drained_host_refuses_as_a_limit_of_0_does(self) -> None:
+        self.host.gate()
+        self.host.shell("slotshare drain")
+        client = self.begin()
+        client.settimeout(PATIENCE / 2)  # so only a refusal before the end of --wait arrives
+        self.assertEqual((client.recv(9), self.receiver.peers), (b"421 4.3.2", []))
+
     def test_a_program_that_gives_up_takes_no_slot(self) -> None:
         self.host.configure(limit(1))
         self.host.gate()

@@ -230,7 +230,7 @@ static void adopt_unknown_connection(const struct tracked *entry) {
     path.is_local = flow_query_local_socket(&path, &socket) && socket.state != 0;
     struct flow initial = flow_on_path(&path);
     initial.stage = FLOW_OPEN;
-    initial.slot_owner = borrowing_find_owner(&path);
+    initial.slot_owner = slot_owner_find(&path);
     (void)wire_add(&initial);
 }
 
@@ -250,7 +250,6 @@ static bool start_direct_mode(void) {
         return false;
     }
     settings.has_zones = conntrack_has_zones();
-    flows_probe_sock_diag();
     return flow_store_open(restore_flow);
 }
 
@@ -324,11 +323,6 @@ static void stop_direct_mode(bool is_off) {
         } else if (flow->wire->row != 0 && flow->stage != FLOW_GONE) {
             flow_store_write(flow);
         }
-    }
-    if (is_off) {
-        supervisor_close(&gate_segment);
-    } else {
-        gate_segment_hand_over();
     }
 }
 

@@ -203,17 +203,15 @@ struct slotshare_connection flow_connection_names(const struct flow *flow) {
     return (struct slotshare_connection){flow->binding, flow->names.domain, flow->names.host};
 }
 
-const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow) {
-    static struct slotshare_explanation limits;
-    const struct slotshare_connection connection = flow_connection_names(flow);
-    return gate_segment.result == SLOTSHARE_OK &&
-                   slotshare_explain(gate_segment.handle, &connection, &limits) == SLOTSHARE_OK
-               ? &limits
-               : NULL;
-}
-
-uint64_t counter_hash(const char *name) {
-    return XXH3_64bits(name, strlen(name)) | UINT64_C(1) << 63;
+const struct flow_limits *flow_look_up_limits(const struct flow *flow) {
+    static struct flow_limits limits;
+    const struct slotshare_connection to = flow_connection_names(flow);
+    if (gate_segment.result != SLOTSHARE_OK ||
+        slotshare_explain(gate_segment.handle, &to, &limits.why) != SLOTSHARE_OK) {
+        limits.why.count = 0;
+    }
+    limits_from_explanation(gate_segment.handle, &to, &limits.why, &limits.view);
+    return &limits;
 }
 
 /* ---- sockets ---- */

@@ -37,7 +37,7 @@
  */
 #include <urcu/list.h>
 
-#include "tools/lib/attempt.h"
+#include "tools/lib/booking.h"
 #include "tools/slotshare-gate/conntrack.h"
 #include "tools/slotshare-gate/gate.h"
 #include "tools/slotshare-gate/packet_queue.h"
@@ -83,13 +83,6 @@ struct path {
     bool is_local;       /**< the program's socket is in this network namespace */
 };
 
-struct booking {
-    uint64_t key;    /**< of its limits for messages, as in struct message_rates; 0: none */
-    int64_t paid_at; /**< when its first message was counted, if that has not begun; else 0 */
-    uint32_t count;  /**< of limits in which it has reserved capacity */
-    uint16_t bucket[SLOTSHARE_COUNTERS_MAX];
-};
-
 /** Times are those of clock_ms(). */
 struct flow {
     struct cds_list_head place; /**< its link in `flows` */
@@ -123,11 +116,13 @@ struct flow {
 
     /* Counting */
     enum counted counts;
-    uint64_t rules; /**< segment_facts.rules when `counts` was set */
-    struct booking booking;
-    int64_t paused_at; /**< since when a message waits for a rate limit; 0: none does */
-    uint32_t turns;    /**< how often the receiver has answered since commands cannot be seen */
-    int reports;       /**< lines of replies that were reported since the program has sent */
+    uint64_t rules;         /**< segment_facts.rules when `counts` was set */
+    struct booking booking; /**< the reservation of its first message */
+    uint64_t message_key; /**< as in struct limits_view; 0: it can use no credit, and leaves none */
+    int64_t paid_at;      /**< when its first message was counted, if that has not begun; else 0 */
+    int64_t paused_at;    /**< since when a message waits for a rate limit; 0: none does */
+    uint32_t turns;       /**< how often the receiver has answered since commands cannot be seen */
+    int reports;          /**< lines of replies that were reported since the program has sent */
 
     /* Eviction */
     int64_t excess_at;    /**< since when its slot is in excess; 0: it is not */
@@ -164,10 +159,26 @@ void flow_end(struct flow *flow);
 /** Look at all flows. Call this every SWEEP_MS, but not while events are handled. */
 void flows_sweep(void);
 
-/** Return its limits, which are valid until the next call. NULL: they are not known */
-const struct slotshare_explanation *flow_look_up_limits(const struct flow *flow);
+/** The limits of a flow. Both parts are empty if they are not known. */
+struct flow_limits {
+    struct limits_view view;
+    struct slotshare_explanation why; /**< it has their names, and also the observed ones */
+};
+
+/** Return its limits, which are valid until the next call. */
+const struct flow_limits *flow_look_up_limits(const struct flow *flow);
+
+/** Is this limit set for particular receivers? */
+static inline bool limit_is_for_specific_receiver(const struct slotshare_limit *limit) {
+    return limit->limit != SLOTSHARE_UNLIMITED && limit->scope != SLOTSHARE_SCOPE_GLOBAL &&
+           limit->scope != SLOTSHARE_SCOPE_BINDING;
+}
+
+static inline bool connection_limit_is_full(const struct bound *bound) {
+    return bound->window_ms == 0 && !bound->admits;
+}
+
 struct slotshare_connection flow_connection_names(const struct flow *flow);
-uint64_t counter_hash(const char *name);
 
 /** Log why the gate ends a flow, but at most one flow in a second. */
 void flow_log_end(const struct flow *flow, const char *reason);
@@ -201,9 +212,6 @@ void admission_check_flow(struct flow *flow, int64_t now);
 
 /* ---- borrowing ---- */
 
-/** Return the value for `slot_owner` of a flow on this path. */
-pid_t borrowing_find_owner(const struct path *path);
-
 /** Has its program a slot that no other flow uses, and that covers this one? */
 enum loan { LOAN_POSSIBLE, LOAN_NO_SLOT, LOAN_OTHER_RECEIVER };
 
@@ -214,10 +222,6 @@ enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter);
 void borrowing_check_loan(struct flow *flow, int64_t now);
 
 /* ---- flow_booking.c ---- */
-
-/** Do these limits have capacity for a message, besides what flows have reserved? */
-bool rate_limits_can_reserve_message(const struct message_rates *rates);
-void reserve_first_message(struct flow *flow, const struct message_rates *rates);
 
 /** Has another flow left a counted message that this one can use? */
 bool prepaid_message_is_available(const struct flow *flow);
@@ -235,7 +239,7 @@ void expire_first_message_reservation(struct flow *flow, int64_t now);
 /* ---- counting ---- */
 
 /** Note whether these limits count messages or recipients. */
-void counting_note_limits(struct flow *flow, const struct slotshare_explanation *limits);
+void counting_note_limits(struct flow *flow, const struct limits_view *limits);
 
 /** The same for an open flow, if the limits have changed. @return whether they have */
 bool counting_refresh_limits(struct flow *flow);

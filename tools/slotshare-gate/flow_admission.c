@@ -121,7 +121,7 @@ static int find_programs_own_slot_in_counter(const struct slotshare_counter_stat
         const struct slotshare_limit *limit = &lender->limits->counter[i];
         if (is_destination_connection_limit(limit) &&
             is_same_destination(limit->counter, counter->name)) {
-            const uint64_t hash = counter_hash(counter->name);
+            const uint64_t hash = limits_hash_name(counter->name) | UINT64_C(1) << 63; /* never 0 */
             lender->counter = counter->index;
             lender->slots = 0;
             (void)slotshare_stat_slots(gate_segment.handle, count_slot_of_owning_program, lender);
@@ -134,14 +134,7 @@ static int find_programs_own_slot_in_counter(const struct slotshare_counter_stat
 }
 
 static int64_t count_unused_slots(pid_t slot_owner) {
-    return slot_owner_count_slots(gate_segment.handle, slot_owner) -
-           count_flows_using_programs_own_slots(slot_owner, 0);
-}
-
-pid_t borrowing_find_owner(const struct path *path) {
-    return path->is_local && gate_segment.result == SLOTSHARE_OK
-               ? slot_owner_find(gate_segment.handle, &path->tuple, path->route.device)
-               : 0;
+    return slot_owner_count_slots(slot_owner) - count_flows_using_programs_own_slots(slot_owner, 0);
 }
 
 /* A slot for one destination does not cover a connection to another one that has its own limit. */
@@ -151,8 +144,8 @@ enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter) {
     if (lender.pid == 0 || count_unused_slots(lender.pid) <= 0) {
         return LOAN_NO_SLOT;
     }
-    lender.limits = flow_look_up_limits(flow);
-    for (uint32_t i = 0; lender.limits != NULL && i < lender.limits->count; i++) {
+    lender.limits = &flow_look_up_limits(flow)->why;
+    for (uint32_t i = 0; i < lender.limits->count; i++) {
         has_own_limit =
             has_own_limit || is_destination_connection_limit(&lender.limits->counter[i]);
     }
@@ -216,7 +209,7 @@ static void apply_acquire_result(struct flow *flow, int result) {
 /* Mail for a container of this host, as from a proxy for inbound mail, is not outgoing. It counts
  * only if a limit names it. */
 static bool flow_is_exempt(const struct flow *flow, const struct slotshare_explanation *limits) {
-    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
+    for (uint32_t i = 0; i < limits->count; i++) {
         if (limit_is_for_specific_receiver(&limits->counter[i])) {
             return false;
         }
@@ -239,61 +232,53 @@ static bool acquire_with_prepaid_message(struct flow *flow) {
     return true;
 }
 
-static bool has_connection_rate_limit(const struct slotshare_explanation *limits,
-                                      const struct message_rates *rates) {
-    uint32_t count = 0;
-    for (uint32_t i = 0; i < limits->count; i++) {
-        const struct slotshare_limit *limit = &limits->counter[i];
-        count += limit->seconds != 0 && !limit->observed && limit->limit != SLOTSHARE_UNLIMITED;
+static bool has_connection_rate_limit(const struct limits_view *limits) {
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (limits->bound[i].window_ms != 0 && !bound_counts_messages(&limits->bound[i])) {
+            return true;
+        }
     }
-    return count > rates->count;
+    return false;
 }
 
 /* Try for a slot without counting the first message yet: see flow_booking.c.
  * @return false: the flow must ask for its slot, as its payment says */
-static bool acquire_and_reserve_message(struct flow *flow,
-                                        const struct slotshare_explanation *limits) {
+static bool acquire_and_reserve_message(struct flow *flow, const struct limits_view *limits) {
     const struct slotshare_connection to = flow_connection_names(flow);
-    struct message_rates rates;
-    message_rates_read(gate_segment.handle, &to, limits, &rates);
-    flow->booking.key = rates.key;
+    flow->message_key = limits->message_key;
     if (acquire_with_prepaid_message(flow)) {
         return true;
     }
-    if (!rates.can_wait) {
+    if (!limits->can_count_later) {
         return false;
     }
-    if (!rate_limits_can_reserve_message(&rates)) {
+    if (booking_find_shortage(NULL, limits, 1) != NULL) {
         flow->result = SLOTSHARE_FULL; /* the next sweep tries again */
         return true;
     }
     if (slotshare_acquire(gate_segment.handle, &to, &flow->slot) != SLOTSHARE_OK) {
         /* It may have to release its slot unused, and a connection rate would count that. */
-        flow->payment =
-            has_connection_rate_limit(limits, &rates) ? PAYMENT_WITH_SLOT : PAYMENT_AFTER_SLOT;
+        flow->payment = has_connection_rate_limit(limits) ? PAYMENT_WITH_SLOT : PAYMENT_AFTER_SLOT;
         return false;
     }
-    reserve_first_message(flow, &rates);
+    booking_reserve(&flow->booking, limits, 1);
+    flow->payment = PAYMENT_OWED;
     apply_acquire_result(flow, SLOTSHARE_OK);
     return true;
 }
 
 /* @return false: its limits have no capacity for a message any more */
 static bool reserve_message_after_wait(struct flow *flow) {
-    const struct slotshare_connection to = flow_connection_names(flow);
-    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
-    struct message_rates rates = {.can_wait = false};
     if (prepaid_message_is_available(flow)) {
         use_prepaid_message(flow);
         return true;
     }
-    if (limits != NULL) {
-        message_rates_read(gate_segment.handle, &to, limits, &rates);
-    }
-    if (!rates.can_wait || !rate_limits_can_reserve_message(&rates)) {
+    const struct limits_view *limits = &flow_look_up_limits(flow)->view;
+    if (!limits->can_count_later || booking_find_shortage(NULL, limits, 1) != NULL) {
         return false;
     }
-    reserve_first_message(flow, &rates);
+    booking_reserve(&flow->booking, limits, 1);
+    flow->payment = PAYMENT_OWED;
     return true;
 }
 
@@ -301,7 +286,7 @@ static bool reserve_message_after_wait(struct flow *flow) {
 static void apply_acquire_of_slot_and_message(struct flow *flow, int result) {
     if (result == SLOTSHARE_OK && flow->payment == PAYMENT_WITH_SLOT) {
         flow->payment = PAYMENT_PAID;
-        flow->booking.paid_at = clock_ms();
+        flow->paid_at = clock_ms();
     } else if (result == SLOTSHARE_OK && flow->payment == PAYMENT_AFTER_SLOT &&
                !reserve_message_after_wait(flow)) {
         (void)slotshare_release(gate_segment.handle, flow->slot);
@@ -310,9 +295,9 @@ static void apply_acquire_of_slot_and_message(struct flow *flow, int result) {
     apply_acquire_result(flow, result);
 }
 
-static bool any_limit_has_waiters(const struct slotshare_explanation *limits) {
-    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (limits->counter[i].waiting > 0) {
+static bool any_limit_has_waiters(const struct limits_view *limits) {
+    for (uint32_t i = 0; i < limits->count; i++) {
+        if (limits->bound[i].waiting > 0) {
             return true;
         }
     }
@@ -339,15 +324,16 @@ static void ask_library_for_slot(struct flow *flow, bool may_queue) {
 
 /* A limit for recipients counts a message at DATA, because only then are they known. */
 static void acquire_for_flow(struct flow *flow) {
-    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
+    const struct flow_limits *known = flow_look_up_limits(flow);
+    const struct limits_view *limits = &known->view;
     const bool is_new = flow->stage == FLOW_WAITING;
     counting_note_limits(flow, limits);
-    if (flow_is_exempt(flow, limits)) {
+    if (flow_is_exempt(flow, &known->why)) {
         admit_flow(flow, CLAIM_NEEDLESS);
         return;
     }
-    if (is_new && flow->counts == COUNTS_RECIPIENTS && limits != NULL &&
-        find_rate_beyond_timeout(limits, settings.wait_ms) != NULL) {
+    if (is_new && flow->counts == COUNTS_RECIPIENTS &&
+        limits_find_exhausted_rate(limits, settings.wait_ms) != NULL) {
         settings.mode->refuse(flow, no_slot);
         return;
     }
@@ -359,8 +345,7 @@ static void acquire_for_flow(struct flow *flow) {
         flow->payment = flow->counts == COUNTS_RECIPIENTS ? PAYMENT_NONE : PAYMENT_WITH_SLOT;
     }
     /* A SYN of TCP Fast Open carries data that cannot be held back, so count its message now. */
-    const bool can_count_later =
-        is_new && flow->counts == COUNTS_MESSAGES && limits != NULL && !flow->has_early_data;
+    const bool can_count_later = is_new && flow->counts == COUNTS_MESSAGES && !flow->has_early_data;
     if (!can_count_later || !acquire_and_reserve_message(flow, limits)) {
         ask_library_for_slot(flow, !stands_back);
     }
@@ -457,7 +442,7 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
     flow->wire->has_fast_clock = path.is_local;
     flow->wire->check_at = flow->since + BEFORE_FIRST_TIMEOUT_MS;
     hold_syn(flow, queued);
-    flow->slot_owner = borrowing_find_owner(&path);
+    flow->slot_owner = slot_owner_find(&path);
     admission_request_slot(flow);
 }
 
@@ -593,13 +578,7 @@ static bool cannot_succeed_in_time(struct flow *flow, int64_t now, int64_t left_
         return false;
     }
     flow->look_at = now + CHECK_MS;
-    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
-    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (!limits->counter[i].would_admit && limits->counter[i].limit == 0) {
-            return true;
-        }
-    }
-    return limits != NULL && find_rate_beyond_timeout(limits, left_ms) != NULL;
+    return limits_find_futile(&flow_look_up_limits(flow)->view, left_ms) != NULL;
 }
 
 void admission_begin_sweep(void) {

@@ -88,30 +88,22 @@ static void close_if_share_was_lost(struct flow *flow, int64_t now) {
 
 /* ---- waiters on this host ---- */
 
-static int32_t *waiter_count_of_counter(const char *counter) {
-    return &demand[counter_hash(counter) % COUNTERS];
-}
-
-static bool connection_limit_is_full(const struct slotshare_limit *limit) {
-    return limit->seconds == 0 && !limit->would_admit;
-}
-
 /* Add a waiter, or with -1 a slot that is about to be free. */
 static void adjust_waiter_counts(const struct flow *flow, int32_t count) {
-    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
+    const struct limits_view *limits = &flow_look_up_limits(flow)->view;
     total_demand += count;
-    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (connection_limit_is_full(&limits->counter[i])) {
-            *waiter_count_of_counter(limits->counter[i].counter) += count;
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (connection_limit_is_full(&limits->bound[i])) {
+            demand[limits->bound[i].id % COUNTERS] += count;
         }
     }
 }
 
 static bool slot_is_wanted_by_waiter(const struct flow *flow) {
-    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
-    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (connection_limit_is_full(&limits->counter[i]) &&
-            *waiter_count_of_counter(limits->counter[i].counter) > 0) {
+    const struct limits_view *limits = &flow_look_up_limits(flow)->view;
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (connection_limit_is_full(&limits->bound[i]) &&
+            demand[limits->bound[i].id % COUNTERS] > 0) {
             return true;
         }
     }
@@ -137,7 +129,7 @@ static int collect_waiter_near_timeout(const struct slotshare_owner_stat *owner,
 static int add_other_programs_waiters(const struct slotshare_counter_stat *counter, void *arg) {
     const struct other_waiters *waiters = arg;
     for (size_t i = 0; i < waiters->count; i++) {
-        *waiter_count_of_counter(counter->name) += waiters->counter[i] == counter->index;
+        demand[limits_hash_name(counter->name) % COUNTERS] += waiters->counter[i] == counter->index;
     }
     return 0;
 }

@@ -24,11 +24,11 @@ struct inspection {
 
 /* ---- counting ---- */
 
-void counting_note_limits(struct flow *flow, const struct slotshare_explanation *limits) {
-    flow->counts = COUNTS_CONNECTIONS;
-    if (limits != NULL && has_limit_of_kind(limits, conf_counts_messages)) {
-        flow->counts =
-            has_limit_of_kind(limits, conf_counts_recipients) ? COUNTS_RECIPIENTS : COUNTS_MESSAGES;
+void counting_note_limits(struct flow *flow, const struct limits_view *limits) {
+    flow->counts =
+        (limits->units & 1U << SLOTSHARE_UNIT_MESSAGES) != 0 ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
+    if ((limits->units & 1U << SLOTSHARE_UNIT_RECIPIENTS) != 0) {
+        flow->counts = COUNTS_RECIPIENTS;
     }
     flow->rules = segment_facts.rules;
 }
@@ -38,7 +38,7 @@ bool counting_refresh_limits(struct flow *flow) {
         gate_segment.result != SLOTSHARE_OK) {
         return false;
     }
-    counting_note_limits(flow, flow_look_up_limits(flow));
+    counting_note_limits(flow, &flow_look_up_limits(flow)->view);
     return true;
 }
 
@@ -95,10 +95,16 @@ void counting_pay_in_advance(struct flow *flow) {
 }
 
 static void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
-    if (flow->counts != COUNTS_CONNECTIONS && flow->claim == CLAIM_HELD) {
-        const struct slotshare_explanation *limits = flow_look_up_limits(flow);
-        if (limits != NULL) {
-            status_note_uncounted_messages(limits, is_likely_over);
+    if (flow->counts == COUNTS_CONNECTIONS || flow->claim != CLAIM_HELD) {
+        return;
+    }
+    const struct slotshare_explanation *why = &flow_look_up_limits(flow)->why;
+    for (const struct slotshare_limit *limit = why->counter; limit < why->counter + why->count;
+         limit++) {
+        const struct bound kind = {.unit =
+                                       get_limit_details(gate_segment.handle, limit, NULL).unit};
+        if (limit->limit != SLOTSHARE_UNLIMITED && bound_counts_messages(&kind)) {
+            status_note_uncounted_messages(limit, is_likely_over);
         }
     }
 }

@@ -10,7 +10,6 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "tools/slotshare-gate/flow.h"
@@ -145,7 +144,7 @@ static uint32_t read_next_row(int fd, uint32_t row, struct stored_flow *out) {
 
 bool flow_store_open(void (*take)(struct flow *flow)) {
     struct stored_flow state;
-    file = gate_open_file("flows", S_IRUSR | S_IWUSR);
+    file = gate_open_file("flows");
     if (file >= 0 && !has_current_header(file) &&
         (ftruncate(file, 0) != 0 || pwrite(file, &header, sizeof header, 0) != sizeof header)) {
         service_log("cannot store the list of connections next to the segment: %s",

@@ -34,13 +34,13 @@ static void schedule_flow_end(struct flow *flow, int64_t now) {
 }
 
 static bool is_limit_full(const struct flow *flow) {
-    const struct slotshare_explanation *limits = flow_look_up_limits(flow);
-    for (uint32_t i = 0; limits != NULL && i < limits->count; i++) {
-        if (limits->counter[i].seconds == 0 && !limits->counter[i].would_admit) {
+    const struct limits_view *limits = &flow_look_up_limits(flow)->view;
+    for (unsigned i = 0; i < limits->count; i++) {
+        if (connection_limit_is_full(&limits->bound[i])) {
             return true;
         }
     }
-    return limits == NULL;
+    return gate_segment.result != SLOTSHARE_OK;
 }
 
 /* Without LABEL_ADMITTED, the firewall drops a late SYN-ACK. One may have come just before. */

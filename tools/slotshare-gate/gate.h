@@ -16,6 +16,7 @@
 
 #include "conf/base/name.h"
 #include "shm/monitor/gate_state.h"
+#include "shm/system/clock.h"
 #include "shm/system/ip.h"
 #include "shm/system/smtp_ports.h"
 #include "tools/lib/dns_cache.h"
@@ -74,18 +75,14 @@ void gate_unwatch_fd(int fd);
 /** Handle events for this time. */
 void gate_handle_events(int64_t for_ms);
 
-/** Start a child process that has no other descriptors than these, which become 0, 1, ...
- * @return its id; -1, and errno */
-pid_t gate_fork(const char *name, const int *fds, int count, void (*run)(void));
-
 /** The binding is the address that receivers see, unless --bindings has "ADDRESS=NAME". */
 void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]);
 
 /** Write the path of a file next to the segment. */
 void gate_file_path(const char *ending, char out[PATH_MAX]);
 
-/** Open a file next to the segment, or create it. @return -1, after a message */
-int gate_open_file(const char *ending, mode_t mode);
+/** Open a private file next to the segment, or create it. @return -1, after a message */
+int gate_open_file(const char *ending);
 
 struct flow;
 
@@ -106,7 +103,7 @@ struct mode {
     bool (*take_over)(int kept);
     /** Test that connections arrive. NULL: no test. @return false, after a message */
     bool (*check_path)(void);
-    /** Stop, and close the segment. is_off: no further gate will start */
+    /** Finish what must not outlive this process. is_off: no further gate will start */
     void (*stop)(bool is_off);
 
     /* ---- on a flow (flow.h) ---- */
@@ -145,10 +142,9 @@ bool status_publish(enum gate_mode mode);
 /** Withdraw that status, because the gate has failed to start. */
 void status_withdraw(void);
 
-/** Note that the messages of a connection under these limits cannot be counted.
+/** Note that the messages of a connection under this limit cannot be counted.
  * @param is_likely_over  it seems to carry more than the one message that was counted */
-void status_note_uncounted_messages(const struct slotshare_explanation *limits,
-                                    bool is_likely_over);
+void status_note_uncounted_messages(const struct slotshare_limit *limit, bool is_likely_over);
 
 /** Note that a SYN was dropped because conntrack does not follow it. */
 void status_note_untracked_syn(void);
@@ -214,27 +210,6 @@ bool firewall_upkeep_start(void);
 bool firewall_upkeep_has_failed(void);
 void firewall_upkeep_stop(void);
 
-/* ---- limits ---- */
-
-/** Is one of these limits set by an option of this kind, such as conf_counts_messages()? */
-static inline bool has_limit_of_kind(const struct slotshare_explanation *limits,
-                                     bool (*is_kind)(enum conf_option option)) {
-    for (uint32_t i = 0; i < limits->count; i++) {
-        const struct slotshare_limit *limit = &limits->counter[i];
-        if (limit->limit != SLOTSHARE_UNLIMITED &&
-            is_kind(find_limit_option_by_name(limit->option))) {
-            return true;
-        }
-    }
-    return false;
-}
-
-/** Is this limit set for particular receivers? */
-static inline bool limit_is_for_specific_receiver(const struct slotshare_limit *limit) {
-    return limit->limit != SLOTSHARE_UNLIMITED && limit->scope != SLOTSHARE_SCOPE_GLOBAL &&
-           limit->scope != SLOTSHARE_SCOPE_BINDING;
-}
-
 /* ---- names (reverse_names.c) ---- */
 
 /** Begin to collect the names of addresses from DNS answers. @return false, after a message */
@@ -253,11 +228,11 @@ bool reverse_names_choose(slotshare *handle, const char *binding, const union ad
  * @return false, and errno */
 bool slot_owner_start(void);
 
+struct path;
+
 /** Find the process with slots that has a connection: itself, in a child, or in a client.
- * @param tuple   as the program sees it
- * @param device  to which its socket may be bound; 0: none
  * @return 0: there is none */
-pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device);
+pid_t slot_owner_find(const struct path *path);
 
 enum { SIBLINGS_MAX = 64 };
 
@@ -268,7 +243,7 @@ int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
                                            const uint32_t others[SIBLINGS_MAX]);
 
 /** Return how many connections of a process have slots. */
-uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid);
+uint32_t slot_owner_count_slots(pid_t pid);
 
 /* ---- the segment (segment.c) ---- */
 
@@ -282,7 +257,11 @@ struct segment_facts {
 extern struct segment_facts segment_facts;
 
 /** Note the result of a library call, which can show that the segment is lost. */
-void gate_segment_note_result(int result);
+static inline void gate_segment_note_result(int result) {
+    if (gate_segment.result == SLOTSHARE_OK && result_means_segment_is_lost(result)) {
+        supervisor_retire_segment(&gate_segment, result, clock_ms());
+    }
+}
 
 /**
  * Open the segment, or close it if it is lost and no longer used. Call this often.

@@ -1,12 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
 /**
- * Keep the gate's slots while no gate runs, because its connections go on.
- *
- * The slots belong to a descriptor of slotshare_keep_fd(). Two parties have a copy: systemd's
- * descriptor store, and a child process, slotshare-keep. When the gate has ended, that child hands
- * the descriptor to the next gate, over the socket NAME.keep. If none comes, it exits when the last
- * connection has ended.
+ * Keep the gate's slots while no gate runs, because its connections go on (tools/lib/keeper.h).
+ * When the gate has ended, its keeper hands the descriptor of the slots to the next gate, over the
+ * socket NAME.keep. If none comes, it exits when the last connection has ended.
  */
 #include <stdbool.h>
 
@@ -24,7 +21,7 @@ void keeper_hold_unadopted_slots(void);
 void keeper_start(int kept, bool outlives);
 
 /** Keep no slots any more. */
-void keeper_stop(void);
+void keeper_end(void);
 
 /** End the child of a gate that has ended. */
 void keeper_stop_previous(void);

@@ -9,7 +9,6 @@
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
-#include <sys/prctl.h>
 #include <sys/signalfd.h>
 #include <sys/stat.h>
 #include <sysexits.h>
@@ -18,13 +17,12 @@
 #include "conf/base/array.h"
 #include "shm/monitor/gate_state.h"
 #include "shm/system/clock.h"
-#include "shm/system/syscalls.h"
 #include "shm/util/cmdline.h"
 #include "shm/util/sd_notify.h"
 #include "shm/util/stdio_guard.h"
 #include "shm/util/text.h"
 #include "tools/lib/admin_client.h"
-#include "tools/lib/safe_call.h"
+#include "tools/lib/report.h"
 #include "tools/slotshare-gate/flow.h"
 #include "tools/slotshare-gate/keeper.h"
 
@@ -121,20 +119,6 @@ void gate_unwatch_fd(int fd) {
     (void)epoll_ctl(epoll, EPOLL_CTL_DEL, fd, NULL);
 }
 
-pid_t gate_fork(const char *name, const int *fds, int count, void (*run)(void)) {
-    const pid_t child = fork();
-    if (child == 0) {
-        (void)prctl(PR_SET_NAME, name);
-        for (int i = 0; i < count; i++) {
-            (void)dup2(fds[i], i); /* at most the three standard ones, which are not among `fds` */
-        }
-        (void)syscall(SYS_close_range, count, ~0U, 0);
-        run();
-        _exit(0);
-    }
-    return child;
-}
-
 void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]) {
     char own[INET6_ADDRSTRLEN];
     const char *name = own;
@@ -149,24 +133,13 @@ void gate_file_path(const char *ending, char out[PATH_MAX]) {
     path_beside_segment(segment, ending, out);
 }
 
-/* Other users can write to the directory, so use only a file of this user. */
-int gate_open_file(const char *ending, mode_t mode) {
-    enum { FLAGS = O_RDWR | O_NOFOLLOW | O_NONBLOCK | O_CLOEXEC };
+int gate_open_file(const char *ending) {
     char path[PATH_MAX];
-    struct stat file;
     gate_file_path(ending, path);
-    int fd = open(path, FLAGS);
-    if (fd < 0 || fstat(fd, &file) != 0 || file.st_uid != geteuid() || file.st_nlink != 1 ||
-        file.st_mode != (S_IFREG | mode)) {
-        (void)close(fd);
-        (void)unlink(path);
-        fd = open(path, FLAGS | O_CREAT | O_EXCL, mode);
-    }
-    if (fd < 0 || fchmod(fd, mode) != 0) {
+    const int fd = open_own_file(path, S_IRUSR | S_IWUSR);
+    if (fd < 0) {
         service_log("%s: %s; the gate needs to write to the directory of the segment", path,
                     strerror(errno));
-        (void)close(fd);
-        return -1;
     }
     return fd;
 }
@@ -238,6 +211,7 @@ static bool switch_on(enum gate_mode chosen) {
     (void)signal(SIGPIPE, SIG_IGN);
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
     keeper_receive_previous_slots();
+    flows_probe_sock_diag();
     epoll = epoll_create1(EPOLL_CLOEXEC);
     signals = signalfd(-1, &ends, SFD_CLOEXEC);
     if (!slot_owner_start() || !gate_watch_fd(signals, EPOLLIN, &watcher)) {
@@ -440,6 +414,11 @@ int main(int argc, char **argv) {
                 settings.holds ? "waits" : "passes");
     status = run_event_loop();
     settings.mode->stop(stopped);
+    if (stopped || settings.mode->take_over == NULL) {
+        supervisor_close(&gate_segment);
+    } else {
+        gate_segment_hand_over();
+    }
     if (stopped) {
         status = remove_rules_and_files();
         service_log("off");

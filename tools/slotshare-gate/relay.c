@@ -446,7 +446,7 @@ static void begin_connection(int fd, const struct path *path) {
     }
     flow->relayed->server.fd = -1;
     if (add_side_to_epoll(flow, &flow->relayed->client, fd)) {
-        flow->slot_owner = borrowing_find_owner(path);
+        flow->slot_owner = slot_owner_find(path);
         admission_request_slot(flow);
     } else {
         flow_end(flow);
@@ -597,7 +597,6 @@ static void stop_relay(bool is_off) {
     finish_busy_connections(FINISH_MS);
     end_all_connections();
     finish_busy_connections(CLOSE_MS + SWEEP_MS);
-    supervisor_close(&gate_segment);
 }
 
 const struct mode relay_mode = {.start = start_relay,

@@ -19,7 +19,7 @@
 
 #include "conf/conf.h"
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/gate.h"
+#include "tools/slotshare-gate/flow.h"
 #include "tools/slotshare-gate/packet_log.h"
 
 /* In a file, so that the next gate knows them, also while the DNS does not answer. Other answers
@@ -143,7 +143,7 @@ static void read_logged_dns_answers(struct watcher *self, uint32_t events) {
 bool reverse_names_start(void) {
     static struct watcher watcher = {read_logged_dns_answers};
     struct stat file;
-    const int fd = gate_open_file("names", S_IRUSR | S_IWUSR);
+    const int fd = gate_open_file("names");
     if (fd < 0) {
         return false;
     }

@@ -47,7 +47,7 @@ static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
 }
 
 static void prepare_to_close_segment(struct supervisor *self) {
-    keeper_stop();
+    keeper_end();
     gate_unwatch_fd(slotshare_queue_fd(self->queue));
 }
 
@@ -78,12 +78,6 @@ void gate_segment_hand_over(void) {
     (void)close(slotshare_leave(gate_segment.handle));
     gate_segment.queue = NULL;
     gate_segment.handle = NULL;
-}
-
-void gate_segment_note_result(int result) {
-    if (gate_segment.result == SLOTSHARE_OK && result_means_segment_is_lost(result)) {
-        supervisor_retire_segment(&gate_segment, result, clock_ms());
-    }
 }
 
 bool gate_segment_maintain(void) {

@@ -13,6 +13,7 @@
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
+#include <sys/prctl.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -20,7 +21,8 @@
 #include "shm/system/sock_diag.h"
 #include "shm/system/syscalls.h"
 #include "shm/util/text.h"
-#include "tools/slotshare-gate/gate.h"
+#include "tools/lib/keeper.h"
+#include "tools/slotshare-gate/flow.h"
 
 enum { PATH_BYTES = 64 };
 
@@ -177,13 +179,22 @@ static int find_socket_of_same_process(const struct question *question) {
     return found && search.first < SIBLINGS_MAX ? search.first : -1;
 }
 
-static void serve_socket_owner_queries(void) {
+/* gate: the socket on which it gets questions. @return false, and errno */
+static bool start_helper(int gate) {
     struct question question;
-    while (read(STDIN_FILENO, &question, sizeof question) == sizeof question) {
+    const pid_t child = fork();
+    if (child != 0) {
+        return child > 0;
+    }
+    (void)prctl(PR_SET_NAME, "slotshare-find");
+    redirect_stdio_to_null();
+    close_other_descriptors(&gate, 1);
+    while (read(gate, &question, sizeof question) == sizeof question) {
         const int answer =
             question.pid != 0 ? is_in_family(&question) : find_socket_of_same_process(&question);
-        (void)send(STDOUT_FILENO, &answer, sizeof answer, MSG_NOSIGNAL);
+        (void)send(gate, &answer, sizeof answer, MSG_NOSIGNAL);
     }
+    _exit(0);
 }
 
 /* ---- the gate's side ---- */
@@ -211,9 +222,7 @@ bool slot_owner_start(void) {
     int pair[2];
     warn_if_pidfd_getfd_is_forbidden();
     if (socketpair(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC, 0, pair) != 0 ||
-        gate_fork("slotshare-find", (const int[]){pair[1], pair[1]}, 2,
-                  serve_socket_owner_queries) < 0 ||
-        syscall(SYS_capget, &self, caps) != 0) {
+        !start_helper(pair[1]) || syscall(SYS_capget, &self, caps) != 0) {
         return false;
     }
     (void)close(pair[1]);
@@ -250,33 +259,9 @@ int slot_owner_find_socket_of_same_process(uint32_t inode, uid_t user,
 }
 
 struct search {
-    const struct tuple *tuple;
-    uint32_t device;
-    bool is_asked; /* the kernel, for the socket */
+    const struct path *path; /* NULL: the kernel was asked for its socket */
     struct question question;
 };
-
-static bool store_socket_identity(const struct inet_diag_msg *found, void *arg) {
-    struct search *search = arg;
-    search->question.user = found->idiag_uid;
-    search->question.inode = found->idiag_inode;
-    return true;
-}
-
-static void find_socket(struct search *search) {
-    const size_t size = ip_size(search->tuple->to.any.sa_family);
-    struct inet_diag_req_v2 wanted = {
-        .sdiag_family = (uint8_t)search->tuple->to.any.sa_family,
-        .idiag_states = ~0U,
-        .id = {.idiag_sport = search->tuple->from.v4.sin_port,
-               .idiag_if = search->device,
-               .idiag_dport = search->tuple->to.v4.sin_port,
-               .idiag_cookie = {INET_DIAG_NOCOOKIE, INET_DIAG_NOCOOKIE}}};
-    memcpy(wanted.id.idiag_src, ip_bytes(&search->tuple->from.any), size);
-    memcpy(wanted.id.idiag_dst, ip_bytes(&search->tuple->to.any), size);
-    (void)sock_diag_query(&wanted, false, store_socket_identity, search);
-    search->is_asked = true;
-}
 
 static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, void *arg) {
     struct search *search = arg;
@@ -285,8 +270,10 @@ static int check_if_owner_has_socket(const struct slotshare_owner_stat *owner, v
     if (owner->held == 0 || owner->pid == 0 || owner->pid == getpid()) {
         return 0;
     }
-    if (!search->is_asked) {
-        find_socket(search);
+    if (search->path != NULL) {
+        struct local_socket socket;
+        (void)flow_query_local_socket(search->path, &socket);
+        *search = (struct search){.question = {.inode = socket.inode, .user = socket.user}};
     }
     search->question.serves =
         strncmp(owner->command, "slotshare-socket", sizeof owner->command - 1) == 0;
@@ -314,9 +301,13 @@ static int check_if_slot_is_foreign(const struct slotshare_slot_stat *slot, void
 }
 
 /* Listing the owners takes system calls, and usually only the gate has slots. */
-pid_t slot_owner_find(slotshare *handle, const struct tuple *tuple, uint32_t device) {
-    struct search search = {.tuple = tuple, .device = device};
+pid_t slot_owner_find(const struct path *path) {
+    slotshare *handle = gate_segment.handle;
+    struct search search = {.path = path};
     struct foreign_search foreign = {.self = getpid()};
+    if (!path->is_local || gate_segment.result != SLOTSHARE_OK) {
+        return 0;
+    }
     if (slotshare_stat_slots(handle, check_if_slot_is_foreign, &foreign) != SLOTSHARE_OK ||
         foreign.found) {
         (void)slotshare_stat_owners(handle, check_if_owner_has_socket, &search);
@@ -335,8 +326,8 @@ static int sum_slots_of_pid(const struct slotshare_owner_stat *owner, void *arg)
     return 0;
 }
 
-uint32_t slot_owner_count_slots(slotshare *handle, pid_t pid) {
+uint32_t slot_owner_count_slots(pid_t pid) {
     struct sum sum = {.pid = pid};
-    (void)slotshare_stat_owners(handle, sum_slots_of_pid, &sum);
+    (void)slotshare_stat_owners(gate_segment.handle, sum_slots_of_pid, &sum);
     return sum.held;
 }

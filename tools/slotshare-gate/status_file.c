@@ -4,13 +4,12 @@
  * runs and what it cannot count. shm/monitor/gate_state.h describes the format.
  */
 #include <errno.h>
-#include <fcntl.h>
 #include <stdio.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <unistd.h>
 
 #include "shm/system/clock.h"
+#include "tools/lib/report.h"
 #include "tools/slotshare-gate/gate.h"
 
 static int file = -1; /* open until the process ends, because that holds the lock */
@@ -20,18 +19,20 @@ static int64_t noted_at[GATE_UNCOUNTED_MAX], untracked_at;
 static bool write_gate_status_file(void) {
     char text[GATE_REPORT_BYTES];
     const size_t size = gate_report_print(&report, settings.holds, text);
-    return pwrite(file, text, size, 0) == (ssize_t)size && ftruncate(file, (off_t)size) == 0;
+    return report_write(file, text, size);
 }
 
 bool status_publish(enum gate_mode mode) {
-    const struct flock lock = {.l_type = F_WRLCK};
+    char path[PATH_MAX];
     report.mode = mode;
-    file = gate_open_file("gate", S_IRUSR | S_IWUSR | S_IRGRP | S_IROTH);
-    if (file >= 0 && (fcntl(file, F_SETLK, &lock) != 0 || !write_gate_status_file())) {
-        service_log("cannot note that the gate runs: %s", strerror(errno));
+    gate_file_path("gate", path);
+    file = report_open(path);
+    if (file < 0 || !write_gate_status_file()) {
+        service_log("%s: %s; the gate needs to write to the directory of the segment", path,
+                    strerror(errno));
         return false;
     }
-    return file >= 0;
+    return true;
 }
 
 void status_withdraw(void) {
@@ -39,7 +40,7 @@ void status_withdraw(void) {
     file = -1;
 }
 
-static void record_uncounted_limit(const struct slotshare_limit *limit, bool is_likely_over) {
+void status_note_uncounted_messages(const struct slotshare_limit *limit, bool is_likely_over) {
     char section[sizeof report.uncounted->section];
     size_t at = 0;
     (void)snprintf(section, sizeof section, "%.*s", (int)sizeof section - 1, limit->section);
@@ -65,17 +66,6 @@ static void record_uncounted_limit(const struct slotshare_limit *limit, bool is_
         memcpy(row->section, section, sizeof section);
         row->is_likely_over = is_likely_over;
         (void)write_gate_status_file();
-    }
-}
-
-void status_note_uncounted_messages(const struct slotshare_explanation *limits,
-                                    bool is_likely_over) {
-    for (uint32_t i = 0; i < limits->count; i++) {
-        const struct slotshare_limit *limit = &limits->counter[i];
-        if (limit->limit != SLOTSHARE_UNLIMITED &&
-            conf_counts_messages(find_limit_option_by_name(limit->option))) {
-            record_uncounted_limit(limit, is_likely_over);
-        }
     }
 }
 
