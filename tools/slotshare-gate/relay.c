@@ -347,6 +347,7 @@ static void resume_session(struct flow *flow) {
     }
 }
 
+/* The waiter for which it was parked needs a moment to get the slot, so do not take that back. */
 static void reconnect_on_client_command(struct flow *flow) {
     const ssize_t size = peek_socket_data(&flow->relayed->client);
     if (size >= 4 && strncasecmp(chunk, "QUIT", 4) == 0) {
@@ -354,7 +355,7 @@ static void reconnect_on_client_command(struct flow *flow) {
         end_connection(flow);
     } else if (size < 0) {
         end_connection(flow);
-    } else if (size > 0) {
+    } else if (size > 0 && clock_ms() - flow->since >= SWEEP_MS) {
         flow->paused_at = flow->excess_at = flow->look_at = 0;
         flow->claim = CLAIM_MISSING;
         flow_set_stage(flow, FLOW_WAITING);
