@@ -49,11 +49,12 @@ struct flow *wire_add(const struct flow *initial) {
 }
 
 void wire_remove(struct flow *flow) {
+    struct wire *wire = flow->wire;
     flow_drop_held_packet(flow);
-    flow_store_erase(flow->wire->row);
-    *find_hash_chain_link(&flow->path.tuple) = flow->wire->next;
-    free(flow->wire->inspection);
-    flow->wire->inspection = NULL;
+    flow_store_erase(wire->row);
+    *find_hash_chain_link(&flow->path.tuple) = wire->next;
+    free(wire->inspection);
+    wire->inspection = NULL;
 }
 
 /* ---- the list ---- */
@@ -164,11 +165,12 @@ void flow_report_reply(struct flow *flow, const char *line) {
 /* ---- the held packet ---- */
 
 void flow_hold_packet(struct flow *flow, const struct queued *queued) {
+    struct wire *wire = flow->wire;
     flow_drop_held_packet(flow);
-    flow->wire->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
-    flow->wire->held.packet.bytes = malloc(queued->packet.size);
-    if (flow->wire->held.packet.bytes != NULL) {
-        memcpy(flow->wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
+    wire->held = (struct held_packet){queued->ticket, queued->packet, clock_ms()};
+    wire->held.packet.bytes = malloc(queued->packet.size);
+    if (wire->held.packet.bytes != NULL) {
+        memcpy(wire->held.packet.bytes, queued->packet.bytes, queued->packet.size);
     } else {
         flow_drop_held_packet(flow); /* TCP repeats it */
     }

@@ -11,13 +11,13 @@
  *
  * A flow has three states. Its stage says how far the connection is. From each, it can be GONE:
  *
- *            slot                answer          evicted, or the relay's program has closed
- *   WAITING ------> CONNECTING --------> OPEN --------------------------------------------->
- * LEAVING
+ *            slot               answer        evicted
+ *   WAITING ------> CONNECTING --------> OPEN --------> LEAVING
  *
  *   direct:  LEAVING -> OPEN        the program has sent before the gate's FIN arrived
  *            OPEN, LEAVING -> CUT   at a deadline, or a message is refused
- *   relay:   LEAVING -> PARKED      it was evicted between two messages
+ *   relay:   OPEN -> LEAVING        also when the program has closed its side
+ *            LEAVING -> PARKED      it was evicted between two messages
  *            PARKED -> WAITING -> CONNECTING -> RESUMING -> OPEN     at the program's next command
  *            any -> ENDING          the receiver has closed, or the gate has sent a 421
  *
@@ -28,12 +28,12 @@
  *
  * Its payment says whether its next message has been counted. flow_booking.c has the reasons:
  *
- *   NONE ---------------------------------> OWED --+
- *     +--> AFTER_SLOT --- it gets a slot ---^  ^   +--> NONE     the message begins
- *     +--> WITH_SLOT ---- it gets a slot --> PAID -+
- *
- * PAID becomes OWED when the flow leaves its count to another, and OWED becomes PAID when it takes
- * such a count, when TLS begins, and at a restart.
+ *   NONE -> OWED                     it gets a slot at once, and reserves a message
+ *   NONE -> AFTER_SLOT -> OWED       the same, after a wait for a slot
+ *   NONE -> WITH_SLOT -> PAID        it waits for a rate limit, or no limit counts messages
+ *   OWED, PAID -> NONE               the message begins
+ *   PAID -> OWED                     it leaves its count to another flow
+ *   OWED -> PAID                     TLS begins, or the gate restarts; also by another flow's count
  */
 #include <urcu/list.h>
 
@@ -212,10 +212,10 @@ void admission_check_flow(struct flow *flow, int64_t now);
 
 /* ---- borrowing ---- */
 
-/** Has its program a slot that no other flow uses, and that covers this one? */
 enum loan { LOAN_POSSIBLE, LOAN_NO_SLOT, LOAN_OTHER_RECEIVER };
 
-/** @param counter  set to the value for `borrowed_counter` */
+/** Has its program a slot that no other flow uses, and that covers this one?
+ * @param counter  set to the value for `borrowed_counter` */
 enum loan borrowing_find_slot(const struct flow *flow, uint64_t *counter);
 
 /** Call this at each sweep of a flow with a borrowed slot. */

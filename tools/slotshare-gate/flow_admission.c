@@ -24,24 +24,25 @@ static const char no_slot[] = "no slot is free, try again later";
 
 static void let_held_syn_pass(struct flow *flow) {
     enum { MARGIN_MS = 20 }; /* a timestamp from the future would make the program reset */
-    struct packet *syn = &flow->wire->held.packet;
-    const int64_t held_ms = clock_ms() - flow->wire->held.since;
+    struct wire *wire = flow->wire;
+    struct packet *syn = &wire->held.packet;
+    const int64_t held_ms = clock_ms() - wire->held.since;
     uint32_t timestamp;
     if (syn->bytes == NULL) {
-        flow->wire->syn = SYN_AWAITED;
+        wire->syn = SYN_AWAITED;
         return;
     }
-    if (flow->wire->syn == SYN_AWAITED) {
-        flow->wire->syn = SYN_LATER;
+    if (wire->syn == SYN_AWAITED) {
+        wire->syn = SYN_LATER;
         flow->since = clock_ms();
     }
     const bool is_editable = packet_queue_can_edit() && packet_is_editable(syn);
-    const bool is_renewed = held_ms > MARGIN_MS && flow->wire->has_fast_clock && is_editable &&
+    const bool is_renewed = held_ms > MARGIN_MS && wire->has_fast_clock && is_editable &&
                             packet_timestamp(syn, &timestamp);
     if (is_renewed) {
         packet_set_timestamp(syn, timestamp + (uint32_t)(held_ms - held_ms / 256 - MARGIN_MS));
     }
-    const bool needs_inspection = flow->wire->inspection != NULL;
+    const bool needs_inspection = wire->inspection != NULL;
     const bool has_note = needs_inspection && is_editable;
     if (has_note) {
         packet_set_note_in_urgent_pointer(syn, 1);
@@ -449,12 +450,13 @@ static void begin_flow(const struct logged_syn *logged, struct queued *queued) {
 /* A guest can have another TCP, whose timestamps tick more slowly. Two SYNs show the rate limit. */
 static void measure_tcp_timestamp_rate(struct flow *flow, const struct packet *syn) {
     enum { ENOUGH_MS = 500 };
-    const int64_t between_ms = clock_ms() - flow->wire->held.since;
+    struct wire *wire = flow->wire;
+    const int64_t between_ms = clock_ms() - wire->held.since;
     uint32_t first, second;
-    if (flow->wire->held.packet.bytes != NULL && between_ms >= ENOUGH_MS &&
-        packet_timestamp(&flow->wire->held.packet, &first) && packet_timestamp(syn, &second) &&
+    if (wire->held.packet.bytes != NULL && between_ms >= ENOUGH_MS &&
+        packet_timestamp(&wire->held.packet, &first) && packet_timestamp(syn, &second) &&
         seq_after(second, first + (uint32_t)(between_ms * 3 / 4))) {
-        flow->wire->has_fast_clock = true;
+        wire->has_fast_clock = true;
     }
 }
 
@@ -476,15 +478,16 @@ static bool is_overtaken_by_passed_syn(const struct flow *flow, const struct pac
 
 /* The slot must be for the address from which the SYN leaves. */
 static void handle_repeated_syn(struct flow *flow, struct queued *queued) {
+    struct wire *wire = flow->wire;
     const bool has_moved = has_other_source(flow, &queued->packet);
-    const int64_t now = clock_ms(), gap_ms = now - flow->wire->syn_at;
+    const int64_t now = clock_ms(), gap_ms = now - wire->syn_at;
     measure_tcp_timestamp_rate(flow, &queued->packet);
-    flow->wire->syn_gap_ms = gap_ms > flow->wire->syn_gap_ms ? gap_ms : flow->wire->syn_gap_ms;
-    flow->wire->syn_at = now;
-    if (flow->wire->syn == SYN_FIRST) {
-        flow->wire->syn = SYN_LATER;
+    wire->syn_gap_ms = gap_ms > wire->syn_gap_ms ? gap_ms : wire->syn_gap_ms;
+    wire->syn_at = now;
+    if (wire->syn == SYN_FIRST) {
+        wire->syn = SYN_LATER;
     }
-    if (has_moved && flow->wire->held.packet.bytes != NULL) {
+    if (has_moved && wire->held.packet.bytes != NULL) {
         packet_drop(&queued->ticket); /* the earlier one keeps its place in the queue */
         return;
     }
@@ -542,23 +545,24 @@ static bool syn_retries_have_stopped(const struct flow *flow, int64_t now) {
 /* Forget a program that has given up, and drop a local one's first SYN at the right moment. */
 void syn_check_if_due(struct flow *flow, int64_t now) {
     enum { DROP_AHEAD_MS = 200 };
+    struct wire *wire = flow->wire;
     struct local_socket socket;
-    if (now < flow->wire->check_at) {
+    if (now < wire->check_at) {
         return;
     }
-    flow->wire->check_at = now + CHECK_MS;
+    wire->check_at = now + CHECK_MS;
     if (!flow_query_local_socket(&flow->path, &socket)) {
         if (syn_retries_have_stopped(flow, now)) {
             flow_end(flow);
         }
     } else if (socket.state != TCP_SYN_SENT) {
         flow_end(flow);
-    } else if (flow->wire->syn != SYN_FIRST || socket.retransmissions > 1) {
-        flow->wire->syn = SYN_LATER;
+    } else if (wire->syn != SYN_FIRST || socket.retransmissions > 1) {
+        wire->syn = SYN_LATER;
     } else if (socket.timer_ms > DROP_AHEAD_MS) {
-        flow->wire->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
+        wire->check_at = now + socket.timer_ms - DROP_AHEAD_MS;
     } else if (socket.timer_ms > 0) {
-        flow->wire->syn = SYN_LATER;
+        wire->syn = SYN_LATER;
         flow_drop_held_packet(flow);
     }
 }

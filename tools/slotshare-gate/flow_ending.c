@@ -136,25 +136,26 @@ static void accept_with_new_seq_ack(const struct flow *flow, struct queued *queu
 
 static bool inspect_reply_after_half_close(struct flow *flow, struct queued *queued) {
     enum { LAST_ACK_MS = 60000 };
+    struct wire *wire = flow->wire;
     const struct packet packet = queued->packet;
     const bool has_fin = (packet.flags & FLAG_FIN) != 0;
     const uint32_t next = packet.seq + packet.data_size + has_fin;
-    if (packet.ack != flow->wire->acked + 1) {
+    if (packet.ack != wire->acked + 1) {
         /* It was sent before the FIN arrived, or is from flow_pass_edited(). */
-        if (!seq_after(packet.ack, flow->wire->acked) && (!has_fin || packet.is_forged)) {
+        if (!seq_after(packet.ack, wire->acked) && (!has_fin || packet.is_forged)) {
             packet_accept(&queued->ticket, NULL);
             return true;
         }
-        flow->wire->is_answered = false;
+        wire->is_answered = false;
         cancel_half_close(flow);
         return false;
     }
-    flow->wire->received = seq_after(next, flow->wire->received) ? next : flow->wire->received;
+    wire->received = seq_after(next, wire->received) ? next : wire->received;
     flow->is_dirty = true;
-    flow->wire->forged = FORGED_FIN_ACKED;
-    accept_with_new_seq_ack(flow, queued, true, packet.seq, flow->wire->acked);
+    wire->forged = FORGED_FIN_ACKED;
+    accept_with_new_seq_ack(flow, queued, true, packet.seq, wire->acked);
     if (has_fin) { /* data before it may still be retransmitted, so the flow stays */
-        flow->wire->fin = FIN_OF_RECEIVER;
+        wire->fin = FIN_OF_RECEIVER;
         flow->ends_at = clock_ms() + LAST_ACK_MS;
         flow_release_slot(flow, CLAIM_NEEDLESS);
     }
@@ -162,28 +163,28 @@ static bool inspect_reply_after_half_close(struct flow *flow, struct queued *que
 }
 
 static bool inspect_request_after_half_close(struct flow *flow, struct queued *queued) {
+    struct wire *wire = flow->wire;
     const struct packet packet = queued->packet;
     if (packet.is_forged) {
         packet_accept(&queued->ticket, NULL);
         return true;
     }
-    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == flow->wire->acked) {
+    if ((packet.flags & FLAG_FIN) != 0 && packet.seq + packet.data_size == wire->acked) {
         flow_set_stage(flow, FLOW_OPEN); /* the program's own FIN has the number of the gate's */
-        flow->ends_at = flow->wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
+        flow->ends_at = wire->fin == FIN_OF_RECEIVER ? clock_ms() : 0;
         flow_set_conntrack_labels(flow);
         return false;
     }
-    const bool is_last = flow->wire->fin == FIN_OF_RECEIVER && packet.ack == flow->wire->received;
+    const bool is_last = wire->fin == FIN_OF_RECEIVER && packet.ack == wire->received;
     if (packet.data_size > 0 || (packet.flags & FLAG_FIN) != 0) {
         packet_drop(&queued->ticket);
-        if (flow->wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
-            send_to_receiver(
-                flow, (struct tcp_fields){FLAG_ACK, flow->wire->acked + 1, packet.ack, NULL, 0});
+        if (wire->forged == FORGED_FIN_ACKED) { /* it may also acknowledge a reply */
+            send_to_receiver(flow,
+                             (struct tcp_fields){FLAG_ACK, wire->acked + 1, packet.ack, NULL, 0});
         }
     } else {
         accept_with_new_seq_ack(flow, queued, false,
-                                flow->wire->forged == FORGED_FIN_ACKED ? flow->wire->acked + 1
-                                                                       : packet.seq,
+                                wire->forged == FORGED_FIN_ACKED ? wire->acked + 1 : packet.seq,
                                 packet.ack);
     }
     if (is_last) {
@@ -196,26 +197,26 @@ static bool inspect_request_after_half_close(struct flow *flow, struct queued *q
 /* ---- cutting ---- */
 
 void flow_reset(struct flow *flow, const char *reason, bool with_reply) {
-    const struct packet *held = &flow->wire->held.packet;
-    const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : flow->wire->sent;
-    const uint32_t expected = flow->stage == FLOW_LEAVING
-                                  ? flow->wire->acked + (flow->wire->forged == FORGED_FIN_ACKED)
-                                  : flow->wire->sent;
+    struct wire *wire = flow->wire;
+    const struct packet *held = &wire->held.packet;
+    const uint32_t written = held->bytes != NULL ? held->seq + held->data_size : wire->sent;
+    const uint32_t expected =
+        flow->stage == FLOW_LEAVING ? wire->acked + (wire->forged == FORGED_FIN_ACKED) : wire->sent;
     char text[PACKET_TEXT_MAX];
     flow_log_end(flow, reason);
     flow_format_421(text, flow, "4.4.2", reason);
     flow_drop_held_packet(flow);
     flow_set_stage(flow, FLOW_CUT);
     flow->ends_at = flow->since + CLOSE_MS;
-    flow->wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
+    wire->forged = with_reply ? FORGED_421 : FORGED_RESET;
     flow_set_conntrack_labels(flow);
     /* The 421 acknowledges the held command. After that, conntrack of Linux 5.10 takes the reset
      * for too old, and does not apply NAT to it. */
     send_to_receiver(flow, (struct tcp_fields){FLAG_RST, expected, 0, NULL, 0});
-    send_to_program(
-        flow, with_reply ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, flow->wire->received,
-                                               written, text, strlen(text)}
-                         : (struct tcp_fields){FLAG_RST, flow->wire->received, 0, NULL, 0});
+    send_to_program(flow, with_reply
+                              ? (struct tcp_fields){FLAG_FIN | FLAG_PSH | FLAG_ACK, wire->received,
+                                                    written, text, strlen(text)}
+                              : (struct tcp_fields){FLAG_RST, wire->received, 0, NULL, 0});
 }
 
 /* A reset needs the exact sequence number, which the gate may not know during a transfer. But each

@@ -138,19 +138,20 @@ static void begin_inspection(struct flow *flow, bool is_new) {
 }
 
 void start_or_stop_message_counting(struct flow *flow, bool is_new) {
+    struct wire *wire = flow->wire;
     const bool is_needed = flow->counts != COUNTS_CONNECTIONS && flow->claim == CLAIM_HELD &&
-                           flow->wire->talk != SMTP_UNKNOWN;
-    if (is_needed && flow->wire->inspection == NULL) {
-        flow->wire->inspection = calloc(1, sizeof *flow->wire->inspection);
-        if (flow->wire->inspection != NULL) {
+                           wire->talk != SMTP_UNKNOWN;
+    if (is_needed && wire->inspection == NULL) {
+        wire->inspection = calloc(1, sizeof *wire->inspection);
+        if (wire->inspection != NULL) {
             begin_inspection(flow, is_new);
         }
-    } else if (!is_needed && flow->wire->inspection != NULL) {
+    } else if (!is_needed && wire->inspection != NULL) {
         flow_accept_held_packet(flow, false);
-        free(flow->wire->inspection);
-        flow->wire->inspection = NULL;
+        free(wire->inspection);
+        wire->inspection = NULL;
     }
-    if (flow->wire->inspection == NULL) { /* nobody will see whether a message begins */
+    if (wire->inspection == NULL) { /* nobody will see whether a message begins */
         counting_assume_message(flow);
     }
 }
@@ -169,8 +170,9 @@ static int count_missed_steps(struct flow *flow) {
 
 /* Let as much of the held packet pass as the limits admit. */
 static void pass_admitted_commands(struct flow *flow) {
-    struct inspection *inspection = flow->wire->inspection;
-    struct packet *packet = &flow->wire->held.packet;
+    struct wire *wire = flow->wire;
+    struct inspection *inspection = wire->inspection;
+    struct packet *packet = &wire->held.packet;
     const char *data = (const char *)packet->bytes + packet->data_at;
     const size_t size = packet->size - packet->data_at, old = inspection->followed - packet->seq;
     const uint32_t messages = inspection->smtp.messages;
@@ -190,12 +192,12 @@ static void pass_admitted_commands(struct flow *flow) {
         if (is_shortened) {
             packet_shorten(packet, (uint32_t)at);
         }
-        inspection->followed = flow->wire->sent = packet->seq + packet->data_size;
+        inspection->followed = wire->sent = packet->seq + packet->data_size;
         if (at > old) {
             flow->paused_at = 0;
             flow->reports = 0;
-            wire_set_in_message(flow->wire, smtp_tracker_is_in_seen_message(&inspection->smtp));
-            flow->wire->is_answered = false; /* also if a reply has come while this was held */
+            wire_set_in_message(wire, smtp_tracker_is_in_seen_message(&inspection->smtp));
+            wire->is_answered = false; /* also if a reply has come while this was held */
             flow->active_at = clock_ms();
         }
         if (inspection->smtp.messages != messages) { /* a MAIL that came in pieces was no step */
@@ -205,7 +207,7 @@ static void pass_admitted_commands(struct flow *flow) {
             flow_store_write(flow);
         }
         if (is_shortened) {
-            flow_pass_edited(flow, &flow->wire->held.ticket, packet, false);
+            flow_pass_edited(flow, &wire->held.ticket, packet, false);
         }
         flow_accept_held_packet(flow, false);
         return;
@@ -237,9 +239,10 @@ static void track_reply_packet(struct inspection *inspection, const struct packe
 }
 
 static void stop_inspecting_if_encrypted(struct flow *flow) {
-    if ((flow->wire->inspection->smtp.is_lost || flow->wire->talk == SMTP_UNKNOWN) &&
-        flow->wire->held.packet.bytes == NULL && flow->stage <= FLOW_OPEN) {
-        flow->wire->talk = SMTP_UNKNOWN;
+    struct wire *wire = flow->wire;
+    if ((wire->inspection->smtp.is_lost || wire->talk == SMTP_UNKNOWN) &&
+        wire->held.packet.bytes == NULL && flow->stage <= FLOW_OPEN) {
+        wire->talk = SMTP_UNKNOWN;
         flow->is_dirty = true;
         start_or_stop_message_counting(flow, false);
         flow_set_conntrack_labels(flow);

@@ -102,11 +102,12 @@ static void check_socket_still_exists(struct flow *flow, int64_t now) {
 
 /* The entry was flushed, or has expired. The connection's next packet creates another. */
 static void check_flow_without_conntrack(struct flow *flow, int64_t now) {
+    struct wire *wire = flow->wire;
     struct local_socket socket;
-    flow->wire->untracked_at = flow->wire->untracked_at != 0 ? flow->wire->untracked_at : now;
+    wire->untracked_at = wire->untracked_at != 0 ? wire->untracked_at : now;
     if (flow_query_local_socket(&flow->path, &socket)) {
         check_socket_still_exists(flow, now);
-    } else if (is_half_closed(flow) || now - flow->wire->untracked_at >= UNSEEN_MS) {
+    } else if (is_half_closed(flow) || now - wire->untracked_at >= UNSEEN_MS) {
         flow_end(flow);
     }
 }
@@ -127,17 +128,18 @@ static void check_whether_receiver_sent_fin(struct flow *flow, const struct trac
 static void check_open_flow(struct flow *flow, const struct tracked *entry, int64_t now,
                             bool is_reset) {
     enum { SOCKET_MS = 5000 };
-    flow->wire->untracked_at = 0;
+    struct wire *wire = flow->wire;
+    wire->untracked_at = 0;
     flow->active_at = entry->is_offloaded ? now : flow->active_at;
-    flow->wire->tracked = entry->state;
+    wire->tracked = entry->state;
     if (entry->state == TCP_CONNTRACK_LAST_ACK || entry->state == TCP_CONNTRACK_TIME_WAIT) {
         check_whether_receiver_sent_fin(flow, entry, now);
         return;
     }
     /* A guest that has given up while it waited resets before the receiver has accepted it. */
-    const bool is_unaccepted = !entry->is_assured && flow->wire->sent == flow->wire->isn + 1;
+    const bool is_unaccepted = !entry->is_assured && wire->sent == wire->isn + 1;
     if (entry->state == TCP_CONNTRACK_CLOSE &&
-        (is_reset || flow->wire->fin == FIN_OF_RECEIVER || is_unaccepted)) {
+        (is_reset || wire->fin == FIN_OF_RECEIVER || is_unaccepted)) {
         flow_end(flow);
         return;
     }
@@ -145,8 +147,8 @@ static void check_open_flow(struct flow *flow, const struct tracked *entry, int6
     const bool is_reversed = entry->tuple.to.v4.sin_port != flow->path.tuple.to.v4.sin_port;
     if (entry->state == TCP_CONNTRACK_CLOSE || (entry->server_closed_first && !is_reversed)) {
         schedule_flow_end(flow, now);
-    } else if (now >= flow->wire->socket_at && now - flow->active_at >= CHECK_MS) {
-        flow->wire->socket_at = now + SOCKET_MS;
+    } else if (now >= wire->socket_at && now - flow->active_at >= CHECK_MS) {
+        wire->socket_at = now + SOCKET_MS;
         check_socket_still_exists(flow, now);
     }
     if (entry->labels != flow_conntrack_labels(flow)) {
@@ -257,37 +259,38 @@ static void track_payload_packet(struct flow *flow, const struct packet *packet,
 }
 
 static void follow_sequence_numbers(struct flow *flow, const struct packet *packet, bool is_reply) {
+    struct wire *wire = flow->wire;
     const uint32_t next = packet->seq + packet->data_size + ((packet->flags & FLAG_SYN) != 0);
-    if (is_reply && !flow->wire->has_numbers) {
-        flow->wire->has_numbers = true;
-        flow->wire->received = packet->seq;
-        flow->wire->acked = packet->ack;
-        flow->wire->sent = flow->wire->isn != 0 ? flow->wire->sent : packet->ack;
+    if (is_reply && !wire->has_numbers) {
+        wire->has_numbers = true;
+        wire->received = packet->seq;
+        wire->acked = packet->ack;
+        wire->sent = wire->isn != 0 ? wire->sent : packet->ack;
     }
-    uint32_t *known = is_reply ? &flow->wire->received : &flow->wire->sent;
+    uint32_t *known = is_reply ? &wire->received : &wire->sent;
     if (seq_after(next, *known)) {
         *known = next;
         if (packet->data_size > 0) {
             track_payload_packet(flow, packet, is_reply);
         }
     }
-    if (is_reply && seq_after(packet->ack, flow->wire->acked)) {
-        flow->wire->acked = packet->ack;
-        flow->wire->sent =
-            seq_after(packet->ack, flow->wire->sent) ? packet->ack : flow->wire->sent;
+    if (is_reply && seq_after(packet->ack, wire->acked)) {
+        wire->acked = packet->ack;
+        wire->sent = seq_after(packet->ack, wire->sent) ? packet->ack : wire->sent;
     }
 }
 
 /* The gate sees only packets that conntrack has found valid, so after both FINs it need not ask. */
 static void note_fin(struct flow *flow, const struct packet *packet, bool is_reply) {
+    struct wire *wire = flow->wire;
     const enum fin_seen fin = is_reply ? FIN_OF_RECEIVER : FIN_OF_PROGRAM;
-    flow->wire->check_at = 0; /* the other FIN usually comes before the next sweep */
+    wire->check_at = 0; /* the other FIN usually comes before the next sweep */
     if (is_reply ? (packet->flags & FLAG_ACK) == 0 : packet->is_forged) {
         return;
     }
-    if (flow->wire->fin == FIN_OF_NOBODY) {
-        flow->wire->fin = fin;
-    } else if (flow->wire->fin != fin) {
+    if (wire->fin == FIN_OF_NOBODY) {
+        wire->fin = fin;
+    } else if (wire->fin != fin) {
         flow_end(flow);
     }
 }

@@ -19,6 +19,7 @@
 #include "shm/system/clock.h"
 #include "shm/system/ip.h"
 #include "shm/system/smtp_ports.h"
+#include "tools/lib/admin_client.h"
 #include "tools/lib/dns_cache.h"
 #include "tools/lib/safe_call.h"
 #include "tools/lib/service.h"
@@ -52,6 +53,7 @@ struct settings {
     struct binding *binding; /**< of `bindings` */
     size_t binding_count, binding_room;
     const struct mode *mode;
+    char segment[BRIDGE_PATH_MAX]; /**< a path next to the gate's files */
 };
 extern struct settings settings;
 

@@ -21,7 +21,6 @@
 #include "shm/util/sd_notify.h"
 #include "shm/util/stdio_guard.h"
 #include "shm/util/text.h"
-#include "tools/lib/admin_client.h"
 #include "tools/lib/report.h"
 #include "tools/slotshare-gate/flow.h"
 #include "tools/slotshare-gate/keeper.h"
@@ -93,7 +92,6 @@ static const struct command command = {
 /* ---- for the other files ---- */
 
 static int epoll = -1;
-static char segment[BRIDGE_PATH_MAX]; /* a path next to the gate's files */
 
 bool gate_parse_option_list(const char *option, const char *list, const char *what,
                             bool (*take)(void *arg, const char *word), void *arg) {
@@ -112,6 +110,9 @@ bool gate_parse_option_list(const char *option, const char *list, const char *wh
 
 bool gate_watch_fd(int fd, uint32_t events, struct watcher *watcher) {
     struct epoll_event event = {.events = events, .data.ptr = watcher};
+    if (epoll < 0) {
+        epoll = epoll_create1(EPOLL_CLOEXEC);
+    }
     return epoll_ctl(epoll, EPOLL_CTL_ADD, fd, &event) == 0;
 }
 
@@ -130,7 +131,7 @@ void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BIN
 }
 
 void gate_file_path(const char *ending, char out[PATH_MAX]) {
-    path_beside_segment(segment, ending, out);
+    path_beside_segment(settings.segment, ending, out);
 }
 
 int gate_open_file(const char *ending) {
@@ -189,7 +190,7 @@ static int run_event_loop(void) {
 
 static void publish_extra_ports(bool are_limited) {
     for (uint32_t i = 0; i < settings.further.count; i++) {
-        publish_limited_port(segment, settings.further.port[i], are_limited);
+        publish_limited_port(settings.segment, settings.further.port[i], are_limited);
     }
 }
 
@@ -212,7 +213,6 @@ static bool switch_on(enum gate_mode chosen) {
     (void)signal(SIGCHLD, SIG_IGN); /* no zombies, also after a restart */
     keeper_receive_previous_slots();
     flows_probe_sock_diag();
-    epoll = epoll_create1(EPOLL_CLOEXEC);
     signals = signalfd(-1, &ends, SFD_CLOEXEC);
     if (!slot_owner_start() || !gate_watch_fd(signals, EPOLLIN, &watcher)) {
         service_log("cannot start: %s", strerror(errno));
@@ -268,13 +268,14 @@ static int await_stop(int status) {
 
 static int switch_off(void) {
     pid_t pid = 0;
-    if (gate_state_read(segment, &pid) == GATE_RUNS && (pid == 0 || kill(pid, SIGTERM) != 0)) {
+    if (gate_state_read(settings.segment, &pid) == GATE_RUNS &&
+        (pid == 0 || kill(pid, SIGTERM) != 0)) {
         service_log(
             "cannot end the gate that runs: %s; run this as root, where that one was started",
             pid == 0 ? "it is in another container" : strerror(errno));
         return EX_OSERR;
     }
-    while (gate_state_read(segment, NULL) == GATE_RUNS) {
+    while (gate_state_read(settings.segment, NULL) == GATE_RUNS) {
         (void)poll(NULL, 0, SWEEP_MS);
     }
     return remove_rules_and_files();
@@ -303,7 +304,7 @@ static bool add_binding(void *arg, const char *word) {
 static int read_settings(int argc, char **argv) {
     enum { IDLE_MS = 1000 };
     const int parsed = command_parse(&command, argc, argv, &settings, NULL);
-    bridge_socket_path(segment, settings.place.name, settings.place.directory);
+    bridge_socket_path(settings.segment, settings.place.name, settings.place.directory);
     if (parsed >= 0) {
         return parsed;
     }
@@ -324,7 +325,7 @@ static int read_settings(int argc, char **argv) {
                                 add_binding, &settings.binding)) {
         return EX_USAGE;
     }
-    if (segment[0] == '\0') {
+    if (settings.segment[0] == '\0') {
         return command_usage(&command, "the path of the segment is too long");
     }
     return settings.off || firewall_check_settings() ? -1 : EX_USAGE;
@@ -387,7 +388,7 @@ int main(int argc, char **argv) {
     struct gate_report previous;
     stdio_guard_open();
     int status = read_settings(argc, argv);
-    gate_report_read(segment, &previous);
+    gate_report_read(settings.segment, &previous);
     const bool was_holding = previous.state == GATE_ENDED_WAITS && !settings.off;
     if (status >= 0) {
         return status == EX_USAGE && was_holding ? await_stop(status) : status;
