@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """The files of tools/containers agree with each other and with the programs. tests/containers/run really runs them."""
+import json
 import os
 import re
 import subprocess
@@ -102,12 +103,32 @@ class Images(unittest.TestCase):
             self.assertIn(field, kubernetes)
         self.assertIn(f"gid={group}", recipe("compose.yaml"))
 
+    def start_container(self, limits):
+        """Run the image's command with stand-ins for all that would change this machine. Return its status, and their calls."""
+        script, *command = json.loads(re.findall(r"(?m)^CMD (.*)", self.containerfile)[-1])
+        with tempfile.TemporaryDirectory() as folder:
+            files = {"slotshare.ini": limits,
+                     "start": recipe(os.path.basename(script)).replace(CONFIG, f"{folder}/slotshare.ini"),
+                     "slotshare": f'[ "$1" != check ] || exec {BIN}/slotshare "$@"\necho slotshare "$@"',
+                     "sleep": "kill $PPID",  # ends the loop after its first round
+                     **{name: f'echo {name} "$@"' for name in ("postfix", "flock", "install", "chown")}}
+            for name, text in files.items():
+                with open(os.path.join(folder, name), "w", encoding="utf-8") as file:
+                    file.write(text if name.endswith(".ini") else f"#!/bin/sh\n{text}\n")
+                os.chmod(file.name, 0o755)
+            done = call("env", f"PATH={folder}:{os.environ['PATH']}", f"{folder}/start", *command)
+        return done.returncode, done.stdout
+
     def test_postfix_is_set_up_when_the_container_starts(self):
-        words = re.search(r"slotshare postfix (.*?) on &&", self.containerfile)[1].split()
-        self.assertIn(f"config={CONFIG}", words)
-        # Without 'on', so that this machine's Postfix does not change.
-        done = call(os.path.join(BIN, "slotshare-postfix"), *words)
-        self.assertIn("say 'on', 'off' or 'check'", done.stderr)
+        self.assertEqual(self.start_container("[global]\ncluster_max_outbound_connections = 2\n"),
+                         (0, "slotshare postfix on\npostfix start-fg\n"))
+        self.assertEqual(self.start_container("[host]\n"), (78, ""))
+
+    def test_a_daily_limit_gets_a_bridge_unless_a_cluster_has_its_own(self):
+        daily = "[global]\ncluster_outbound_throttle_messages = 100/1d\n"
+        cluster = "[cluster]\ntls = off\nreplicate = outbound_domains\nmember a = tcp://127.0.0.1:1\n[node]\nname = a\n"
+        self.assertIn("slotshare-bridge --config", self.start_container(daily)[1])
+        self.assertEqual(self.start_container(cluster + daily), (0, "slotshare postfix on\npostfix start-fg\n"))
 
     def test_names_and_targets(self):
         targets = set(re.findall(r"^FROM \S+ AS (\S+)$", self.containerfile, re.M))

@@ -10,6 +10,7 @@ services:
     volumes:
       - ./limits:/etc/slotshare:ro
       - slotshare:/run/slotshare      # in every container that sends mail
+      - state:/var/lib/slotshare      # what was sent under a daily limit
       - queue1:/var/spool/postfix
   postfix2:
     <<: *postfix
@@ -17,6 +18,7 @@ services:
     volumes:
       - ./limits:/etc/slotshare:ro
       - slotshare:/run/slotshare
+      - state:/var/lib/slotshare
       - queue2:/var/spool/postfix
   # Only for a cluster of several hosts: docker compose --profile cluster up -d
   bridge:
