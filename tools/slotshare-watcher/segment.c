@@ -1,6 +1,9 @@
 /* SPDX-License-Identifier: MIT */
 /* Open the segment for the watcher, which never opens a second one. If it is removed or replaced,
  * the watcher finishes its connections and exits, while the next one serves new deliveries. */
+#include <errno.h>
+#include <stdio.h>
+#include <string.h>
 #include <sys/epoll.h>
 
 #include "shm/system/clock.h"
@@ -25,10 +28,17 @@ static bool watch_slot_queue_fd(struct supervisor *self, int fd) {
 static int open_segment(struct supervisor *self, slotshare **out, char *error, size_t size) {
     struct segment_location place = settings->place;
     int result = open_segment_at(&place, out, error, size);
+    const bool is_denied = errno == EACCES;
     (void)self;
     if (result != SLOTSHARE_OK && place.config != NULL) {
         place.config = NULL; /* because the file may be inaccessible */
         result = open_segment_at(&place, out, NULL, 0) == SLOTSHARE_OK ? SLOTSHARE_OK : result;
+    }
+    if (result == SLOTSHARE_ESYSTEM && is_denied) { /* the library would advise sudo */
+        const size_t fact = strcspn(error, ";");
+        (void)snprintf(error + fact, size - fact,
+                       "; the user slotshare needs access: chown -R slotshare %s",
+                       segment_directory());
     }
     return result == SLOTSHARE_OK && slotshare_trouble(*out, error, size) == SLOTSHARE_EBUSY
                ? SLOTSHARE_EBUSY
@@ -41,6 +51,10 @@ static const struct supervisor_policy policy = {.open_every_ms = 100,
                                                 .watch = watch_slot_queue_fd};
 
 struct supervisor segment = {.policy = &policy, .result = SLOTSHARE_EGONE};
+
+const char *segment_directory(void) {
+    return settings->place.directory != NULL ? settings->place.directory : "/run/slotshare";
+}
 
 void segment_check(void) {
     if (supervisor_is_retiring(&segment) || !supervisor_open_or_check_segment(&segment, now)) {

@@ -7,13 +7,18 @@
  * others until their connections have ended. No delivery fails because of that. */
 #include <errno.h>
 #include <signal.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
 #include <sys/stat.h>
+#include <sys/un.h>
+#include <sysexits.h>
+#include <syslog.h>
 #include <unistd.h>
 
 #include "shm/system/fd_passing.h"
+#include "tools/lib/service.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 enum { URGENT_MS = 10, BUSY_MS = 50, QUIET_MS = 1000 };
@@ -27,6 +32,7 @@ struct client {
 
 static LIST_HEAD(, client) clients;
 static int listener = -1; /* -1: this watcher retires */
+static int starter_line = -1;
 static struct stat own_socket;
 static volatile sig_atomic_t was_signalled;
 
@@ -69,6 +75,7 @@ static bool handle_request(struct client *client, const struct request *request)
     if (client->job != NULL) {
         next_hops_note_outcome(client->job->next_hop, request->outcome);
     }
+    presence_note_shim();
     end_job(client);
     if (request->outcome ==
         OUTCOME_REFUSED) { /* also for deleted mail, which can suspend its destination */
@@ -165,6 +172,7 @@ static void stop_listening(void) {
         (void)unlink(WATCHER_SOCKET);
     }
     events_close(&listener);
+    (void)close(starter_line);
 }
 
 static void drop_clients_without_connection(void) {
@@ -182,11 +190,61 @@ static void drop_clients_without_connection(void) {
     }
 }
 
-void server_run(int fd, pid_t master) {
+/* ---- starting ---- */
+
+void log_outside_watcher(int priority, const char *text) {
+    syslog(priority, "%s", text);
+    if (geteuid() == 0 && settings != NULL && settings->has_log_file) {
+        (void)child_read((const char *const[]){"postlog", "-t", service_program, text, NULL});
+    }
+}
+
+int log_fatal_error(const char *what) {
+    char text[512];
+    (void)snprintf(text, sizeof text, "fatal: %s: %s; run 'slotshare postfix on'", what,
+                   strerror(errno));
+    log_outside_watcher(LOG_ERR, text);
+    return EX_UNAVAILABLE;
+}
+
+/* Only Postfix's group can enter the directory, so the socket itself is open to all. */
+int server_listen(void) {
+    static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = WATCHER_SOCKET};
+    const int fd = socket(AF_UNIX, SOCK_SEQPACKET | SOCK_CLOEXEC | SOCK_NONBLOCK, 0);
+    (void)unlink(WATCHER_SOCKET);
+    const mode_t mask = umask(0111);
+    const bool is_bound =
+        fd >= 0 && bind(fd, (const struct sockaddr *)&address, sizeof address) == 0;
+    (void)umask(mask);
+    return is_bound && stat(WATCHER_SOCKET, &own_socket) == 0 && listen(fd, SOMAXCONN) == 0 ? fd
+                                                                                            : -1;
+}
+
+/* If the watcher may not, it gets the socket from the first smtp process. */
+static void connect_to_postlog(void) {
+    static const struct sockaddr_un address = {.sun_family = AF_UNIX, .sun_path = "public/postlog"};
+    const int fd = socket(AF_UNIX, SOCK_DGRAM | SOCK_CLOEXEC, 0);
+    if (connect(fd, (const struct sockaddr *)&address, sizeof address) == 0) {
+        problems_log_to(fd);
+    } else {
+        (void)close(fd);
+    }
+}
+
+int server_run(int fd, pid_t master, int starter) {
     static struct event_source accepting = {accept_client};
+    (void)setsid();
+    (void)service_raise_fd_limit();
+    if (!events_open()) {
+        return log_fatal_error("epoll_create1");
+    }
     listener = fd;
+    starter_line = starter;
+    if (starter >= 0) {
+        presence_note_shim();
+    }
+    connect_to_postlog();
     (void)signal(SIGTERM, on_stop_signal);
-    (void)stat(WATCHER_SOCKET, &own_socket);
     if (!events_add(listener, EPOLLIN, &accepting)) {
         stop_listening();
     }
@@ -200,6 +258,8 @@ void server_run(int fd, pid_t master) {
         lifetimes_follow_queue_manager(master);
         if (listener < 0) {
             drop_clients_without_connection();
+        } else {
+            presence_check();
         }
         const bool is_closing = connections_sweep();
         const bool is_waiting = scheduler_run();
@@ -212,4 +272,5 @@ void server_run(int fd, pid_t master) {
     keeper_end();
     slotshare_queue_close(segment.queue);
     slotshare_close(segment.handle);
+    return EX_OK;
 }

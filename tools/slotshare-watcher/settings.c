@@ -95,10 +95,14 @@ static void read_slotshare_settings(const char *lines, struct settings *out) {
 
 static void read_main_cf(const char *lines, struct settings *out) {
     /* While Postfix runs with the shim, a main.cf without it does not change the settings. */
-    if (loaded != NULL && strstr(lines, "libslotshare-") == NULL) {
-        memcpy(out->given, loaded->given, sizeof out->given);
-    } else {
+    const char *earlier = loaded != NULL ? loaded->given : getenv("SLOTSHARE_PRELOAD");
+    /* postconf shows slotshare_environment only while another parameter refers to it. */
+    out->loads_shim =
+        strstr(lines, "libslotshare-") != NULL || strstr(lines, "SLOTSHARE_PRELOAD=") != NULL;
+    if (out->loads_shim) {
         read_slotshare_settings(lines, out);
+    } else if (earlier != NULL) {
+        (void)snprintf(out->given, sizeof out->given, "%s", earlier);
     }
     memcpy(out->text, out->given, sizeof out->text);
     /* An invalid value keeps its default, and `slotshare postfix check` reports it. */
@@ -132,6 +136,8 @@ static void read_main_cf(const char *lines, struct settings *out) {
     out->has_log_file = *find_postconf_value(lines, "maillog_file") == '/';
     copy_line(out->paused, sizeof out->paused, find_postconf_value(lines, "defer_transports"));
     copy_line(out->mail_owner, sizeof out->mail_owner, find_postconf_value(lines, "mail_owner"));
+    copy_line(out->setgid_group, sizeof out->setgid_group,
+              find_postconf_value(lines, "setgid_group"));
     copy_line(out->directory, sizeof out->directory,
               find_postconf_value(lines, "config_directory"));
 }
@@ -215,6 +221,7 @@ static bool load_settings(bool *has_moved) {
                                                      "daemon_timeout",
                                                      "default_process_limit",
                                                      "mail_owner",
+                                                     "setgid_group",
                                                      "maillog_file",
                                                      "minimal_backoff_time",
                                                      "smtp_connection_cache_time_limit",

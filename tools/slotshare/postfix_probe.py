@@ -7,6 +7,7 @@ instance in a temporary directory, and plays both its watcher (tools/lib/postfix
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import pwd
 import socket
@@ -112,12 +113,16 @@ def prepare(directory: str, library: str, port: int) -> None:
 def running_master(directory: str) -> Iterator[subprocess.Popen[bytes]]:
     """It also exits by itself, in case this program is killed."""
     program = os.path.join(mailserver.must("postconf", "-xh", "daemon_directory"), "master")
+    lock = os.open(f"{directory}/slotshare", os.O_RDONLY)
+    fcntl.flock(lock, fcntl.LOCK_EX)  # or the shim would start a real watcher
     with subprocess.Popen([program, "-c", directory, "-e", str(4 * PATIENCE_S)], env={"MAIL_CONFIG": directory}) as master:
         try:
             mailserver.wait_for(lambda: os.path.exists(f"{directory}/private/probe") or master.poll() is not None, PATIENCE_S)
             yield master
         finally:
             master.terminate()
+            master.wait()
+            os.close(lock)
 
 
 def deliver_twice(directory: str, library: str, peers: Peers) -> str:

@@ -16,6 +16,7 @@
 enum {
     ANSWER_MS = (WAIT_MAX_S + 60) * 1000,
     START_MS = 30000,
+    STARTER_MS = 8000,
     START_POLL_MS = 20,
 };
 
@@ -46,18 +47,18 @@ static bool connect_or_start(void) {
     if (watcher >= 0 || access(WATCHER_OFF, F_OK) == 0) {
         return watcher >= 0;
     }
-    /* The starter ends when a watcher listens. That of another process can succeed sooner. */
-    struct pollfd starter = {.fd = connect_to_watcher(SOCK_STREAM, WATCHER_STARTER),
+    /* The service of master.cf ends when a watcher listens. Without it, only the starter can
+     * bring one up, which pauses between two watchers. */
+    struct pollfd service = {.fd = connect_to_watcher(SOCK_STREAM, WATCHER_STARTER),
                              .events = POLLIN};
-    if (starter.fd < 0) {
-        return false;
-    }
-    const int64_t deadline = clock_ms() + START_MS;
+    const int64_t deadline = clock_ms() + (service.fd >= 0 ? START_MS : STARTER_MS);
     for (bool has_ended = false; watcher < 0 && !has_ended && clock_ms() < deadline;) {
-        has_ended = poll(&starter, 1, START_POLL_MS) > 0;
+        has_ended = poll(&service, 1, START_POLL_MS) > 0;
         watcher = connect_to_watcher(SOCK_SEQPACKET, WATCHER_SOCKET);
     }
-    (void)NEXT(close)(starter.fd);
+    if (service.fd >= 0) {
+        (void)NEXT(close)(service.fd);
+    }
     return watcher >= 0;
 }
 

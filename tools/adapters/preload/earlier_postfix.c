@@ -5,11 +5,9 @@
 #include <errno.h>
 #include <limits.h>
 #include <poll.h>
-#include <spawn.h>
 #include <stdio.h>
 #include <sys/auxv.h>
 #include <sys/stat.h>
-#include <sys/wait.h>
 #include <sysexits.h>
 #include <time.h>
 #include <unistd.h>
@@ -28,17 +26,6 @@ static bool path_beside_library(const char *name, char out[PATH_MAX]) {
     }
     *strrchr(own, '/') = '\0';
     return snprintf(out, PATH_MAX, "%s/%s", own, name) < PATH_MAX && access(out, R_OK) == 0;
-}
-
-/* master.cf may not have the service yet that would do this. */
-static void start_watcher(void) {
-    char path[PATH_MAX];
-    pid_t pid;
-    if (path_beside_library(LIBDIR_TO_WATCHER, path) &&
-        posix_spawn(&pid, path, NULL, NULL, (char *[]){path, NULL}, environ) == 0) {
-        while (waitpid(pid, NULL, 0) < 0 && errno == EINTR) {
-        }
-    }
 }
 
 /* @return the age in seconds of a process of smtp(8); -1: it is another program, or has ended */
@@ -108,6 +95,13 @@ static void execute_again(char **argv) {
     free(arguments);
 }
 
+void postfix_start_watcher(void) {
+    char path[PATH_MAX];
+    if (path_beside_library(SHIM, path)) {
+        (void)dlopen(path, RTLD_LAZY | RTLD_LOCAL); /* its constructor does that */
+    }
+}
+
 void postfix_load_shim(char **argv) {
     const char *loaded = getenv("LD_PRELOAD");
     char path[PATH_MAX];
@@ -116,7 +110,6 @@ void postfix_load_shim(char **argv) {
         return;
     }
     if (path_beside_library(SHIM, path)) {
-        start_watcher();
         (void)snprintf(libraries, sizeof libraries, "%s:%s", path, loaded != NULL ? loaded : "");
         if (setenv("LD_PRELOAD", libraries, 1) == 0) {
             execute_again(argv);

@@ -13,6 +13,7 @@
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/health/list.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/postfix_health.h"
 #include "tools/slotshare/quota_breakdown.h"
 
 struct settings {
@@ -300,6 +301,7 @@ static int show_status(const struct settings *settings, const struct segment_rea
     json_decref(snapshot->status_file);
     snapshot->status_file = status_file_read(ask->path);
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
+    postfix_health_add_problems(&problems);
     if (result != EX_OK) {
         tables_show_problem(settings->check ? stdout : stderr, &problems);
         if (result == EX_UNAVAILABLE && problems.count == 0 && lacks_segment(ask)) {
