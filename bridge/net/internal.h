@@ -9,6 +9,7 @@
 
 #include <nng/nng.h>
 
+#include "bridge/net/link.h"
 #include "bridge/net/net.h"
 #include "bridge/net/probe.h"
 #include "bridge/net/publisher_conn.h"
@@ -26,15 +27,11 @@ struct subscriber {
     bool used;    /**< false: this is the entry of this node itself, or of no member */
     bool leaving; /**< the member was removed, but its connection may still be there */
     struct conf_member member;
-    int event_fd; /**< of the net, for callbacks */
-    nng_socket socket;
-    nng_dialer dialer;
-    int fd;                /**< readable when messages are there; belongs to nng */
-    nng_tls_config *tls;   /**< NULL: plain TCP */
-    atomic_bool outdated;  /**< make no connection with this dialer, because its certificates were
-                                replaced or the member was removed; read by threads of nng */
-    _Atomic uint32_t pipe; /**< id of the connection, 0: none; written by threads of nng */
-    nng_msg *message;      /**< the last one that net_receive() returned */
+    struct link *link;
+    int fd;        /**< readable when messages are there; belongs to nng */
+    bool outdated; /**< the link does not dial, because the certificates were replaced or the member
+                      was removed */
+    nng_msg *message; /**< the last one that net_receive() returned */
 
     uint32_t known_pipe;  /**< the connection that was logged last */
     uint64_t since_ms;    /**< when a connection was made or lost */
@@ -118,6 +115,8 @@ void publisher_refuse_revoked(struct net *net);
  * join. */
 void publisher_forget_join_request(struct net *net, const char *name);
 
+/** Make no further connection with the present certificates. An open one stays. */
+void subscriber_stop_dialing(struct subscriber *subscriber);
 /** Free the last message that net_receive() returned. */
 void subscriber_drop_message(struct subscriber *subscriber);
 /** Close the socket, and free everything and its entry. */

@@ -53,8 +53,8 @@ enum net_renewal net_load_certificates(struct net *net, const char *const path[T
         publisher_refuse_revoked(net);
     }
     for (uint32_t i = 0; !same && i < NET_MEMBERS_MAX; i++) {
-        if (net->subscriber[i].used && net->subscriber[i].tls != NULL) {
-            atomic_store_explicit(&net->subscriber[i].outdated, true, memory_order_relaxed);
+        if (net->subscriber[i].used && value_url_uses_tls(net->subscriber[i].member.url)) {
+            subscriber_stop_dialing(&net->subscriber[i]);
         }
     }
     return same ? NET_RENEWAL_SAME : NET_RENEWAL_NEW;
@@ -185,7 +185,7 @@ static int open_publisher(struct net *net, char *error, size_t error_size) {
         log_event(net->log, LOG_LEVEL_WARNING, "listens_everywhere", "reason", found, "note",
                   "so this bridge listens on all addresses; listen in [node] can name one", NULL);
     }
-    /* Those that only this file names, too: a dialer of nng may not return after a refusal. */
+    /* Those that only this file names, too, so that they can connect at once. */
     for (uint32_t i = 0; i < conf->members; i++) {
         if (i != conf->self) {
             publisher_allow_member(net, conf->member[i].name);
@@ -245,12 +245,12 @@ int net_member_fd(const struct net *net, uint32_t i) {
 }
 
 bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_message *out) {
-    if (i >= NET_MEMBERS_MAX || net->subscriber[i].socket.id == 0) {
+    if (i >= NET_MEMBERS_MAX || net->subscriber[i].link == NULL) {
         return false;
     }
     struct subscriber *subscriber = &net->subscriber[i];
     subscriber_drop_message(subscriber);
-    if (nng_recvmsg(subscriber->socket, &subscriber->message, NNG_FLAG_NONBLOCK) != 0) {
+    if (nng_recvmsg(link_socket(subscriber->link), &subscriber->message, NNG_FLAG_NONBLOCK) != 0) {
         return false;
     }
     subscriber->received_ms = now_ms;
@@ -261,7 +261,7 @@ bool net_receive(struct net *net, uint32_t i, uint64_t now_ms, struct net_messag
 
 bool net_connected(const struct net *net, uint32_t i) {
     return i < NET_MEMBERS_MAX && net->subscriber[i].used &&
-           atomic_load_explicit(&net->subscriber[i].pipe, memory_order_relaxed) != 0;
+           link_pipe(net->subscriber[i].link) != 0;
 }
 
 int64_t net_certificates_expiry(const struct net *net) {

@@ -1,8 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /*
  * The connecting side of the network. This node subscribes to each other member with an nng socket
- * of its own. This file adds and removes those sockets, reconnects them, and logs why a member
- * cannot be reached.
+ * of its own (link.h). This file adds and removes those links, replaces silent connections, and
+ * logs why a member cannot be reached.
  *
  * Close a connection only when nothing arrives on it. nng 1.5.2 loses a receive if
  * nng_pipe_close(), or nng_dialer_close() with a connection, meets a message that is just arriving:
@@ -11,7 +11,6 @@
  * connection is closed, and one that is not wanted any more is kept until the member ends it.
  */
 #include <nng/nng.h>
-#include <nng/protocol/pubsub0/sub.h>
 #include <poll.h>
 #include <stdio.h>
 #include <string.h>
@@ -31,60 +30,9 @@ enum {
 
 /* ---- one subscription ---- */
 
-/* Stop dialing, and free the certificates. Call it when there is no connection. */
-static void drop_dialer(struct subscriber *subscriber) {
-    if (subscriber->dialer.id != 0) {
-        (void)nng_dialer_close(subscriber->dialer);
-    }
-    subscriber->dialer = (nng_dialer)NNG_DIALER_INITIALIZER;
-    if (subscriber->tls != NULL) {
-        nng_tls_config_free(subscriber->tls);
-    }
-    subscriber->tls = NULL;
-}
-
-/* Callback on a thread of nng's: a connection to a member was opened or closed. A new one may open
- * before the end of the old one is reported, so compare them. Relaxed: no other data depends on
- * these values. */
-static void on_pipe_event(nng_pipe pipe, nng_pipe_ev event, void *arg) {
-    struct subscriber *subscriber = arg;
-    uint32_t id = pipe.id;
-    if (event == NNG_PIPE_EV_ADD_PRE) {
-        /* It receives nothing yet, so closing it is safe. */
-        if (atomic_load_explicit(&subscriber->outdated, memory_order_relaxed)) {
-            (void)nng_pipe_close(pipe);
-        }
-        return;
-    }
-    if (event == NNG_PIPE_EV_ADD_POST) {
-        atomic_store_explicit(&subscriber->pipe, id, memory_order_relaxed);
-    } else {
-        (void)atomic_compare_exchange_strong_explicit(&subscriber->pipe, &id, 0,
-                                                      memory_order_relaxed, memory_order_relaxed);
-    }
-    (void)eventfd_write(subscriber->event_fd, 1); /* readable even if the counter is full */
-}
-
-/* @return 0; an error of nng's */
-static int open_socket(struct subscriber *subscriber) {
-    nng_socket *socket = &subscriber->socket;
-    int rc;
-    if ((rc = nng_sub0_open(socket)) != 0 ||
-        (rc = nng_socket_set(*socket, NNG_OPT_SUB_SUBSCRIBE, "", 0)) != 0 ||
-        (rc = nng_socket_set_int(*socket, NNG_OPT_RECVBUF, NET_RECEIVE_QUEUE)) != 0 ||
-        (rc = nng_socket_set_size(*socket, NNG_OPT_RECVMAXSZ, NET_MESSAGE_MAX)) != 0 ||
-        (rc = nng_socket_set_ms(*socket, NNG_OPT_RECONNMINT, NET_RECONNECT_MIN_MS)) != 0 ||
-        (rc = nng_socket_set_ms(*socket, NNG_OPT_RECONNMAXT, NET_RECONNECT_MAX_MS)) != 0 ||
-        (rc = nng_pipe_notify(*socket, NNG_PIPE_EV_ADD_PRE, on_pipe_event, subscriber)) != 0 ||
-        (rc = nng_pipe_notify(*socket, NNG_PIPE_EV_ADD_POST, on_pipe_event, subscriber)) != 0 ||
-        (rc = nng_pipe_notify(*socket, NNG_PIPE_EV_REM_POST, on_pipe_event, subscriber)) != 0) {
-        return rc;
-    }
-    return nng_socket_get_int(*socket, NNG_OPT_RECVFD, &subscriber->fd);
-}
-
-static void mark_dialer_outdated(struct subscriber *subscriber, bool outdated) {
-    atomic_store_explicit(&subscriber->outdated, outdated, memory_order_relaxed);
+void subscriber_stop_dialing(struct subscriber *subscriber) {
+    subscriber->outdated = true;
+    link_stop_dialing(subscriber->link);
 }
 
 /* Dial with the current certificates, and stop dialing with others. nng dials only the first
@@ -93,7 +41,6 @@ static void mark_dialer_outdated(struct subscriber *subscriber, bool outdated) {
 static int dial_member(struct net *net, struct subscriber *subscriber, char *error,
                        size_t error_size) {
     const struct conf_member *member = &subscriber->member;
-    const bool outdated = atomic_load_explicit(&subscriber->outdated, memory_order_relaxed);
     const char *rest = strstr(member->url, "://");
     const char *family = subscriber->family == AF_INET    ? "4"
                          : subscriber->family == AF_INET6 ? "6"
@@ -104,28 +51,25 @@ static int dial_member(struct net *net, struct subscriber *subscriber, char *err
                    rest);
     int rc = value_url_uses_tls(url) ? net_tls_config(&tls, &net->files, member->name) : 0;
     if (rc == 0) {
-        drop_dialer(subscriber);
-        subscriber->tls = tls;
-        mark_dialer_outdated(subscriber, false);
-        nng_dialer *dialer = &subscriber->dialer;
-        if ((rc = nng_dialer_create(dialer, subscriber->socket, url)) == 0 &&
-            (tls == NULL || (rc = nng_dialer_set_ptr(*dialer, NNG_OPT_TLS_CONFIG, tls)) == 0) &&
-            (rc = nng_dialer_set_bool(*dialer, NNG_OPT_TCP_KEEPALIVE, true)) == 0 &&
-            (rc = nng_dialer_start(*dialer, NNG_FLAG_NONBLOCK)) == 0) {
-            return 0;
-        }
+        rc = link_dial(subscriber->link, url, tls);
     }
-    mark_dialer_outdated(subscriber, outdated);
+    if (rc == 0) {
+        subscriber->outdated = false;
+        return 0;
+    }
     return text_error(error, error_size, "cannot connect to member %s at %s: %s", member->name,
                       member->url, nng_strerror(rc));
 }
 
 static int open_subscriber(struct net *net, struct subscriber *subscriber,
                            const struct conf_member *member, char *error, size_t error_size) {
-    *subscriber = (struct subscriber){
-        .used = true, .member = *member, .event_fd = net->event_fd, .fd = -1, .family = AF_UNSPEC};
+    *subscriber =
+        (struct subscriber){.used = true, .member = *member, .fd = -1, .family = AF_UNSPEC};
     publisher_allow_member(net, member->name);
-    const int rc = open_socket(subscriber);
+    int rc = link_open(&subscriber->link, net->event_fd);
+    if (rc == 0) {
+        rc = nng_socket_get_int(link_socket(subscriber->link), NNG_OPT_RECVFD, &subscriber->fd);
+    }
     return rc == 0 ? dial_member(net, subscriber, error, error_size)
                    : text_error(error, error_size, "cannot connect to member %s: %s", member->name,
                                 nng_strerror(rc));
@@ -141,10 +85,7 @@ void subscriber_drop_message(struct subscriber *subscriber) {
 void subscriber_close(struct subscriber *subscriber) {
     net_probe_free(subscriber->probe);
     subscriber_drop_message(subscriber);
-    if (subscriber->socket.id != 0) {
-        (void)nng_close(subscriber->socket);
-    }
-    drop_dialer(subscriber);
+    link_close(subscriber->link);
     *subscriber = (struct subscriber){0};
 }
 
@@ -204,11 +145,11 @@ void net_remove_member(struct net *net, uint32_t index) {
     subscriber->used = false;
     subscriber->leaving = true; /* until the next net_maintain() finds no connection */
     publisher_forget_join_request(net, subscriber->member.name);
-    mark_dialer_outdated(subscriber, true);
+    subscriber_stop_dialing(subscriber);
     net_probe_free(subscriber->probe);
     subscriber->probe = NULL;
     subscriber_drop_message(subscriber);
-    (void)eventfd_write(subscriber->event_fd, 1); /* makes the main loop call net_maintain() */
+    (void)eventfd_write(net->event_fd, 1); /* makes the main loop call net_maintain() */
 }
 
 /* ---- maintaining connections ---- */
@@ -280,7 +221,7 @@ static void reset_timeouts_after_pause(struct net *net, uint64_t now) {
     }
 }
 
-/* Dial again, with new certificates, or because nng has lost the dialer. */
+/* Dial again, with new certificates, or because a probe has reached the member. */
 static void renew_dialer(struct net *net, struct subscriber *subscriber) {
     char error[512];
     if (dial_member(net, subscriber, error, sizeof error) != 0) {
@@ -307,7 +248,7 @@ static void apply_reachability_probe(struct net *net, struct subscriber *subscri
     subscriber->next_probe_ms = now + PROBE_EVERY_MS;
     subscriber->lost = result->reached ? subscriber->lost + 1 : 0;
     if (result->reached) {
-        /* A dialer of nng 1.5.2 does not dial again if its connection ended at the wrong moment. */
+        /* The present attempt may have another address, or wait for minutes for an answer. */
         subscriber->family = result->family;
         renew_dialer(net, subscriber);
     } else {
@@ -339,21 +280,21 @@ void net_maintain(struct net *net, uint64_t now_ms) {
     reset_timeouts_after_pause(net, now_ms);
     for (uint32_t i = 0; i < NET_MEMBERS_MAX; i++) {
         struct subscriber *subscriber = &net->subscriber[i];
-        const uint32_t pipe = atomic_load_explicit(&subscriber->pipe, memory_order_relaxed);
+        const uint32_t pipe = link_pipe(subscriber->link);
         if (subscriber->leaving) {
             discard_removed_member_messages(net, i, pipe, now_ms);
         }
         if (!subscriber->used) {
             continue;
         }
-        if (pipe == 0 && atomic_load_explicit(&subscriber->outdated, memory_order_relaxed)) {
+        if (pipe == 0 && subscriber->outdated) {
             renew_dialer(net, subscriber);
         }
         if (pipe != subscriber->known_pipe) {
             log_connection_change(net, subscriber, pipe, now_ms);
         }
         if (pipe != 0) {
-            if (close_if_silent(subscriber, pipe, now_ms)) { /* nng dials again */
+            if (close_if_silent(subscriber, pipe, now_ms)) { /* the link dials again */
                 log_member_event(net, LOG_LEVEL_WARNING, "member_silent", subscriber,
                                  "nothing received on an open connection: reconnecting");
             }

@@ -219,7 +219,20 @@ static int greet_subscriber(int listener) {
     static const uint8_t publisher[8] = {0, 'S', 'P', 0, 0, 32, 0, 0};
     int fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC);
     assert_true(fd >= 0);
-    assert_int_equal(write(fd, publisher, sizeof publisher), sizeof publisher);
+    (void)send(fd, publisher, sizeof publisher, MSG_NOSIGNAL);
+    return fd;
+}
+
+/* Greet until m1 is connected. With nng 1.5.2, it can give up an attempt that takes long. */
+static int connect_subscriber(int listener, const struct net *net, uint32_t index) {
+    struct pollfd next = {.fd = listener, .events = POLLIN};
+    int fd = greet_subscriber(listener);
+    while (!net_connected(net, index)) {
+        if (poll(&next, 1, 1) == 1) {
+            close(fd);
+            fd = greet_subscriber(listener);
+        }
+    }
     return fd;
 }
 
@@ -281,10 +294,7 @@ static void silent_in_a_message(void **state) {
     uint64_t now = now_ms();
     for (unsigned round = 0; round < ROUNDS; round++) {
         struct net_message message = {0};
-        int fd = greet_subscriber(listener);
-        while (!net_connected(net, 0)) {
-            pause_ms(1);
-        }
+        int fd = connect_subscriber(listener, net, 0);
         net_maintain(net, now);
         send_some(fd);
         struct pollfd unread = {.fd = net_member_fd(net, 0), .events = POLLIN};
@@ -338,7 +348,7 @@ static void removed_member(void **state) {
     }
     net_remove_member(net, 0);
     close(fd);
-    /* Wait longer than nng pauses between two attempts. One attempt may have started before. */
+    /* Wait longer than a link pauses between two attempts. One attempt may have started before. */
     assert_int_equal(fcntl(listener, F_SETFL, O_NONBLOCK), 0);
     uint64_t last = now_ms();
     for (const uint64_t end = last + 30000; now_ms() < last + QUIET_MS; pause_ms(5)) {
@@ -357,6 +367,24 @@ static void removed_member(void **state) {
         pause_ms(1);
     }
     close(fd);
+    close(listener);
+}
+
+/* An attempt is not interrupted when its member is removed, because that can crash nng 1.10. Its
+ * connection is refused instead. */
+static void removed_while_dialing(void **state) {
+    static const uint8_t publisher[8] = {0, 'S', 'P', 0, 0, 32, 0, 0};
+    struct cluster *cluster = *state;
+    uint8_t header[8];
+    const int listener = be_member(cluster);
+    struct pollfd attempt = {.fd = accept4(listener, NULL, NULL, SOCK_CLOEXEC), .events = POLLIN};
+    assert_int_equal(recv(attempt.fd, header, sizeof header, MSG_WAITALL), sizeof header);
+    net_remove_member(cluster->net[1], 0);
+    net_maintain(cluster->net[1], now_ms());
+    assert_int_equal(poll(&attempt, 1, 200), 0);
+    assert_int_equal(send(attempt.fd, publisher, sizeof publisher, MSG_NOSIGNAL), sizeof publisher);
+    assert_int_equal(read(attempt.fd, header, sizeof header), 0);
+    close(attempt.fd);
     close(listener);
 }
 
@@ -455,6 +483,7 @@ int main(void) {
         CLUSTER_TEST(silent_member, "tcp"),
         CLUSTER_TEST(silent_in_a_message, "tcp"),
         CLUSTER_TEST(removed_member, "tcp"),
+        CLUSTER_TEST(removed_while_dialing, "tcp"),
         CLUSTER_TEST(port_in_use, "tcp"),
         CLUSTER_TEST(not_our_address, "tcp"),
         CLUSTER_TEST(own_listen, "tcp"),

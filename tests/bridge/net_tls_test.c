@@ -264,8 +264,7 @@ static void renewed(void **state) {
     assert_false(net_connected(cluster->net[2], 0));
 }
 
-/* A new member that the others do not know yet is refused, and accepted when they know it. At the
- * wrong moment, nng's dialers give up forever. */
+/* A new member that the others do not know yet is refused, and accepted when they know it. */
 static void known_later(void **state) {
     struct cluster *cluster = *state;
     const struct conf_member late = cluster->conf[1].member[0];
