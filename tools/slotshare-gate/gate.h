@@ -2,9 +2,12 @@
 #pragma once
 /**
  * slotshare-gate: each outgoing SMTP connection of this host needs a slot. In the direct mode
- * (flow.h), the gate holds the program's SYN until it has one. As a relay (relay.c), it accepts the
- * connection and opens its own. It is one event loop, and one gate per process. What can block
+ * (direct/), the gate holds the program's SYN until it has one. As a relay (relay.c), it accepts
+ * the connection and opens its own. It is one event loop, and one gate per process. What can block
  * runs in threads: see reverse_names.c and firewall_upkeep.c.
+ *
+ * Each folder calls only those before it: base/, netfilter/, flows/ (the decisions that both modes
+ * share), direct/, and this one.
  */
 #include <limits.h>
 #include <netinet/in.h>
@@ -24,15 +27,15 @@
 #include "tools/lib/safe_call.h"
 #include "tools/lib/service.h"
 #include "tools/lib/supervisor.h"
-#include "tools/slotshare-gate/packet.h"
-#include "tools/slotshare-gate/smtp_tracker.h"
+#include "tools/slotshare-gate/flows/smtp_tracker.h"
+#include "tools/slotshare-gate/netfilter/packet.h"
 
 enum {
     GATE_MARK = 25, /**< of the relay's own packets, which the firewall lets pass */
     SWEEP_MS = 100  /**< between two checks of all connections */
 };
 
-/* ---- the process (main.c) ---- */
+/* ---- the process (main.c, process.c) ---- */
 
 /** A pair of --bindings. */
 struct binding {

@@ -12,7 +12,7 @@
 #include "shm/system/clock.h"
 #include "shm/system/fd_passing.h"
 #include "tools/lib/keeper.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/direct/wire.h"
 
 /* ---- the socket ---- */
 

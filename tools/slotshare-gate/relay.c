@@ -19,7 +19,8 @@
 #include <urcu/compiler.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/flows/flow.h"
+#include "tools/slotshare-gate/netfilter/conntrack.h"
 
 enum {
     ORIGINAL_ADDRESS = 80, /* netfilter's socket option, for IPv4 and IPv6 */

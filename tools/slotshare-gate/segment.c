@@ -10,7 +10,7 @@
 
 #include "shm/system/clock.h"
 #include "tools/lib/safe_call.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/flows/flow.h"
 #include "tools/slotshare-gate/keeper.h"
 
 struct segment_facts segment_facts;

@@ -5,7 +5,7 @@
  * count becomes a credit for the next flow under the same limits. A credit expires soon, because
  * the limit takes the message for as old as its count. */
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/flows/flow.h"
 
 enum {
     CREDITS = 256,

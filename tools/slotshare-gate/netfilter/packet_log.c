@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-gate/packet_log.h"
+#include "tools/slotshare-gate/netfilter/packet_log.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
 #include <linux/netfilter/nfnetlink_log.h>
 #include <unistd.h>
 
-#include "tools/slotshare-gate/netlink.h"
+#include "tools/slotshare-gate/netfilter/netlink.h"
 
 int packet_log_open(int group, uint32_t bytes, uint32_t batch) {
     const struct nfulnl_msg_config_mode mode = {htonl(bytes), NFULNL_COPY_PACKET, 0};

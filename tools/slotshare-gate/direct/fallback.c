@@ -17,7 +17,7 @@
 #include <xxhash.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/direct/wire.h"
 
 enum {
     HEAD_START_MS = 300,   /* as in Go; curl has 200 ms, and RFC 8305 recommends 250 */

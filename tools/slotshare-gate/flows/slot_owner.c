@@ -4,7 +4,7 @@
  *
  * Only /proc says which process has a socket. Reading it needs rights that allow much more, so a
  * child process has them. It gets a few numbers, and answers with one. It also tells which
- * sockets are in one process, for flow_fallback.c. */
+ * sockets are in one process, for fallback.c. */
 #include <dirent.h>
 #include <errno.h>
 #include <glob.h>
@@ -22,7 +22,7 @@
 #include "shm/system/syscalls.h"
 #include "shm/util/text.h"
 #include "tools/lib/keeper.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/flows/flow.h"
 
 enum { PATH_BYTES = 64 };
 

@@ -16,7 +16,7 @@
 #include <string.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/direct/wire.h"
 
 static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) {
     if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {

@@ -10,8 +10,7 @@
 #include <stdlib.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
-#include "tools/slotshare-gate/smtp_tracker.h"
+#include "tools/slotshare-gate/direct/wire.h"
 
 struct inspection {
     struct smtp_tracker smtp;
@@ -21,107 +20,6 @@ struct inspection {
     uint32_t heard;    /* the same of the receiver, if is_hearing */
     bool is_hearing;
 };
-
-/* ---- counting ---- */
-
-void counting_note_limits(struct flow *flow, const struct limits_view *limits) {
-    flow->counts =
-        (limits->units & 1U << SLOTSHARE_UNIT_MESSAGES) != 0 ? COUNTS_MESSAGES : COUNTS_CONNECTIONS;
-    if ((limits->units & 1U << SLOTSHARE_UNIT_RECIPIENTS) != 0) {
-        flow->counts = COUNTS_RECIPIENTS;
-    }
-    flow->rules = segment_facts.rules;
-}
-
-bool counting_refresh_limits(struct flow *flow) {
-    if (flow->rules == segment_facts.rules || flow->claim != CLAIM_HELD ||
-        gate_segment.result != SLOTSHARE_OK) {
-        return false;
-    }
-    counting_note_limits(flow, &flow_look_up_limits(flow)->view);
-    return true;
-}
-
-int counting_admit_step(struct flow *flow, const struct smtp_tracker *smtp, enum smtp_step step) {
-    const bool by_recipients = flow->counts == COUNTS_RECIPIENTS;
-    const bool begins = step == STEP_MAIL || (step == STEP_TEXT && !smtp->in_mail);
-    int result = SLOTSHARE_OK;
-    if (flow->claim != CLAIM_HELD || (by_recipients ? step != STEP_TEXT : !begins)) {
-        return SLOTSHARE_OK;
-    }
-    if (by_recipients) {
-        result = slotshare_message_for(gate_segment.handle, flow->slot,
-                                       clamp_recipient_count(smtp->recipients), NULL);
-    } else if (flow->payment != PAYMENT_PAID) {
-        result = slotshare_message(gate_segment.handle, flow->slot, NULL);
-    }
-    if (result == SLOTSHARE_OK) { /* TLS can fail, and then a MAIL follows for the same count */
-        mark_first_message_counted(flow, !by_recipients && step != STEP_MAIL ? PAYMENT_PAID
-                                                                             : PAYMENT_NONE);
-    }
-    return result;
-}
-
-const char *counting_pause(struct flow *flow, const struct smtp_tracker *smtp, int result) {
-    static char reason[256];
-    const int64_t now = clock_ms();
-    flow->paused_at = flow->paused_at != 0 ? flow->paused_at : now;
-    const int64_t overdue_ms = now - flow->paused_at - settings.wait_ms;
-    /* A 421 must not take the place of a reply that the receiver owes, which may accept a message.
-     */
-    if (smtp->awaited > 0 && smtp->messages > 0 && overdue_ms < REPLY_PATIENCE_MS) {
-        return NULL;
-    }
-    if (result == SLOTSHARE_ERECIPIENTS) {
-        explain_too_many_recipients(gate_segment.handle, reason, sizeof reason);
-        return reason;
-    }
-    return overdue_ms >= 0 ? "a limit for messages or recipients is exhausted, try again later"
-                           : NULL;
-}
-
-void counting_assume_message(struct flow *flow) {
-    if (flow->payment == PAYMENT_OWED && flow->claim == CLAIM_HELD) {
-        (void)slotshare_message(gate_segment.handle, flow->slot, NULL);
-    }
-    mark_first_message_counted(flow, PAYMENT_NONE);
-}
-
-void counting_pay_in_advance(struct flow *flow) {
-    if (flow->payment == PAYMENT_OWED) {
-        const int result = slotshare_message(gate_segment.handle, flow->slot, NULL);
-        mark_first_message_counted(flow, result == SLOTSHARE_OK ? PAYMENT_PAID : PAYMENT_NONE);
-    }
-}
-
-static void report_uncountable_messages(const struct flow *flow, bool is_likely_over) {
-    if (flow->counts == COUNTS_CONNECTIONS || flow->claim != CLAIM_HELD) {
-        return;
-    }
-    const struct slotshare_explanation *why = &flow_look_up_limits(flow)->why;
-    for (const struct slotshare_limit *limit = why->counter; limit < why->counter + why->count;
-         limit++) {
-        const struct bound kind = {.unit =
-                                       get_limit_details(gate_segment.handle, limit, NULL).unit};
-        if (limit->limit != SLOTSHARE_UNLIMITED && bound_counts_messages(&kind)) {
-            status_note_uncounted_messages(limit, is_likely_over);
-        }
-    }
-}
-
-void counting_lose_sight(struct flow *flow) {
-    counting_assume_message(flow);
-    report_uncountable_messages(flow, false);
-}
-
-void counting_note_unseen_turn(struct flow *flow) {
-    enum { TURNS_OF_ONE_MESSAGE = 20 }; /* with the handshake, AUTH and a few recipients */
-    if (++flow->turns == TURNS_OF_ONE_MESSAGE) {
-        report_uncountable_messages(flow, true);
-    }
-}
-
-/* ---- inspection ---- */
 
 static void begin_inspection(struct flow *flow, bool is_new) {
     struct inspection *inspection = flow->wire->inspection;

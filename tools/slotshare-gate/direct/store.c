@@ -12,7 +12,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/direct/wire.h"
 
 /* A row of version 2. The fields mean the same as in struct flow and struct wire. Flags are bytes,
  * because a bool from a file can have an invalid value. */

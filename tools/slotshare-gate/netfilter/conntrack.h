@@ -7,7 +7,7 @@
  */
 #include <linux/netfilter/nf_conntrack_tcp.h>
 
-#include "tools/slotshare-gate/packet.h"
+#include "tools/slotshare-gate/netfilter/packet.h"
 
 /** The numbers of the gate's labels, as in `ct label 120`. */
 enum {

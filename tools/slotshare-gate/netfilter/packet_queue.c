@@ -8,7 +8,7 @@
  * it in the family inet. The tables belong to a socket of the gate, so they never outlive the
  * queues.
  */
-#include "tools/slotshare-gate/packet_queue.h"
+#include "tools/slotshare-gate/netfilter/packet_queue.h"
 
 #include <arpa/inet.h>
 #include <errno.h>
@@ -20,8 +20,8 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "tools/slotshare-gate/conntrack.h"
-#include "tools/slotshare-gate/netlink.h"
+#include "tools/slotshare-gate/netfilter/conntrack.h"
+#include "tools/slotshare-gate/netfilter/netlink.h"
 
 static int line = -1;
 static int syn_queue;

@@ -37,9 +37,9 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-#include "tools/slotshare-gate/conntrack.h"
 #include "tools/slotshare-gate/gate.h"
-#include "tools/slotshare-gate/netlink.h"
+#include "tools/slotshare-gate/netfilter/conntrack.h"
+#include "tools/slotshare-gate/netfilter/netlink.h"
 
 #define GATE "inet slotshare_gate"
 #define HOLD "inet slotshare_hold"

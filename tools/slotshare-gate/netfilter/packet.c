@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-gate/packet.h"
+#include "tools/slotshare-gate/netfilter/packet.h"
 
 #include <string.h>
 

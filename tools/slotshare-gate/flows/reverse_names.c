@@ -19,8 +19,8 @@
 
 #include "conf/conf.h"
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
-#include "tools/slotshare-gate/packet_log.h"
+#include "tools/slotshare-gate/flows/flow.h"
+#include "tools/slotshare-gate/netfilter/packet_log.h"
 
 /* In a file, so that the next gate knows them, also while the DNS does not answer. Other answers
  * do not replace the names of the limits, nor those that a limit has applied to. Up to 0.2.0, the

@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * Start and stop the gate's direct mode (flow.h), and dispatch the packets that netfilter queues or
+ * Start and stop the gate's direct mode (wire.h), and dispatch the packets that netfilter queues or
  * logs for it.
  */
 #include <errno.h>
@@ -11,8 +11,8 @@
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
-#include "tools/slotshare-gate/packet_log.h"
+#include "tools/slotshare-gate/direct/wire.h"
+#include "tools/slotshare-gate/netfilter/packet_log.h"
 
 static int log_fd = -1, queue_fd = -1;
 

@@ -13,7 +13,7 @@
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/flows/flow.h"
 
 enum {
     PASS_MS = 250,   /* between two searches for idle connections */

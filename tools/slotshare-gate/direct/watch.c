@@ -17,7 +17,7 @@
 #include <strings.h>
 
 #include "shm/system/clock.h"
-#include "tools/slotshare-gate/flow.h"
+#include "tools/slotshare-gate/direct/wire.h"
 
 /* For a container's connection whose end conntrack cannot tell. */
 enum { UNSEEN_MS = 60000 };

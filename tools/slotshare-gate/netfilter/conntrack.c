@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-gate/conntrack.h"
+#include "tools/slotshare-gate/netfilter/conntrack.h"
 
 #include <errno.h>
 #include <limits.h>
@@ -8,7 +8,7 @@
 #include <string.h>
 
 #include "shm/system/ip.h"
-#include "tools/slotshare-gate/netlink.h"
+#include "tools/slotshare-gate/netfilter/netlink.h"
 
 enum { WORD_BITS = sizeof(unsigned long) * CHAR_BIT };
 _Static_assert(LABEL_CHOSEN / WORD_BITS == LABEL_REFUSED / WORD_BITS, "the labels share a word");

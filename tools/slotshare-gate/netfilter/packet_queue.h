@@ -4,7 +4,7 @@
  * Packets that wait in the kernel for the gate's verdict (NFQUEUE), and packets that the gate
  * sends in the name of a program or a receiver.
  */
-#include "tools/slotshare-gate/packet.h"
+#include "tools/slotshare-gate/netfilter/packet.h"
 
 enum queue {
     QUEUE_NONE,

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-gate/netlink.h"
+#include "tools/slotshare-gate/netfilter/netlink.h"
 
 #include <arpa/inet.h>
 #include <errno.h>

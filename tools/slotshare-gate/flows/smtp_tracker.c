@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-gate/smtp_tracker.h"
+#include "tools/slotshare-gate/flows/smtp_tracker.h"
 
 #include <stdlib.h>
 #include <string.h>
