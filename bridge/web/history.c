@@ -10,6 +10,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "conf/base/sender.h"
 #include "shm/util/text.h"
 
 enum {
@@ -225,6 +226,9 @@ static uint32_t increase_since_last_sample(uint64_t now, uint64_t before) {
 }
 
 void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
+    if (counter_is_of_sender(stat->name)) {
+        return;
+    }
     struct series *series = find_series(history, stat->name);
     series = series != NULL ? series : add_series(history, stat);
     if (series == NULL) {

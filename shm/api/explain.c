@@ -10,12 +10,14 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
 #include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
 #include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
+#include "shm/table/capacity.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"
 #include "shm/wait/priority.h"
@@ -130,6 +132,10 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     result = counter_find(segment, match->counter, match->length, &index, &generation);
     uint64_t cap = caps_compute_base_cap(&setup);
     decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
+    if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
+        !capacity_has_room_for_sender(segment)) {
+        decisive->full = "counters_max";
+    }
     decisive->of_node = conf_is_per_node(match->option);
     decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
     decisive->too_small = recipients_can_never_fit_limit(segment, match, recipients);

@@ -3,6 +3,7 @@
 
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "shm/api/all_or_nothing.h"
 #include "shm/api/handle.h"
 #include "shm/limits/caps.h"
@@ -69,6 +70,12 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
         (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
     }
     capacity_errno = 0;
+    if (counter_is_of_sender(match->counter) && !capacity_has_room_for_sender(segment)) {
+        (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
+        if (!capacity_has_room_for_sender(segment)) {
+            return SLOTSHARE_ECOUNTERS;
+        }
+    }
     for (int tries = 0; tries < MAKE_ROOM_TRIES; tries++) {
         const uint32_t count = counter_count(segment);
         result = counter_insert(segment, self->owner, match->counter, match->length,

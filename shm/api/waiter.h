@@ -44,3 +44,7 @@ void waiter_stop_waiting(slotshare *handle, struct thread *self, const slotshare
  * @return as slotshare_counters_acquire() */
 int waiter_wait(slotshare *handle, struct thread *self, const slotshare_counters *counters,
                 struct waiter *waiter, slotshare_slot *out, int timeout_ms, int fd);
+
+/** Return the hash under which a caller takes turns (fairness.h). That is its binding's, and where
+ * the limits depend on senders, each sender has its own. */
+uint32_t waiter_hash_turn(slotshare *handle, const char *identity);

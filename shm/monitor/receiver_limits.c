@@ -4,6 +4,7 @@
 #include <string.h>
 
 #include "conf/base/name.h"
+#include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
 #include "shm/monitor/bridge_reply.h"
 #include "shm/util/text.h"
@@ -13,9 +14,10 @@ static json_t *name_json(const char *name) {
 }
 
 static json_t *names_json(const char *limit, struct slotshare_connection names) {
-    return json_pack("{s:o*, s:o*, s:o*, s:o*}", "limit", name_json(limit), "binding",
-                     name_json(names.binding), "domain", name_json(names.domain), "host",
-                     name_json(names.host));
+    const struct identity from = identity_split(names.binding);
+    return json_pack("{s:o*, s:o*, s:o*, s:o*, s:o*}", "limit", name_json(limit), "binding",
+                     name_json(from.binding), "sender", name_json(from.sender), "domain",
+                     name_json(names.domain), "host", name_json(names.host));
 }
 
 /* The facts behind the texts `section`, `option` and `source`. */

@@ -3,9 +3,9 @@
 /**
  * Look up the limits of a receiver for the status page, even if this node has no counter for it
  * yet. Each function returns a new array, or NULL without memory: [{"counter", "names": {"limit",
- * "binding", "domain", "host"}, "section", "option", "source", "limit", "reserve", "seconds",
- * "in_use", "observed"}, ...]. "names" has only those of the counter, and "in_use" is of all nodes.
- * Thread-safe.
+ * "binding", "sender", "domain", "host"}, "section", "option", "source", "limit", "reserve",
+ * "seconds", "in_use", "observed"}, ...]. "names" has only those of the counter, and "in_use" is of
+ * all nodes. Thread-safe.
  */
 #include <jansson.h>
 

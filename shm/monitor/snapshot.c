@@ -9,6 +9,7 @@
 
 #include "conf/base/array.h"
 #include "conf/base/hash.h"
+#include "conf/base/sender.h"
 #include "shm/system/clock.h"
 
 enum {
@@ -149,6 +150,9 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
 
     if (choice->visit != NULL) {
         choice->visit(stat, choice->arg);
+    }
+    if (choice->anonymous && counter_is_of_sender(stat->name)) {
+        return 0;
     }
     compared.overridden = stat->lowered || detail->cause == SLOTSHARE_CAUSE_OVERRIDE;
     if (choice->problem) {

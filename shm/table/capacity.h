@@ -47,3 +47,11 @@ bool capacity_allocate_pages(const struct segment *segment, void *from, void *to
 /** Why a table could not grow for this thread: an errno. 0: it has its largest size. Set it to 0
  * before you make room. */
 extern _Thread_local int capacity_errno __attribute__((tls_model("initial-exec")));
+
+/** May a further sender get a counter? Outsiders choose senders, so the last quarter of the table
+ * is kept for other counters. */
+static inline bool capacity_has_room_for_sender(const struct segment *segment) {
+    /* relaxed: the bound need not be exact */
+    return atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed) <
+           segment->counter_max - segment->counter_max / 4;
+}

@@ -303,8 +303,9 @@ TEST(count_per) {
          "3: count_per = domain-binding: write binding, domain or host, or binding and one of the "
          "others\n"},
         {"[limit \"l\"]\n" MAX "1\ncount_per = domain host\n",
-         "3: count_per = domain host: write binding, domain or host, or binding and one of "
-         "the others\n"},
+         "3: count_per = domain host: write binding, sender or sender_domain; or domain or host; "
+         "or "
+         "one of each group\n"},
         {"[host \"*\"]\n" MAX "1\n",
          "1: \"*\" is not a pattern: to count each host separately, write count_per = host in "
          "[global]; in a [limit], omit hosts for all\n"},

@@ -20,7 +20,8 @@
     "write it as a domain, or name the hosts that 'slotshare mx " name "' lists"
 #define NO_BINDING                                                                                 \
     "1: \"a@b.example\" probably never matches: a binding is no sender's address, but the name "   \
-    "under which the mail server sends, such as a transport of Postfix"
+    "under which the mail server sends, such as a transport of Postfix. For a sender, write "      \
+    "senders = NAME in a [limit], or first = sender:NAME"
 #define OPEN_PAGE(host)                                                                            \
     "2: untrusted hosts may reach http://" host ":80, and the status page has no login: write an " \
     "address of your own network, or http://*:80 if only your network reaches this host"

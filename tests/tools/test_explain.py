@@ -88,7 +88,7 @@ class FromConfig(Case):
         found = self.explain(*NAMES)
         self.assertEqual(set(found), {
             "cause", "until", "base_limit",
-            "format", "answer", "from", "binding", "domain", "host", "counter", "scope", "limit", "reserve",
+            "format", "answer", "from", "binding", "sender", "domain", "host", "counter", "scope", "limit", "reserve",
             "clustered", "option", "section", "file", "line", "source", "observed", "scopes", "opening_share",
             "counters"})
         self.assertEqual(found["counters"], [one_counter(found)])
@@ -229,7 +229,7 @@ class FromSegment(Case):
         found = self.explain("--host", HOST)
         self.assertEqual(set(found), {
             "cause", "until", "base_limit",
-            "format", "answer", "from", "binding", "domain", "host", "counter", "scope", "limit", "reserve",
+            "format", "answer", "from", "binding", "sender", "domain", "host", "counter", "scope", "limit", "reserve",
             "clustered", "option", "section", "file", "line", "source", "share", "in_use", "cluster_in_use", "session", "would_admit",
             "observed", "reason", "scopes", "holders", "answered", "nodes", "waits", "counters", "decided_by"})
         self.assertEqual(found["counters"], [one_counter(found)])

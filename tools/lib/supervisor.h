@@ -53,9 +53,10 @@ static inline bool supervisor_is_retiring(const struct supervisor *self) {
     return self->handle != NULL && self->result != SLOTSHARE_OK;
 }
 
-/** Does this result of the library mean that the segment was removed, replaced or damaged? */
+/** Does this result of the library mean that the segment was removed, replaced or damaged, or has
+ * limits of a newer release? */
 static inline bool result_means_segment_is_lost(int result) {
-    return result == SLOTSHARE_EGONE || result == SLOTSHARE_EDAMAGED;
+    return result == SLOTSHARE_EGONE || result == SLOTSHARE_EDAMAGED || result == SLOTSHARE_ELAYOUT;
 }
 
 /** Open the segment, or check whether another version needs a new one. Call this often.

@@ -146,7 +146,8 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
 }
 
 static int print_metrics(struct segment_reader *source, enum metrics_format format) {
-    const struct snapshot_choice choice = {.idle = true, .most = METRICS_COUNTERS};
+    const struct snapshot_choice choice = {
+        .idle = true, .anonymous = true, .most = METRICS_COUNTERS};
     struct snapshot snapshot = {0};
     const int result = snapshot_read(source, &choice, &snapshot);
 

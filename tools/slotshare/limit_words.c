@@ -52,6 +52,11 @@ static void write_counters(FILE *out, const struct conf_limit *limit) {
         named &= ~(unsigned)CONF_PART_RECEIVER;
     }
     const char *before = ", for each";
+    if (conf_counts_per_sender(limit)) {
+        fprintf(out, "%s %s", before,
+                (limit->parts & CONF_PART_SENDER_DOMAIN) != 0 ? "domain of senders" : "sender");
+        before = " and";
+    }
     for (unsigned i = 0; i < sizeof names / sizeof *names; i++) {
         if ((limit->parts & ~named & 1u << i) != 0) {
             fprintf(out, "%s %s", before, names[i]);
@@ -86,6 +91,8 @@ static void write_limit(FILE *out, const struct conf *conf, const struct conf_li
     }
     write_counters(out, limit);
     write_names(out, conf, limit, CONF_PART_BINDING | CONF_PART_PREFIX, ", from the bindings");
+    write_names(out, conf, limit, CONF_PART_SENDER, ", from the senders");
+    write_names(out, conf, limit, CONF_PART_NOT_SENDER, ", not from the senders");
     write_names(out, conf, limit, CONF_PART_DOMAIN, ", to the domains");
     write_names(out, conf, limit, CONF_PART_NOT_DOMAIN, ", not to the domains");
     write_names(out, conf, limit, CONF_PART_HOST, ", to the MX hosts");

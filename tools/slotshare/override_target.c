@@ -9,6 +9,7 @@
 
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
+#include "conf/base/sender.h"
 #include "tools/slotshare/mx_lookup.h"
 
 enum { BINDING, DOMAIN, HOST }; /* the parts of section_matches_name() */
@@ -71,7 +72,7 @@ static void add_sections_of_mail(const struct conf *conf, const char *domain, co
         const struct conf_limit *limit = &conf->limit[i];
         const bool names_receiver =
             limit->name[0] != '\0' || (limit->listed & CONF_PART_RECEIVER) != 0;
-        if (!names_receiver || conf_limit_while_open(conf, limit) < 0 ||
+        if (!names_receiver || conf_is_by_sender(limit) || conf_limit_while_open(conf, limit) < 0 ||
             (option != CONF_OPEN && limit->option != option) ||
             !section_matches_name(conf, limit, BINDING, NULL) ||
             !section_matches_name(conf, limit, DOMAIN, domain) ||
@@ -199,7 +200,8 @@ struct binding_search {
 static int note_binding(const struct slotshare_counter_stat *counter, void *arg) {
     struct binding_search *search = arg;
     struct name_parts parts;
-    if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL) {
+    if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL &&
+        !counter_is_of_sender(counter->name)) {
         search->any = true;
         search->found = strcasecmp(parts.connection.binding, search->wanted) == 0;
     }

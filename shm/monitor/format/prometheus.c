@@ -6,6 +6,7 @@
 #include <string.h>
 #include <time.h>
 
+#include "conf/base/sender.h"
 #include "shm/monitor/format/view.h"
 #include "shm/monitor/health/list.h"
 #include "shm/util/text.h"
@@ -143,6 +144,9 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
     for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
+        if (counter_is_of_sender(row->about)) {
+            continue;
+        }
         /* An alert begins again when a label changes, so leave out the address of the moment. */
         const char *command = strcmp(row->kind, "without-slot") == 0 && row->command[0] != '\0'
                                   ? "ignore_connections_to = ADDRESS"

@@ -22,10 +22,12 @@
 #include "tools/lib/safe_call.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/descendants.h"
+#include "tools/slotshare/sender_option.h"
 
 struct settings {
     struct segment_location place;
     struct slotshare_connection to;
+    const char *sender;
     int64_t wait_ms, recipients;
 };
 
@@ -46,6 +48,7 @@ static const struct option_row option_rows[] = {
      "one keeps its limits); only for a single host, because in a cluster\n"
      "the bridge creates the segment"},
     OPTION_ROW_BINDING(AT(to.binding)),
+    OPTION_ROW_SENDER(AT(sender)),
     OPTION_ROW_DOMAIN(AT(to.domain)),
     OPTION_ROW_HOST(AT(to.host)),
     {'w', OPTION_FOREVER, "wait", "SECONDS", AT(wait_ms), -1, 2147483000,
@@ -308,6 +311,12 @@ static int run_command_with_slot(const struct command *self, int argc, char **ar
     if (first >= argc) {
         return command_usage(self, "name the command to run");
     }
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    const int status = sender_join_options(self, settings.to.binding, settings.sender, identity);
+    if (status != EX_OK) {
+        return status;
+    }
+    settings.to.binding = identity;
     if (!connection_has_any_name(&settings.to)) {
         return command_usage(self, "name the connection: --binding, --domain, --host");
     }
@@ -326,8 +335,8 @@ const struct command command_run = {
     .details =
         "Acquires a slot for a connection of binding B to host H for domain D, runs COMMAND,\n"
         "and releases the slot when COMMAND has ended. Give at least one of these names, and\n"
-        "leave out those that you do not know. This also counts as one message. SIGTERM, SIGINT,\n"
-        "SIGHUP and SIGQUIT are passed on to COMMAND.\n"
+        "leave out those that you do not know. This also counts as one message, of sender S.\n"
+        "SIGTERM, SIGINT, SIGHUP and SIGQUIT are passed on to COMMAND.\n"
         "\n"
         "If COMMAND leaves processes in the background, this command returns, and the slot stays\n"
         "while one of them has a TCP connection, or is busy starting. It is released when they\n"

@@ -2,6 +2,7 @@
 /* slotshare explain: print what was found as JSON. */
 #include <stdlib.h>
 
+#include "conf/base/sender.h"
 #include "shm/monitor/format/json.h"
 #include "tools/slotshare/explain/explain.h"
 
@@ -100,12 +101,14 @@ static json_t *details_json(const struct found *found) {
 json_t *explain_json(const struct found *found) {
     const struct slotshare_connection *connection = &found->connection;
     const struct slotshare_limit *winner = explain_limit_of_winning_scope(found);
+    const struct identity from = identity_split(connection->binding);
     char *answer = explain_summary_line(found);
-    json_t *root = json_pack(
-        "{s:i, s:o, s:o, s:o, s:o, s:b, s:o, s:o}", "format", FORMAT_VERSION, "answer",
-        text_json(answer != NULL ? answer : ""), "binding", text_json(connection->binding),
-        "domain", text_json(connection->domain), "host", text_json(connection->host), "clustered",
-        found->why.clustered, "scopes", scopes_json(found), "counters", limits_json(found));
+    json_t *root = json_pack("{s:i, s:o, s:o, s:o, s:o, s:o, s:b, s:o, s:o}", "format",
+                             FORMAT_VERSION, "answer", text_json(answer != NULL ? answer : ""),
+                             "binding", text_json(from.binding), "sender", text_json(from.sender),
+                             "domain", text_json(connection->domain), "host",
+                             text_json(connection->host), "clustered", found->why.clustered,
+                             "scopes", scopes_json(found), "counters", limits_json(found));
 
     free(answer);
     (void)json_object_update_new(

@@ -2,6 +2,7 @@
 /* slotshare explain: print what was found as text. */
 #include <stdlib.h>
 
+#include "conf/base/sender.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/format/view.h"
 #include "tools/slotshare/explain/explain.h"
@@ -139,7 +140,11 @@ void explain_show(const struct found *found) {
     free(answer);
     putchar('\n');
     if (found->target.counter[0] == '\0') {
-        print_name_field("binding", found->connection.binding);
+        const struct identity from = identity_split(found->connection.binding);
+        print_name_field("binding", from.binding);
+        if (from.sender[0] != '\0') {
+            print_name_field("sender", from.sender);
+        }
         print_name_field("domain", found->connection.domain);
         print_name_field("host", found->connection.host);
         puts("scopes, in order of precedence:");

@@ -1,0 +1,146 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/sender_option.h"
+
+#include <sysexits.h>
+
+#include <slotshare/stat.h>
+
+#include "conf/base/name.h"
+#include "conf/base/sender.h"
+
+int sender_join_options(const struct command *self, const char *binding, const char *sender,
+                        char out[SLOTSHARE_BINDING_MAX + 1]) {
+    const int result = slotshare_with_sender(out, binding, sender);
+    return result == SLOTSHARE_OK ? EX_OK : command_fail(self->program, result, "");
+}
+
+static bool is_unset_or_equal(const char *wanted, const char *name) {
+    return wanted == NULL || strcmp(wanted, name) == 0;
+}
+
+/* Does the limit count per sender, and fit the names that the operator has given? */
+static bool limit_fits_names(const struct conf_limit *limit, const char *identity,
+                             const struct slotshare_section *names) {
+    const bool is_domain = identity[1] == '*';
+    const unsigned receiver = (names->host != NULL ? CONF_PART_HOST : 0U) |
+                              (names->domain != NULL ? CONF_PART_DOMAIN : 0U);
+    return conf_counts_per_sender(limit) && limit->limit >= 0 &&
+           (!is_domain || (limit->parts & CONF_PART_SENDER_DOMAIN) != 0) &&
+           (limit->parts & CONF_PART_RECEIVER) == receiver &&
+           is_unset_or_equal(names->limit, limit->binding) &&
+           is_unset_or_equal(names->rate, name_option[limit->option].unit);
+}
+
+/* A limit with an override is the best choice, then one that covers all mail, then the cluster's.
+ */
+static int rank_limit(const struct conf_limit *limit, bool is_overridden) {
+    const uint8_t others = (uint8_t)(limit->listed & ~CONF_PART_SENDERS);
+    return 4 * is_overridden + 2 * (others == 0) + !conf_is_per_node(limit->option);
+}
+
+static bool counter_has_override(const struct conf_changes *changes, const char *counter) {
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        if (strcmp(changes->override[i].counter, counter) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Name the counter that a [limit] would have for these names. */
+static void write_counter(const struct conf_limit *limit, const char *identity,
+                          const struct slotshare_section *names, char *out, size_t size) {
+    char name[SLOTSHARE_DOMAIN_MAX + 1] = "";
+    char tail[SLOTSHARE_COUNTER_MAX + 1];
+    const bool host = names->host != NULL;
+    (void)name_normalize_domain(host ? names->host : names->domain, name, SLOTSHARE_DOMAIN_MAX);
+    counter_name_of_section(host ? SLOTSHARE_SCOPE_HOST : SLOTSHARE_SCOPE_DOMAIN, identity, name,
+                            limit->option, tail);
+    (void)snprintf(out, size, "limit:%s,%s", limit->binding, tail);
+}
+
+/* @return how many limits count the sender by itself. best: one of them */
+static unsigned find_limits(slotshare *handle, const struct conf *conf, const char *identity,
+                            const struct slotshare_section *names, const struct conf_limit **best) {
+    struct conf_changes changes = {0};
+    unsigned count = 0;
+    int best_rank = -1;
+    (void)changes_read(handle, &changes);
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        char counter[2 * SLOTSHARE_COUNTER_MAX];
+        struct slotshare_detail detail;
+        write_counter(limit, identity, names, counter, sizeof counter);
+        if (!limit_fits_names(limit, identity, names) ||
+            slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) !=
+                SLOTSHARE_OK) {
+            continue;
+        }
+        const int rank = rank_limit(limit, counter_has_override(&changes, counter));
+        count++;
+        if (rank > best_rank) {
+            best_rank = rank;
+            *best = limit;
+        }
+    }
+    conf_changes_free(&changes);
+    return count;
+}
+
+int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
+                        bool any, struct slotshare_section *names, struct sender_counter *found) {
+    const struct conf_limit *best = NULL;
+    slotshare *handle = NULL;
+    found->identity[0] = ',';
+    if (names->binding != NULL || name_normalize_listed_sender(sender, found->identity + 1) <= 0) {
+        return command_usage(self, "--sender takes a name or *@DOMAIN, and no --binding");
+    }
+    names->binding = found->identity;
+    int status = open_segment(ask, true, &handle);
+    struct conf *conf = status == EX_OK ? load_file_in_force(ask) : NULL;
+    const unsigned count =
+        conf != NULL ? find_limits(handle, conf, found->identity, names, &best) : 0;
+    if (best != NULL && (count == 1 || any)) {
+        memcpy(found->limit, best->binding, sizeof found->limit);
+        names->limit = found->limit;
+        names->rate = name_option[best->option].unit;
+    } else if (status == EX_OK && (conf != NULL || names->limit == NULL || names->rate == NULL)) {
+        print_line(stderr, "%s: %s: %s", self->program, found->identity + 1,
+                   conf == NULL ? "no valid file is in force: add --limit and --rate"
+                   : count > 0  ? "several limits count this sender: choose by --limit and --rate"
+                                : "no limit counts this sender by itself: that needs a [limit] "
+                                  "with count_per = sender");
+        status = EX_CONFIG;
+    }
+    conf_free(conf);
+    slotshare_close(handle);
+    return status;
+}
+
+struct search {
+    const char *identity;
+    bool is_found;
+};
+
+static int note_sender(const struct slotshare_counter_stat *counter, void *arg) {
+    struct search *search = arg;
+    struct name_parts parts;
+    search->is_found = name_split_counter(counter->name, &parts) &&
+                       parts.connection.binding != NULL &&
+                       strcmp(parts.connection.binding, search->identity) == 0;
+    return search->is_found;
+}
+
+void sender_warn_if_unknown(const struct ask *ask, const char *identity) {
+    struct search search = {.identity = identity};
+    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
+    struct slotshare_segment_stat stat;
+    if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK &&
+        slotshare_stat_counters(source.handle, note_sender, &search) >= 0 && !search.is_found) {
+        print_line(stderr,
+                   "warning: no mail has been counted here for a sender \"%s\". 'shmstat --idle' "
+                   "lists those that have",
+                   identity_split(identity).sender);
+    }
+    segment_reader_close(&source);
+}

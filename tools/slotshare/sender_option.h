@@ -1,0 +1,30 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The option --sender of the commands run, explain and override. */
+#include "tools/slotshare/commands.h"
+
+#define OPTION_ROW_SENDER(at)                                                                      \
+    { 0, OPTION_TEXT, "sender", "S", (at), 0, 0, "the login or customer that sends the message" }
+
+/** Join the options --binding and --sender, of which each can be NULL or "".
+ * @param out  the identity, as from slotshare_with_sender() */
+int sender_join_options(const struct command *self, const char *binding, const char *sender,
+                        char out[SLOTSHARE_BINDING_MAX + 1]);
+
+/** The names of one sender's counter, for struct slotshare_section. */
+struct sender_counter {
+    char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
+};
+
+/**
+ * Complete the names of an override with the [limit] and the rate that count this sender by itself.
+ *
+ * @param sender  as typed; *@DOMAIN for count_per = sender_domain
+ * @param any     any one of several limits serves, because the override stops the mail or ends
+ * @param names   those that are set narrow the search; afterwards, they point into `found`
+ */
+int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
+                        bool any, struct slotshare_section *names, struct sender_counter *found);
+
+/** Warn if this host has counted no mail of the sender, because its name is easy to get wrong. */
+void sender_warn_if_unknown(const struct ask *ask, const char *identity);
