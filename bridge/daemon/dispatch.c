@@ -62,6 +62,9 @@ static void dispatch_member_message(struct daemon *daemon, struct member *member
     case WIRE_HAND_OVER:
         hand_over_receive(daemon, member, &message->hand_over);
         break;
+    case WIRE_STATEMENT:
+        stated_usage_receive(daemon, member, &message->statement);
+        break;
     case WIRE_REPORT:
         daemon_receive_smtp_reply(daemon, member, &message->report);
         break;

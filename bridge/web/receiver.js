@@ -139,7 +139,9 @@ function quotaNote(quota) {
     .map(({why, until}) => until > 0 ? `${why} (until ${when(until)} at most)` : why).join(", and ");
   return quota?.reasons.length > 0 && make("p", {}, counterLink(quota.counter), `: ${number(quota.sent)} are known to be sent.`,
     quota.assumed > 0 && ` Only assumed: ${number(quota.assumed)}, because ${because("assumed")}.`,
-    quota.set_aside > 0 && ` Set aside: up to ${number(quota.set_aside)}, because ${because("set-aside")}.`);
+    quota.set_aside > 0 && ` Set aside: up to ${number(quota.set_aside)}, because ${because("set-aside")}.`,
+    quota.stored && quota.reasons.some(reason => reason.cause !== "reserve") && make("span", {}, " If you know how much is used: ",
+      make("code", {}, `slotshare quota set-used '${quota.counter.replaceAll("'", "'\\''")}' NUMBER`)));
 }
 
 function showHolders(status, nodes) {

@@ -10,6 +10,7 @@
 
 #include <string.h>
 
+#include "conf/cluster/base_share.h"
 #include "shm/table/counter.h"
 
 /* ---- notes for monitoring ---- */
@@ -156,6 +157,35 @@ void control_record_crash(struct control_assumed *assumed, struct control_crash 
     }
 }
 
+void control_record_statement(struct control_assumed *assumed, uint64_t hash, int64_t since) {
+    uint32_t at = 0;
+    while (at < assumed->statements && assumed->statement[at].hash != hash) {
+        at++;
+    }
+    at = cap_min(at, CONTROL_STATEMENTS - 1);
+    assumed->statements += at == assumed->statements;
+    memmove(&assumed->statement[1], &assumed->statement[0], at * sizeof *assumed->statement);
+    assumed->statement[0] = (struct control_statement){hash, since};
+}
+
+bool control_is_stated_since(const struct control_assumed *assumed, const char *name,
+                             int64_t time) {
+    const uint64_t hash = name_hash_text(name);
+    for (uint32_t i = 0; i < assumed->statements; i++) {
+        if (assumed->statement[i].hash == hash) {
+            return assumed->statement[i].since >= time;
+        }
+    }
+    return false;
+}
+
+static bool is_stated_after(const struct control *control, uint32_t index, int64_t time) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    return control->assumed.statements > 0 &&
+           counter_name(&control->handle->segment, index, name) >= 0 &&
+           control_is_stated_since(&control->assumed, name, time);
+}
+
 static void apply_usage_assumed_for_crashes(struct control *control, uint32_t index,
                                             const struct counter_setup *setup) {
     const struct control_assumed *assumed = &control->assumed;
@@ -176,7 +206,8 @@ static void apply_usage_assumed_for_crashes(struct control *control, uint32_t in
         const enum control_cause cause =
             crash->kind == CONTROL_CRASH_INHERITED ? CONTROL_CAUSE_INHERITED : CONTROL_CAUSE_BOOT;
         const uint64_t age = (uint64_t)((int64_t)clock_boot() - crash->since);
-        if (crash->kind == (setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER)) {
+        if (crash->kind == (setup->node ? CONTROL_CRASH_INHERITED : CONTROL_CRASH_HANDED_OVER) ||
+            is_stated_after(control, index, crash->since)) {
             continue;
         }
         least += each;
@@ -240,8 +271,14 @@ void control_apply_assumed_usage(struct control *control, uint32_t index,
     if (setup->now.seconds == 0 || setup->now.limit <= 0) {
         return;
     }
-    if (assumed->base_shares && !setup->node) {
-        raise_usage_to_at_least(control, index, base_share_when_state_was_lost(assumed, setup),
+    const bool alone =
+        !segment_is_clustered(&control->handle->segment) && assumed->holders.count == 0;
+    if (assumed->base_shares && (alone || !setup->node) &&
+        (assumed->base_shares_up_to == 0 || setup->now.seconds <= assumed->base_shares_up_to) &&
+        !is_stated_after(control, index, assumed->base_shares_since)) {
+        raise_usage_to_at_least(control, index,
+                                alone ? (uint32_t)setup->now.limit
+                                      : base_share_when_state_was_lost(assumed, setup),
                                 assumed->base_shares_since, CONTROL_CAUSE_STATE);
     }
     apply_usage_assumed_for_crashes(control, index, setup);

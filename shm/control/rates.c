@@ -124,6 +124,22 @@ void control_note_checkpoint_written(struct control *control, uint64_t at, uint6
     atomic_store_explicit(&header->sure, at, memory_order_relaxed);
 }
 
+uint32_t control_unknown_window(const struct control *control) {
+    const struct segment *segment = &control->handle->segment;
+    /* relaxed: only the bridge changes it */
+    const uint64_t known =
+        atomic_load_explicit(&segment->header->starts_known, memory_order_relaxed);
+    if (segment_is_clustered(segment) || (known != 0 && known <= CONF_SECONDS_STORED)) {
+        return 0;
+    }
+    return known != 0 && known < CONF_SECONDS_MAX ? (uint32_t)known : CONF_SECONDS_MAX;
+}
+
+void control_end_unknown_window(struct control *control) {
+    /* release: after the assumed usage was added */
+    atomic_store_explicit(&control->handle->segment.header->starts_known, 1, memory_order_release);
+}
+
 /* ---- usage from elsewhere ---- */
 
 /* Return how many events have no age, because they were stored in advance. */
@@ -199,6 +215,37 @@ int control_rate_inherit(struct control *control, const struct control_usage *us
 void control_rate_forget(struct control *control, const struct control_rate *rate) {
     rate_clear_usage(&control->handle->segment, rate->index, &rate->stored);
     control->sample[rate->index].assumed_in = 0;
+}
+
+int32_t control_rate_recount(struct control *control, const char *name, int32_t less, int32_t least,
+                             uint32_t *index) {
+    const struct segment *segment = &control->handle->segment;
+    struct control_rate rate = {.name = name};
+    struct counter_setup setup;
+    int32_t result = control_find(control, name, true, index);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    const bool pinned = atomic_load_explicit(&segment->counters[*index].pinned,
+                                             memory_order_relaxed) != 0; /* by this thread */
+    if (!control_pin_counter(control, *index, name)) {
+        return SLOTSHARE_ESTALE;
+    }
+    rate.index = *index;
+    (void)caps_get_counter_setup(segment, name, &setup);
+    control_apply_assumed_usage(control, *index, &setup);
+    result = SLOTSHARE_ESTALE;
+    if (rate_read_quota_usage(segment, *index, &rate.stored)) {
+        control_rate_revoke_allowance(control, &rate, 0);
+        control_rate_forget(control, &rate);
+        result = (int32_t)rate.stored.in_use;
+        (void)rate_add_events(segment, control->me, *index,
+                              (uint32_t)(result - less > least ? result - less : least), NULL, 0);
+    }
+    if (!pinned) {
+        control_unpin_counter(control, *index);
+    }
+    return result;
 }
 
 void control_rate_age_usage(struct control *control, const struct control_rate *rate,

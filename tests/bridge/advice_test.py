@@ -311,8 +311,9 @@ class SingleHost(Case):
 
     def test_a_quota_after_a_boot(self):
         node = self.alone(f'[host "{HOST}"]\ncluster_outbound_throttle_connections = 5/86400\n')
-        self.assertIn("start it once with slotshare-bridge --found --config FILE", explain(node))
-        node.start(found=True)
+        command = re.search(r"slotshare quota set-used \S+ NUMBER", " ".join(explain(node).split()))[0]
+        node.start(found=False)
+        self.succeeds(node, command.replace("NUMBER", "0"))
         node.cluster.take_until([node.cluster.worker(0)], 5, 5)
 
     def test_more_than_the_list_shows(self):

@@ -251,12 +251,9 @@ class PatchDay(Steps):
                 node.start()
             self.remove_dead(first, dead)
             self.assertEqual(finish(send(first, 201, 0.5))[0], FULL)
-            self.shows(first, "set enforce = no|which can be all of it .* why: slotshare status")
-            for node in first, second:
-                node.write_config(pathlib.Path(node.config).read_text(encoding="ascii") + "enforce = no\n")
-            second.ask("reload", "--wait", "0")
-            self.operate(first, "reload")
-            self.sends(first, 201)
+            self.shows(first, "which can be all of it .* slotshare quota set-used")
+            wait_for("the statement", lambda: first.ask("quota", "set-used", f"host:{HOST},recipients", "400")[0] == 0)
+            self.sends_the_rest(first, 200)
 
     def test_a_lower_quota_counts_what_an_idle_member_has_sent(self):
         """That was within its base share, so the coordinator had no need to know it."""

@@ -196,6 +196,10 @@ void sample(enum wire_kind kind, struct name_table *table, struct wire_message *
     case WIRE_HAND_OVER:
         out->hand_over = (struct wire_hand_over){1, 2, 3, 4, "5 host:a,messages\n", true, true};
         break;
+    case WIRE_STATEMENT:
+        out->statement =
+            (struct statement_message){"host:a,messages", 1, 2, 3, 4, 2, some, true, 5};
+        break;
     }
 }
 

@@ -49,7 +49,7 @@ static void set_share(struct sim *sim, int node, const struct core_action *actio
         host_fill_up(sim, node, key);
     }
     core_share_applied(n->core, sim_local(sim, node), action->share.key, action->share.grant,
-                       n->in_use[key]);
+                       node_shown(n, key, n->in_use[key]));
 }
 
 static void read_counter(struct sim *sim, int node, int key) {
@@ -57,7 +57,8 @@ static void read_counter(struct sim *sim, int node, int key) {
     int32_t wants = node_wants(sim, node, key);
 
     core_counter_set_priority_demand(n->core, 0, n->first);
-    core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key], wants);
+    core_counter_update(n->core, sim_local(sim, node), (uint32_t)key,
+                        node_shown(n, key, n->in_use[key]), node_shown(n, key, wants));
 }
 
 static void perform(struct sim *sim, int node, const struct core_action *action) {
@@ -178,7 +179,8 @@ static void feed_counters(struct sim *sim, int node) {
         }
         if (feed) {
             core_counter_set_priority_demand(n->core, 0, n->first);
-            core_counter_update(n->core, now, (uint32_t)key, n->in_use[key], wants);
+            core_counter_update(n->core, now, (uint32_t)key, node_shown(n, key, n->in_use[key]),
+                                node_shown(n, key, wants));
             driver_perform_all(sim, node);
             if (n->busy) {
                 return;
@@ -284,7 +286,8 @@ void driver_on_scan(struct sim *sim, const struct sim_event *event) {
             (n->counter[key].record || !quotas_only_assumed(sim, event->node, key)) &&
             !quotas_omit(sim, event->node, key, n->base_share[n->config + 1][key], &omits)) {
             int32_t wants = node_wants(sim, event->node, key);
-            core_counter_update(n->core, now, (uint32_t)key, n->in_use[key], wants);
+            core_counter_update(n->core, now, (uint32_t)key, node_shown(n, key, n->in_use[key]),
+                                node_shown(n, key, wants));
         }
     }
     core_scan_done(n->core, now, true, omits);

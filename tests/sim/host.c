@@ -164,6 +164,7 @@ void host_check(struct sim *sim, int key, int node) {
         limit = sim->window[key] == 0 ? allocated : sim_allowed(sim, key);
         over = sim->total[key] > limit || sim->since[key] > allocated;
     }
+    over = over && (node >= 0 || !sim->states); /* an operator can state more than the limit */
     if (!config->observed[key] && over && sim->over++ == 0) {
         sim->over_at = sim->now;
         sim->over_key = key;

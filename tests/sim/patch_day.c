@@ -3,14 +3,27 @@
  * removes, restarts, reboots and reinstalls nodes, and while the quotas rise and fall. Quarantined
  * parts are filled as soon as a core allows that. A third of the runs have no faults, and must end
  * with all of each quota used. The others have crashes, cuts, bad weather, and bridges of an
- * earlier version. */
+ * earlier version. In the scenario "stated", an operator also states how much is used. */
 #include <stdlib.h>
 #include <string.h>
 
 #include "tests/sim/node.h"
 
 enum { NODES = 5 };
-enum { LOOK, DRAIN, MEMBER, REINSTALL, RESTART, REBOOT, DIE, WARM_UP, HUNGRY, JUDGE };
+enum {
+    LOOK,
+    DRAIN,
+    MEMBER,
+    REINSTALL,
+    RESTART,
+    REBOOT,
+    DIE,
+    WARM_UP,
+    HUNGRY,
+    JUDGE,
+    STATE,
+    CONTINUE
+};
 
 struct day {
     bool calm;
@@ -21,6 +34,8 @@ struct day {
     sim_time noticed;       /* when the operator removes it */
     int warmed_up;          /* the newest file that only changes the limits; 0: none */
     bool lowered;           /* such a file has lowered them */
+    struct sim_statement stated;
+    bool stating; /* some bridges still take part in that */
 };
 
 static uint64_t bit(int node) {
@@ -225,8 +240,14 @@ static void story(struct sim *sim, uint64_t what, uint64_t which) {
         for (int key = 0; key < sim->keys; key++) {
             sim->node[node].demand[key] = 2 * sim->config[0].limit[key];
         }
-    } else if (what == JUDGE) {
+    } else if (what == JUDGE && day->stated.unfinished == 0) {
         judge(sim);
+    } else if (what == STATE && !day->stating) {
+        statements_make(sim, &day->stated, node, (int)sim_draw(&sim->random, 2),
+                        (int32_t)SIM_PICK(&sim->random, 0, 0, 1, 5, 30));
+        day->stating = true;
+    } else if (what == CONTINUE && day->stating) {
+        day->stating = statements_tick(sim, &day->stated);
     }
 }
 
@@ -305,7 +326,7 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
     sim->disk_full = seed % 17 == 0;
     sim->crowded = seed % 13 < 6 ? 1 + (uint32_t)(seed % 13) / 2 : 0;
     sim->exact = day->calm;
-    sim->window_s = day->calm || seed % 4 != 0 ? 100 : 9;
+    sim->window_s = day->calm || sim->states || seed % 4 != 0 ? 100 : 9;
     sim->story = story;
     sim->seconds = busy + (day->calm ? 14 : 8);
     sim_start(sim, seed, seed % 5 == 0 ? 4 : 3, limits, 2, seed % 2 == 0 ? 25 : 100, &timers);
@@ -343,5 +364,19 @@ void patch_day_begin(struct sim *sim, uint64_t seed) {
         plan(sim, sim->seconds - .1, JUDGE, 0);
     } else {
         plan_weather(sim, busy);
+    }
+}
+
+void stated_day_begin(struct sim *sim, uint64_t seed) {
+    uint64_t random = sim_mix(seed);
+
+    sim->states = true;
+    patch_day_begin(sim, seed);
+    for (double at = 4 + sim_draw_uniform(&random, 0, 8); at < sim->seconds - 6;
+         at += sim_draw_exponential(&random, 4) + .5) {
+        plan(sim, at, STATE, (int)sim_draw(&random, 4));
+    }
+    for (double at = 4; at < sim->seconds; at += .1) {
+        plan(sim, at, CONTINUE, 0);
     }
 }

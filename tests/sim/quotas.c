@@ -77,6 +77,15 @@ void quotas_assume(struct sim *sim, int node, int key, int32_t count) {
     }
 }
 
+/* Windows must be longer than the run, because the forgotten starts would still expire. */
+void quotas_recount(struct sim *sim, int node, int key, int32_t count) {
+    struct sim_node *n = &sim->node[node];
+
+    n->disk.made[key] = n->disk.added[key] = n->in_use[key] = 0;
+    n->connections[key] = 0;
+    add_starts(sim, node, key, count, 0);
+}
+
 void quotas_store_notes(struct sim *sim, int node) {
     struct sim_node *n = &sim->node[node];
     const struct core_notes *stored = &n->disk.notes;
@@ -103,6 +112,7 @@ void quotas_options(struct sim *sim, int node, struct core_options *options) {
         n->disk.notes.epoch = n->disk.inherited_in = 0;
     }
     n->rates_read = n->handed_in = 0;
+    n->statement = (struct statement){.stage = STATEMENT_NONE};
     options->notes = &n->disk.notes;
     options->lost_state = n->disk.lost_state;
 }
@@ -141,8 +151,9 @@ static void read_rates(struct sim *sim, int node) {
             continue;
         }
         if (!quotas_only_assumed(sim, node, key)) {
-            core_counter_update(n->core, sim_local(sim, node), (uint32_t)key, n->in_use[key],
-                                node_wants(sim, node, key));
+            core_counter_update(n->core, sim_local(sim, node), (uint32_t)key,
+                                node_shown(n, key, n->in_use[key]),
+                                node_shown(n, key, node_wants(sim, node, key)));
         }
     }
     const bool lost = assumes(sim, n) && !sim->always_reports;

@@ -46,6 +46,8 @@ const char *const sim_count_names[SIM_COUNTS] = {
     [COUNT_DEAD_INHERITED] = "inheritances from dead members",
     [COUNT_FILLS] = "vacant parts that a core has filled",
     [COUNT_LOST_STATES] = "members that returned without their state",
+    [COUNT_STATEMENTS] = "statements of a quota's usage",
+    [COUNT_STATEMENTS_FAILED] = "nodes on which one has failed",
     [COUNT_LARGE] = "runs of 16 to 64 nodes",
 };
 

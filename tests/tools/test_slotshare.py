@@ -15,7 +15,7 @@ from support import (BAD_CONFIG, BUILD, CONFIG, HOST, LIMIT, LIMIT_LINE, OS_ERRO
 
 COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "init", "join", "leave", "enroll", "pki", "postfix", "exim",
             "haraka", "run", "reload", "status", "member",
-            "override", "reply", "drain", "resume", "version", "help")
+            "override", "quota", "reply", "drain", "resume", "version", "help")
 
 
 class Usage(Case):

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "shm/monitor/suggested_command.h"
 #include "tools/slotshare/commands.h"
 
 enum { REASONS_NAMED = 3 };
@@ -19,14 +20,47 @@ static bool ask_bridge_for_field(const struct ask *ask, json_t *request, const c
     return answered;
 }
 
+void quota_write_command(FILE *out, const struct ask *ask, const char *counter) {
+    fputs("slotshare quota set-used ", out);
+    text_shell_quote(out, counter);
+    fputs(" NUMBER", out);
+    write_segment_options(out, ask->name, ask->directory);
+}
+
+void quota_add_command(const struct ask *ask, json_t *quota) {
+    bool helps = false;
+    char *text = NULL;
+    size_t size = 0;
+    size_t i;
+    json_t *reason;
+    json_array_foreach(json_object_get(quota, "reasons"), i, reason) {
+        /* It does not free a reserve. */
+        helps = helps || !field_equals(reason, "cause", "reserve");
+    }
+    FILE *out = helps && field_is_true(quota, "stored") ? open_memstream(&text, &size) : NULL;
+    if (out == NULL) {
+        return;
+    }
+    quota_write_command(out, ask, field_text(quota, "counter"));
+    if (fclose(out) == 0) {
+        (void)json_object_set_new(quota, "command", text_json(text));
+    }
+    free(text);
+}
+
 bool quota_fetch_breakdown(const struct ask *ask, const char *counter, json_t **out) {
     json_t *request = json_pack("{s:s, s:o}", "command", "nodes", "counter", text_json(counter));
-    return ask_bridge_for_field(ask, request, "quota", out);
+    const bool answered = ask_bridge_for_field(ask, request, "quota", out);
+    quota_add_command(ask, *out);
+    return answered;
 }
 
 json_t *quota_fetch_breakdowns(const struct ask *ask) {
     json_t *list = NULL;
     (void)ask_bridge_for_field(ask, json_pack("{s:s}", "command", "quotas"), "quotas", &list);
+    for (size_t i = 0; i < json_array_size(list); i++) {
+        quota_add_command(ask, json_array_get(list, i));
+    }
     return list;
 }
 
@@ -65,6 +99,13 @@ void quota_write_breakdown(FILE *out, const json_t *quota) {
     }
 }
 
+void quota_offer_command(FILE *out, const json_t *quota, char separator) {
+    const char *command = field_text(quota, "command");
+    if (*command != '\0') {
+        fprintf(out, "\nif you know how much is used:%c%s", separator, command);
+    }
+}
+
 static void print_quota(const json_t *quota) {
     char *text = NULL;
     size_t size = 0;
@@ -75,6 +116,7 @@ static void print_quota(const json_t *quota) {
     fprintf(out, "quota        %s, with a limit of %" PRId64, field_text(quota, "counter"),
             field_number(quota, "limit"));
     quota_write_breakdown(out, quota);
+    quota_offer_command(out, quota, ' ');
     char *rest = fclose(out) == 0 ? text : NULL;
     for (const char *line = NULL; (line = strsep(&rest, "\n")) != NULL;) {
         print_line(stdout, "%s%s", line == text ? "" : "  ", line);

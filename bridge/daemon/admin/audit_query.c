@@ -230,8 +230,19 @@ static struct change_status node_change_status(struct listing *listing, json_t *
                : make_change_status("ended", "", "");
 }
 
+static struct change_status stated_usage_status(struct listing *listing, json_t *entry) {
+    if (swap_with_next_audit_entry_of_subject(listing, entry, "quota", "") != NULL) {
+        return make_change_status("replaced", "", "");
+    }
+    return make_change_status(field_number(entry, "until") > time(NULL) ? CHANGE_IN_FORCE : "ended",
+                              "", "");
+}
+
 /* Call it for all entries, the newest first. */
 static struct change_status status_of_audit_entry(struct listing *listing, json_t *entry) {
+    if (field_equals(entry, "kind", "quota")) {
+        return stated_usage_status(listing, entry);
+    }
     const json_t *live = json_object_get(listing->live, field_text(entry, "id"));
     const struct change_status change_status =
         field_equals(entry, "kind", "file") ? file_change_status(listing, entry)

@@ -216,6 +216,8 @@ static const struct {
     {"member-dead", answer_declare_dead, false},
     {"nodes", admin_answer_nodes, true},
     {"quotas", admin_answer_quotas, true},
+    {"set-used", stated_usage_answer_begin, true},
+    {"set-used-result", stated_usage_answer_result, true},
     {"from", admin_answer_node_counters, false},
     {"files", admin_answer_files, false},
     {"events", answer_log_events_query, true},

@@ -15,7 +15,8 @@ struct breakdown {
     struct daemon *daemon;
     struct ruleset_match match;
     int64_t counted, assumed;
-    int64_t rest; /* of the limit, which no member in contact counts or may send */
+    int64_t rest;         /* of the limit, which no member in contact counts or may send */
+    uint64_t released_at; /* as stated_usage_released_at() */
     json_t *reasons;
 };
 
@@ -128,9 +129,10 @@ static void add_parts_of_silent_members(struct breakdown *to) {
         const struct member *member = each->member;
         if (member->position >= 0 && status_is_silent(each) &&
             conf_holds_shares(&daemon->configs.committed.conf->member[member->position])) {
-            const uint64_t last = each->protocol.received;
+            const uint64_t last =
+                each->protocol.received != 0 ? each->protocol.received : member->added;
             const uint64_t left =
-                daemon_ms_until(daemon, (last != 0 ? last : member->added) + counts);
+                last < to->released_at ? 0 : daemon_ms_until(daemon, last + counts);
             add_unusable_part(to, member->name, left > 0 ? down : kept, 0, left);
         }
     }
@@ -158,15 +160,18 @@ json_t *quota_breakdown(struct daemon *daemon, const char *counter) {
         (void)add_own_usage(&all);
     }
     const size_t assumptions = json_array_size(all.reasons);
-    if (all.rest > 0) {
+    all.released_at = stated_usage_released_at(daemon, all.match.counter);
+    if (all.rest > 0 && all.released_at == 0) {
         add_quarantined_parts(&all);
+    }
+    if (all.rest > 0) {
         add_parts_of_silent_members(&all);
     }
     const json_int_t set_aside = json_array_size(all.reasons) > assumptions ? all.rest : 0;
-    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:o}", "counter", text_json(all.match.counter),
+    return json_pack("{s:o, s:i, s:I, s:I, s:I, s:b, s:o}", "counter", text_json(all.match.counter),
                      "limit", all.match.limit, "sent", (json_int_t)(all.counted - all.assumed),
-                     "assumed", (json_int_t)all.assumed, "set_aside", set_aside, "reasons",
-                     all.reasons);
+                     "assumed", (json_int_t)all.assumed, "set_aside", set_aside, "stored",
+                     all.match.seconds > CONF_SECONDS_STORED, "reasons", all.reasons);
 }
 
 /* ---- the command "quotas" ---- */

@@ -226,6 +226,21 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
     }
 }
 
+/* ---- quotas ---- */
+
+void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match *quota,
+                               int32_t used, const struct conf_note *note) {
+    daemon_audit_tick(daemon); /* which loads the audit log first */
+    if (daemon->auditor == NULL) {
+        return;
+    }
+    json_t *fields = json_pack("{s:o, s:o, s:I}", "counter", text_json(quota->counter), "what",
+                               json_sprintf("%s stated as %d used", quota->counter, used), "until",
+                               (json_int_t)time(NULL) + quota->seconds);
+    set_author_and_reason(fields, note);
+    add_unstamped_entry(daemon, "quota", quota->counter, fields);
+}
+
 /* ---- throttles ---- */
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {

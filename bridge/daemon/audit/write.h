@@ -52,6 +52,10 @@ void daemon_audit_changes(struct daemon *daemon, const struct conf_changes *new,
 /** Record a throttle that was made on this node. */
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle);
 
+/** Record that an operator has stated how much of a quota is used. */
+void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match *quota,
+                               int32_t used, const struct conf_note *note);
+
 /** Record how the file that was just loaded differs from the last one.
  * @param note  NULL: no user is known
  * @param how   why it was loaded, if not by a command; or "" */

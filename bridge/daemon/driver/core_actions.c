@@ -13,6 +13,23 @@
 #include "bridge/daemon/driver/notes.h"
 #include "bridge/daemon/driver/throttle_ceiling.h"
 
+/* ---- what the core is told of a quota that an operator has stated: see statement_tick() ---- */
+
+static int32_t count_for_core(const struct daemon *daemon, uint32_t key, int32_t count) {
+    const struct statement *statement = &daemon->stated.statement;
+    const int32_t hidden = statement->key == key ? statement->hidden : 0;
+    return count > hidden ? count - hidden : 0;
+}
+
+static void pass_throttle_to_core(struct daemon *daemon, uint32_t key, int32_t limit) {
+    if (limit < 0 && core_is_coordinator(daemon->core, daemon->now) &&
+        stated_usage_find(&daemon->stated, counter_ids_name(daemon->keys, key),
+                          daemon->persistent.term.number, daemon->now) != NULL) {
+        limit = CONF_LIMIT_MAX;
+    }
+    core_counter_set_throttle(daemon->core, daemon->now, key, limit);
+}
+
 /* ---- actions: the segment ---- */
 
 static void log_share_failure(struct daemon *daemon, uint32_t key, int32_t result) {
@@ -47,16 +64,18 @@ static void write_share_to_segment(struct daemon *daemon, uint32_t key, int32_t 
               counter_ids_name(daemon->keys, key), "share", log_int(share).text, "in_use",
               log_int(in_use).text, "grant", log_uint(grant).text, NULL);
     /* Without the throttle, the core would hide what an observed counter has above its share. */
-    core_counter_set_throttle(daemon->core, daemon->now, key,
-                              control_counter_throttle(daemon->control, index));
-    core_share_applied(daemon->core, daemon->now, key, grant, in_use);
+    pass_throttle_to_core(daemon, key, control_counter_throttle(daemon->control, index));
+    core_share_applied(daemon->core, daemon->now, key, grant, count_for_core(daemon, key, in_use));
 }
 
 static void pass_counter_usage_to_core(struct daemon *daemon, uint32_t key,
                                        const struct control_counter *counter) {
-    core_counter_set_throttle(daemon->core, daemon->now, key, counter->lowered);
-    core_counter_set_priority_demand(daemon->core, key, counter->first);
-    core_counter_update(daemon->core, daemon->now, key, counter->in_use, counter->wants);
+    pass_throttle_to_core(daemon, key, counter->lowered);
+    core_counter_set_priority_demand(daemon->core, key,
+                                     count_for_core(daemon, key, counter->first));
+    core_counter_update(daemon->core, daemon->now, key,
+                        count_for_core(daemon, key, counter->in_use),
+                        count_for_core(daemon, key, counter->wants));
 }
 
 bool daemon_read_counter(struct daemon *daemon, uint32_t key) {

@@ -7,6 +7,7 @@
 #include <string.h>
 #include <sys/stat.h>
 #include <time.h>
+#include <unistd.h>
 
 #include "bridge/daemon/internal.h"
 #include "bridge/daemon/quota/usage_line.h"
@@ -101,8 +102,9 @@ bool checkpoint_read_crash(const char *line, uint64_t ms, struct control_assumed
 
 /* What the records that were read so far say. They are read from the last to the first. */
 struct reading {
-    bool last; /* this is the last record */
-    bool same; /* this segment has written the file */
+    bool last;  /* this is the last record */
+    bool same;  /* this segment has written the file */
+    bool found; /* as in checkpoint_load() */
     bool unlisted;
     size_t dropped; /* lines whose counter has found no room */
     uint64_t clock; /* of the last record */
@@ -137,7 +139,16 @@ static void read_header_line(struct daemon *daemon, const char *line, struct rea
         checkpoint->assumed.base_shares = true;
         checkpoint->assumed.base_shares_since = time_ms_ago(number[0] + reading->ms);
         checkpoint->assumed.no_overrides = number[1] == 1;
+        checkpoint->assumed.base_shares_up_to = 0;
         holders->count = 0;
+    } else if (match_header_line(line, "assume-up-to", number)) {
+        checkpoint->assumed.base_shares_up_to = number[0] < UINT32_MAX ? (uint32_t)number[0] : 0;
+    } else if (match_header_line(line, "unknown", number) && !reading->same && !reading->found) {
+        checkpoint_assume_base_shares(&checkpoint->assumed, time_ms_ago(number[0] + reading->ms),
+                                      number[1] < UINT32_MAX ? (uint32_t)number[1] : 0);
+    } else if (match_header_line(line, "stated", number)) {
+        control_record_statement(&checkpoint->assumed, number[1],
+                                 time_ms_ago(number[0] + reading->ms));
     } else if (match_header_line(line, "holder", number) && holders->count < CONF_MEMBERS_MAX) {
         holders->hash[holders->count] = number[0];
         holders->quarantined[holders->count++] = number[1] != 0;
@@ -183,10 +194,7 @@ static void read_record(struct daemon *daemon, char *text, struct reading *readi
 
 /* Nobody knows the counters that did not fit, so this is like a lost state. */
 static void note_dropped_counters(struct daemon *daemon) {
-    daemon->checkpoint.assumed.base_shares = true;
-    daemon->checkpoint.assumed.base_shares_since = (int64_t)control_now();
-    daemon->checkpoint.assumed.holders.count = 0;
-    daemon->checkpoint.assumed.no_overrides = false;
+    checkpoint_assume_base_shares(&daemon->checkpoint.assumed, (int64_t)control_now(), 0);
     log_event(daemon->log, LOG_LEVEL_ERROR, "state_lost", "state", daemon->conf->state, "note",
               "the segment has no room for all stored counters. For one window, all that this "
               "host could have sent counts as sent. Raise counters_max in [node], or make room in "
@@ -194,9 +202,9 @@ static void note_dropped_counters(struct daemon *daemon) {
               NULL);
 }
 
-static void read_records(struct daemon *daemon, const struct state_records *file) {
+static void read_records(struct daemon *daemon, const struct state_records *file, bool found) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
-    struct reading reading = {.last = true};
+    struct reading reading = {.last = true, .found = found};
     checkpoint->loaded_at = control_now();
     checkpoint->assumed.crashes = 0; /* a single host that joins a cluster reads the file again */
     for (size_t i = file->count; i-- > 0; reading.last = false) {
@@ -219,6 +227,45 @@ static void read_records(struct daemon *daemon, const struct state_records *file
     control_set_assumed_usage(daemon->control, &checkpoint->assumed);
 }
 
+/* Return whether a member must have had a file: a bridge writes one as soon as it has a quota.
+ * Versions before 0.3.0 wrote it only for mail, and had no notes. */
+static bool member_misses_file(const struct daemon *daemon) {
+    return daemon->configs.loaded_committed && conf_has_quota(daemon->configs.committed.conf) &&
+           access(state_path(daemon->state, STATE_NOTES), F_OK) == 0;
+}
+
+/* Return whether an earlier bridge has loaded the file into this segment. */
+static bool segment_has_usage(const struct daemon *daemon) {
+    return daemon->conf->clustered ? daemon->persistent.session_end != 0
+                                   : control_unknown_window(daemon->control) == 0;
+}
+
+/* Load the file. One that is damaged, or that a member misses, is a lost state, and no empty one.
+ * A single host knows nothing without a file anyway. @return as state_load_records() */
+static int load_file(struct daemon *daemon, struct state_records *file, char *error, size_t size) {
+    const int result = state_load_records(daemon->state, STATE_CHECKPOINT, file, error, size);
+    if (result != STATE_DAMAGED && (result != 0 || !member_misses_file(daemon))) {
+        return result;
+    }
+    if (segment_has_usage(daemon)) {
+        return result;
+    }
+    log_event(daemon->log, LOG_LEVEL_WARNING, "state_lost", "file",
+              state_path(daemon->state, STATE_CHECKPOINT), "reason",
+              result == 0 ? "it is missing" : "it is damaged", "note",
+              "for one window, all that this host could have sent counts as sent, unless you state "
+              "the true number with 'slotshare quota set-used'",
+              NULL);
+    if (!daemon->conf->clustered) {
+        return STATE_DAMAGED;
+    }
+    if (state_store(daemon->state, STATE_CHECKPOINT, 1, 1, CHECKPOINT_OF_LOST_STATE,
+                    sizeof CHECKPOINT_OF_LOST_STATE - 1, error, size) != 0) {
+        return -1;
+    }
+    return state_load_records(daemon->state, STATE_CHECKPOINT, file, error, size);
+}
+
 int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size) {
     struct checkpoint *checkpoint = &daemon->checkpoint;
     struct state_records file;
@@ -229,17 +276,17 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
         (void)snprintf(checkpoint->boot, sizeof checkpoint->boot, "boot %s ", id);
         note_config_has_no_quotas(daemon);
     }
-    const int result = state_load_records(daemon->state, STATE_CHECKPOINT, &file, error, size);
+    const int result = load_file(daemon, &file, error, size);
     const struct state_record *last = result > 0 ? &file.record[file.count - 1] : NULL;
     /* What this segment has sent says nothing about the time before it. */
-    const bool nothing =
-        result == 0 || (last != NULL && last->digest == checkpoint_segment_id(daemon));
+    const bool nothing = result == 0 || result == STATE_DAMAGED ||
+                         (last != NULL && last->digest == checkpoint_segment_id(daemon));
     if (nothing && !daemon->conf->clustered &&
         (found || (result == 0 && is_first_boot(daemon->config_path)))) {
         note_usage_known(daemon, 1);
     }
     if (last == NULL) {
-        return result;
+        return result == STATE_DAMAGED ? 0 : result;
     }
     const uint64_t age = checkpoint_age_seconds(daemon, last);
     const bool alone = !daemon->conf->clustered && age != UINT64_MAX;
@@ -248,7 +295,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
     if (alone) {
         note_usage_known(daemon, 0); /* or none is remembered */
     }
-    read_records(daemon, &file);
+    read_records(daemon, &file, found);
     if (alone) {
         note_usage_known(daemon, age + SLACK_S > waited ? age + SLACK_S - waited : 1);
     }

@@ -10,6 +10,9 @@
 
 enum { SETTLE_MS = 60000 /* a part that is set aside for less is not worth a warning */ };
 
+static const char state_the_usage[] =
+    "if you know how much of a quota is used, state it: slotshare quota set-used COUNTER NUMBER";
+
 int64_t daemon_quota_expiry_time(uint64_t left_ms) {
     return ((int64_t)time(NULL) + (int64_t)(left_ms / 1000)) / 60 * 60 + 60;
 }
@@ -28,15 +31,12 @@ static void add_quarantined_quota_problems(const struct daemon *daemon, struct p
     for (uint32_t i = 0; i < notes.quarantined && i < committed->quarantined_count; i++) {
         const struct core_quarantine_age *ages = &notes.quarantine_age[i];
         const bool unbounded = ages->uncounted < window && ages->bound == 0;
-        const struct problem_facts facts = {
-            .kind = "quota-set-aside",
-            .advice = unbounded ? "if mail cannot wait so long, set enforce = no for its quota "
-                                  "until then, which lets that be exceeded"
-                                : NULL,
-            .level = PROBLEM_WARNING,
-            .node = "",
-            .about = committed->quarantined[i],
-            .cost = cost};
+        const struct problem_facts facts = {.kind = "quota-set-aside",
+                                            .advice = state_the_usage,
+                                            .level = PROBLEM_WARNING,
+                                            .node = "",
+                                            .about = committed->quarantined[i],
+                                            .cost = cost};
         if (ages->changed < 2 * (uint64_t)daemon->timers.session ||
             ages->changed + SETTLE_MS >= window) {
             continue;
@@ -79,12 +79,11 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
     struct control_counter most = {.in_use = 0};
     char example[SLOTSHARE_COUNTER_MAX + 64] = "";
     char cost[PROBLEM_PART_MAX + sizeof example];
-    const struct problem_facts facts = {
-        .kind = "quota-assumed",
-        .about = texts[cause].about,
-        .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
-        .cost = cost,
-        .advice = lost ? "keep the directory `state` on a disk that outlives the host" : NULL};
+    const struct problem_facts facts = {.kind = "quota-assumed",
+                                        .about = texts[cause].about,
+                                        .level = lost ? PROBLEM_WARNING : PROBLEM_NOTE,
+                                        .cost = cost,
+                                        .advice = state_the_usage};
     uint64_t left_ms = daemon_ms_until(daemon, end > 0 ? (uint64_t)end : 0);
     if (control_find_longest_assumed_usage(daemon->control, cause, &most)) {
         (void)snprintf(example, sizeof example, ", such as %d of the %d that it counts of %s",
@@ -101,15 +100,50 @@ static void add_assumed_usage_problem(struct daemon *daemon, enum control_cause 
 static void add_assumed_usage_problems(struct daemon *daemon, int64_t window,
                                        struct problem_list *out) {
     const struct control_assumed *assumed = &daemon->checkpoint.assumed;
-    add_assumed_usage_problem(daemon, CONTROL_CAUSE_STATE,
-                              assumed->base_shares ? assumed->base_shares_since + window : 0, out);
+    const int64_t up_to = conf_padded_window_ms(assumed->base_shares_up_to);
+    int64_t lost_end = 0;
+    if (assumed->base_shares &&
+        !stated_usage_covers_all_quotas(daemon, assumed->base_shares_since, false)) {
+        lost_end = assumed->base_shares_since + (up_to != 0 && up_to < window ? up_to : window);
+    }
+    add_assumed_usage_problem(daemon, CONTROL_CAUSE_STATE, lost_end, out);
     int64_t crash_end = 0;
     for (uint32_t i = assumed->crashes; i-- > 0;) {
         const struct control_crash *crash = &assumed->crash[i];
-        crash_end = crash->kind != CONTROL_CRASH_INHERITED ? crash->since + window : crash_end;
+        if (crash->kind != CONTROL_CRASH_INHERITED &&
+            !stated_usage_covers_all_quotas(daemon, crash->since, false)) {
+            crash_end = crash->since + window;
+        }
     }
     add_assumed_usage_problem(daemon, CONTROL_CAUSE_BOOT, crash_end, out);
     add_assumed_usage_problem(daemon, CONTROL_CAUSE_INHERITED, 0, out);
+}
+
+/* Rules 38 and 42: after a boot, only a coordinator knows how much of the reserve was lent. */
+static void add_forgotten_loan_problem(const struct daemon *daemon, struct problem_list *out) {
+    const struct conf *committed = daemon->configs.committed.conf;
+    const uint64_t created = control_creation_time(daemon->control);
+    const uint64_t end = created + core_reserve_recovery_ms(&daemon->timers) +
+                         conf_padded_window_ms(conf_longest_rate_windows(committed).longest);
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {
+        .kind = "quota-set-aside",
+        .about = "boot",
+        .level = PROBLEM_WARNING,
+        .cost = cost,
+        .advice = "start the other members; or remove them with --dead, and then state how much is "
+                  "used: slotshare quota set-used COUNTER NUMBER"};
+    if (daemon->persistent.session_end != 0 || !conf_has_quota(committed) ||
+        committed->self == CONF_SELF_NONE ||
+        !conf_holds_shares(&committed->member[committed->self]) ||
+        daemon->now < created + 2 * (uint64_t)daemon->timers.session || daemon->now >= end) {
+        return;
+    }
+    (void)snprintf(cost, sizeof cost,
+                   "it has had no session since its boot, and may have lent them before, so it "
+                   "sends nothing under quotas until %s at most",
+                   format_time_after_ms(end - daemon->now).text);
+    problem_add(out, &facts, "its reserves of quotas are set aside");
 }
 
 static void add_volatile_state_problem(struct daemon *daemon, struct problem_list *out) {
@@ -149,6 +183,9 @@ void daemon_health_add_quotas(struct daemon *daemon, struct problem_list *out) {
     add_volatile_state_problem(daemon, out);
     add_assumed_usage_problems(daemon, conf_padded_window_ms(ruleset_longest_window(&rules)), out);
     if (daemon->conf->clustered) {
+        add_forgotten_loan_problem(daemon, out);
+    }
+    if (daemon->conf->clustered && !stated_usage_covers_all_quotas(daemon, INT64_MIN, true)) {
         add_quarantined_quota_problems(daemon, out);
     }
 }

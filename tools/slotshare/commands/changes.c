@@ -140,7 +140,7 @@ const struct command command_changes = {
         "\n"
         "JSON: since (seconds since 1970), left_out, and changes, an array with the newest first:\n"
         "  at       when it was made, in seconds since 1970\n"
-        "  kind     file, override, clear, reply, drain, resume, add or remove\n"
+        "  kind     file, override, clear, reply, drain, resume, add, remove or quota\n"
         "  what     the change as text\n"
         "  nodes    where it was made\n"
         "  state    in force, waiting, without effect, replaced, cleared or ended\n"

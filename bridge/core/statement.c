@@ -1,0 +1,253 @@
+/* SPDX-License-Identifier: MIT */
+/* The stages of an operator's statement of how much of a quota is used (statement.h). */
+#include "bridge/core/statement.h"
+
+#include "bridge/core/internal.h"
+
+enum {
+    PATIENCE_SESSIONS = 3,
+    UNDER_WAY_MS = 1000, /* a statement counts as made so long before this node has learned of it */
+};
+
+static uint64_t taker_bit(const uint64_t *taker, size_t takers, uint64_t member) {
+    for (size_t i = 0; i < takers; i++) {
+        if (taker[i] == member) {
+            return UINT64_C(1) << i;
+        }
+    }
+    return 0;
+}
+
+static uint64_t bit_of(const struct statement *statement, uint64_t member) {
+    return taker_bit(statement->taker, statement->takers, member);
+}
+
+/* Return what a member counts of the stated number. Only takers that hold shares have a part. */
+static int32_t part_of(const struct statement *statement, const struct core *core,
+                       uint64_t member) {
+    struct share_holders holders = {.count = 0};
+
+    for (uint32_t i = 0; i < core->committed.members; i++) {
+        const struct core_member *one = &core->committed.member[i];
+        if (!one->witness && bit_of(statement, one->hash) != 0) {
+            holders.hash[holders.count++] = one->hash;
+        }
+    }
+    return base_share_of(&holders, member, core->counter[statement->key].hash, statement->used);
+}
+
+/* ---- the beginning ---- */
+
+void statement_draft(const struct core *core, uint64_t now, uint64_t taker[CORE_MEMBERS_MAX],
+                     struct statement_message *out) {
+    *out = (struct statement_message){
+        .epoch = core->committed.epoch, .term = core->persistent.term.number, .taker = taker};
+    for (int i = 0; i < core->peers; i++) {
+        const struct peer *peer = &core->peer[i];
+        if (peer->committed && (peer->hash == core->self ||
+                                (core_in_contact(core, now, peer) && !peer->last.leaving))) {
+            taker[out->takers++] = peer->hash;
+        }
+    }
+}
+
+/* A member that leaves forgets its part after the hand-over, and its heir may have replaced it. */
+static bool members_change(const struct core *core) {
+    for (int i = 0; core->pending.members != 0 && i < core->peers; i++) {
+        if (core->peer[i].holds != core->peer[i].pending_holds) {
+            return true;
+        }
+    }
+    return false;
+}
+
+static bool is_outdated(const struct core *core, uint64_t epoch, uint64_t term) {
+    return epoch != core->committed.epoch || term != core->persistent.term.number;
+}
+
+static bool has_holder(const struct core *core, const struct statement_message *message) {
+    for (size_t i = 0; i < message->takers; i++) {
+        const struct core_member *member = core_find_member(&core->committed, message->taker[i]);
+        if (member != NULL && !member->witness) {
+            return true;
+        }
+    }
+    return false;
+}
+
+const char *statement_refusal(const struct statement *statement, const struct core *core,
+                              uint64_t now, const struct statement_message *message) {
+    if (statement_runs(statement)) {
+        return "another such command is under way";
+    }
+    if (message->done || message->id == statement->id || message->id == statement->previous_id ||
+        is_outdated(core, message->epoch, message->term) ||
+        taker_bit(message->taker, message->takers, core->self) == 0) {
+        return "this node is no member";
+    }
+    if (members_change(core)) {
+        return "a change of the members is not committed yet";
+    }
+    if (core->leaving || core_has_minority_leader(core, now) ||
+        (core->holds && !core_in_session(core, now))) {
+        return "this node has no session";
+    }
+    return has_holder(core, message) ? NULL : "no member that sends mail is in contact";
+}
+
+void statement_begin(struct statement *statement, const struct core *core, uint64_t now,
+                     uint32_t key, const struct statement_message *message, int32_t before) {
+    *statement = (struct statement){.stage = STATEMENT_STORING,
+                                    .id = message->id,
+                                    .epoch = message->epoch,
+                                    .term = message->term,
+                                    .previous_id = statement->id,
+                                    .key = key,
+                                    .used = message->used,
+                                    .takers = (uint32_t)message->takers,
+                                    .began = now,
+                                    .count = core_max(before, message->used)};
+    memcpy(statement->taker, message->taker, message->takers * sizeof *message->taker);
+    statement->part = part_of(statement, core, core->self);
+    statement->hidden = statement->count - core_max(before, statement->part);
+}
+
+void statement_stored(struct statement *statement, const struct core *core) {
+    if (statement->stage == STATEMENT_STORING) {
+        statement->stage = STATEMENT_ANNOUNCED;
+        statement->announced |= bit_of(statement, core->self);
+    }
+}
+
+/* ---- messages ---- */
+
+void statement_receive(struct statement *statement, uint64_t from,
+                       const struct statement_message *message) {
+    if (message->id != statement->id) {
+        return;
+    }
+    statement->announced |= bit_of(statement, from);
+    if (message->done) {
+        statement->done |= bit_of(statement, from);
+        statement->set_aside = message->set_aside;
+    }
+}
+
+bool statement_is_announced(const struct statement *statement, const struct core *core,
+                            uint64_t now) {
+    if (statement->stage == STATEMENT_DONE) {
+        return now <= statement->ended + core->timers.session;
+    }
+    return statement->stage == STATEMENT_ANNOUNCED || statement->stage == STATEMENT_DIVIDED;
+}
+
+struct statement_message statement_message(const struct statement *statement) {
+    return (struct statement_message){.id = statement->id,
+                                      .epoch = statement->epoch,
+                                      .term = statement->term,
+                                      .used = statement->used,
+                                      .takers = statement->takers,
+                                      .taker = statement->taker,
+                                      .done = statement->stage == STATEMENT_DONE,
+                                      .set_aside = statement->set_aside};
+}
+
+uint64_t statement_awaited_member(const struct statement *statement) {
+    const uint64_t have =
+        statement->stage == STATEMENT_DONE ? statement->done : statement->announced;
+
+    for (uint32_t i = 0; i < statement->takers; i++) {
+        if ((have >> i & 1) == 0) {
+            return statement->taker[i];
+        }
+    }
+    return 0;
+}
+
+/* ---- the coordinator ---- */
+
+/* Everything that an account sets aside ends when it has left the window. What was sent before the
+ * statement is in the takers' parts. So for this once, the window begins at the statement. */
+static void expire_earlier_usage(const struct statement *statement, struct core *core, uint64_t now,
+                                 struct account *account) {
+    struct counter *counter = account->counter;
+    const struct core_limit limit = counter->limit, pending = counter->pending;
+    const uint32_t since_ms = (uint32_t)(now - statement->began) + UNDER_WAY_MS;
+
+    counter->limit.window_ms = counter->pending.window_ms = since_ms;
+    account_expire_usage(core, now, account);
+    counter->limit = limit;
+    counter->pending = pending;
+    account_mark_dirty(core, account);
+}
+
+static int32_t set_aside_above_reserves(const struct core *core, const struct account *account) {
+    int64_t sum = account->unaccounted - sum_reserves_of_unknown(core, account->counter, false);
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct account_entry *entry = &account->entry[i];
+        if (entry->peer != NULL && entry->peer->lead.state != PEER_LIVE) {
+            sum += core_max(entry->outstanding - entry->reserve, 0);
+        }
+    }
+    return core_clamp((int32_t)sum);
+}
+
+/* Return true if the account covers all parts: it is within the limit, or no taker has more than
+ * its part, so that none can send. */
+static bool settle_account(struct statement *statement, struct core *core, uint64_t now) {
+    struct account *account = account_find_or_create(core, now, statement->key);
+    bool spare = false;
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct peer *peer = &core->peer[i];
+        const struct account_entry *entry = &account->entry[i];
+        if (!peer->holds || bit_of(statement, peer->hash) == 0) {
+            continue;
+        }
+        const int32_t part = part_of(statement, core, peer->hash);
+        if (peer->lead.state != PEER_LIVE || entry->in_use < part) {
+            return false;
+        }
+        spare = spare || entry->outstanding > part;
+    }
+    expire_earlier_usage(statement, core, now, account);
+    statement->set_aside = set_aside_above_reserves(core, account);
+    return account_free_slots(core, account) >= 0 || !spare;
+}
+
+/* ---- stages ---- */
+
+static void end_statement(struct statement *statement, enum statement_stage stage, uint64_t now) {
+    statement->stage = stage;
+    statement->ended = now;
+    statement->hidden = 0;
+}
+
+int32_t statement_tick(struct statement *statement, struct core *core, uint64_t now) {
+    if (!statement_runs(statement)) {
+        return 0;
+    }
+    if (now > statement->began + (uint64_t)PATIENCE_SESSIONS * core->timers.session ||
+        is_outdated(core, statement->epoch, statement->term) || members_change(core) ||
+        local_counter_find(core, statement->key) == NULL) {
+        end_statement(statement, STATEMENT_FAILED, now);
+        return 0;
+    }
+    if (statement->stage == STATEMENT_ANNOUNCED &&
+        (statement_awaited_member(statement) == 0 || statement->done != 0)) {
+        statement->stage = STATEMENT_DIVIDED;
+        statement->hidden = statement->count - statement->part;
+        return 0;
+    }
+    if (statement->stage != STATEMENT_DIVIDED) {
+        return 0;
+    }
+    if (statement->done == 0 &&
+        (!core_is_coordinator(core, now) || !settle_account(statement, core, now))) {
+        return 0;
+    }
+    statement->done |= bit_of(statement, core->self);
+    end_statement(statement, STATEMENT_DONE, now);
+    return statement->count - statement->part;
+}

@@ -1,0 +1,327 @@
+/* SPDX-License-Identifier: MIT */
+#include "bridge/daemon/quota/stated_usage.h"
+
+#include <string.h>
+
+#include "bridge/daemon/audit/write.h"
+#include "bridge/daemon/base/members.h"
+#include "bridge/daemon/driver/core_actions.h"
+#include "conf/base/name.h"
+#include "shm/monitor/bridge_reply.h"
+
+enum {
+    SEND_MS = 200,
+    SHOWN_MS = 2500, /* until usage gossip has told all workers the new sum */
+};
+
+static bool find_quota(const struct daemon *daemon, const char *counter,
+                       struct ruleset_match *out) {
+    if (!daemon->serving) {
+        return false;
+    }
+    const struct ruleset rules = control_rules(daemon->control);
+    return ruleset_resolve_counter(&rules, counter, out) == SLOTSHARE_OK &&
+           out->seconds > CONF_SECONDS_STORED;
+}
+
+/* ---- what is set aside ---- */
+
+/* The newest entry is the first. */
+static void remember_counter(struct daemon *daemon, uint32_t seconds) {
+    struct stated_usage *stated = &daemon->stated;
+    const uint64_t hash = name_hash_text(stated->counter);
+    size_t at = 0;
+    while (at < CONTROL_STATEMENTS - 1 && stated->recent[at].hash != hash) {
+        at++;
+    }
+    memmove(&stated->recent[1], &stated->recent[0], at * sizeof *stated->recent);
+    stated->recent[0] =
+        (struct stated_counter){.hash = hash,
+                                .at = daemon->now,
+                                .until = daemon->now + conf_padded_window_ms(seconds),
+                                .term = stated->statement.term,
+                                .epoch = stated->statement.epoch};
+}
+
+uint64_t stated_usage_released_at(const struct daemon *daemon, const char *counter) {
+    const struct stated_counter *one =
+        stated_usage_find(&daemon->stated, counter, daemon->persistent.term.number, daemon->now);
+    return one != NULL && one->released && one->epoch == daemon->configs.epoch ? one->at : 0;
+}
+
+/* Name the counter of a quota. @return false: it has one for each of many names */
+static bool name_only_counter(const struct conf_limit *limit, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    const int names = (limit->scope != SLOTSHARE_SCOPE_LIMIT && limit->binding[0] != '\0') +
+                      (limit->name[0] != '\0');
+    counter_name_of_section(limit->scope, limit->binding, limit->name, limit->option, out);
+    return !limit->each && __builtin_popcount(limit->parts) == names;
+}
+
+bool stated_usage_covers_all_quotas(const struct daemon *daemon, int64_t since, bool released) {
+    const struct conf *conf =
+        daemon->conf->clustered ? daemon->configs.committed.conf : daemon->conf;
+    for (size_t i = 0; i < conf->limits; i++) {
+        const struct conf_limit *limit = &conf->limit[i];
+        char counter[SLOTSHARE_COUNTER_MAX + 1];
+        if (limit->seconds <= CONF_SECONDS_STORED ||
+            (released && conf_is_per_node(limit->option))) {
+            continue;
+        }
+        if (!name_only_counter(limit, counter) ||
+            !control_is_stated_since(&daemon->checkpoint.assumed, counter, since) ||
+            (released && stated_usage_released_at(daemon, counter) == 0)) {
+            return false;
+        }
+    }
+    return daemon->checkpoint.assumed.statements > 0;
+}
+
+/* ---- the count of this host ---- */
+
+/* Do as control_rate_recount(), and have the result stored. @return the count before; -1: failed */
+static int32_t recount(struct daemon *daemon, const char *counter, int32_t less, int32_t least) {
+    uint32_t index;
+    const int32_t before = control_rate_recount(daemon->control, counter, less, least, &index);
+    if (before < 0) {
+        return -1;
+    }
+    control_record_statement(&daemon->checkpoint.assumed, name_hash_text(counter),
+                             (int64_t)control_now());
+    control_set_assumed_usage(daemon->control, &daemon->checkpoint.assumed);
+    if (!checkpoint_mark_dirty(&daemon->checkpoint, index)) {
+        daemon->checkpoint.stale = true;
+    }
+    return before;
+}
+
+static void log_statement(const struct daemon *daemon, int32_t before) {
+    log_event(daemon->log, LOG_LEVEL_NOTICE, "quota_stated", "counter", daemon->stated.counter,
+              "used", log_int(daemon->stated.statement.used).text, "counted_here",
+              log_int(before).text, NULL);
+}
+
+/* ---- a quota of this host alone ---- */
+
+static bool begin_alone(struct daemon *daemon, const struct ruleset_match *quota, uint64_t id,
+                        int32_t used) {
+    struct stated_usage *stated = &daemon->stated;
+    checkpoint_assume_unknown_usage(daemon, quota->seconds);
+    const int32_t before = recount(daemon, quota->counter, INT32_MAX, used);
+    if (before < 0) {
+        return false;
+    }
+    memcpy(stated->counter, quota->counter, sizeof stated->counter);
+    stated->statement = (struct statement){.stage = STATEMENT_STORING, .id = id, .used = used};
+    stated->awaited = 0;
+    log_statement(daemon, before);
+    return true;
+}
+
+static bool is_alone(const struct statement *statement) {
+    return statement->takers == 0;
+}
+
+static void continue_alone(struct daemon *daemon) {
+    if (!daemon->checkpoint.dirty) {
+        daemon->stated.statement.stage = STATEMENT_DONE;
+    } else if (daemon->checkpoint.failed_since != 0) {
+        daemon->stated.statement.stage = STATEMENT_FAILED;
+    }
+}
+
+/* ---- a quota of the cluster ---- */
+
+static bool take_part(struct daemon *daemon, const struct ruleset_match *quota,
+                      const struct statement_message *message) {
+    struct stated_usage *stated = &daemon->stated;
+    uint32_t key;
+    if (!counter_ids_find(daemon->keys, daemon->now, quota->counter, quota->limit, &key)) {
+        return false;
+    }
+    const int32_t before = recount(daemon, quota->counter, 0, message->used);
+    if (before < 0) {
+        return false;
+    }
+    memcpy(stated->counter, quota->counter, sizeof stated->counter);
+    statement_begin(&stated->statement, daemon->core, daemon->now, key, message, before);
+    remember_counter(daemon, quota->seconds);
+    log_statement(daemon, before);
+    (void)daemon_read_counter(daemon, key);
+    daemon_perform_actions(daemon);
+    return true;
+}
+
+void stated_usage_receive(struct daemon *daemon, const struct member *from,
+                          const struct statement_message *message) {
+    struct statement *statement = &daemon->stated.statement;
+    struct ruleset_match quota;
+    if (statement_refusal(statement, daemon->core, daemon->now, message) == NULL &&
+        find_quota(daemon, message->counter, &quota)) {
+        (void)take_part(daemon, &quota, message);
+    }
+    statement_receive(statement, from->hash, message);
+}
+
+static void continue_in_cluster(struct daemon *daemon) {
+    struct stated_usage *stated = &daemon->stated;
+    struct statement *statement = &stated->statement;
+    uint32_t key; /* asking for it keeps it assigned */
+    (void)counter_ids_find(daemon->keys, daemon->now, stated->counter, -1, &key);
+    if (!daemon->checkpoint.dirty) {
+        statement_stored(statement, daemon->core);
+    }
+    stated->awaited = statement_awaited_member(statement);
+    const int32_t less = statement_tick(statement, daemon->core, daemon->now);
+    if (statement->stage == STATEMENT_DONE) {
+        (void)recount(daemon, stated->counter, less, statement->part);
+        stated->recent[0].released = statement->set_aside == 0;
+        stated->send_next = 0;
+    } else if (statement->stage == STATEMENT_FAILED) {
+        log_event(daemon->log, LOG_LEVEL_WARNING, "quota_not_divided", "counter", stated->counter,
+                  "member",
+                  stated->awaited != 0 ? daemon_member_name(daemon, stated->awaited) : NULL, "note",
+                  "this member counts all of the stated number. Repeat the command", NULL);
+    }
+    (void)daemon_read_counter(daemon, statement->key);
+    daemon_perform_actions(daemon);
+}
+
+void stated_usage_tick(struct daemon *daemon) {
+    struct stated_usage *stated = &daemon->stated;
+    const struct statement *statement = &stated->statement;
+    if (is_alone(statement)) {
+        if (statement_runs(statement)) {
+            continue_alone(daemon);
+        }
+        return;
+    }
+    if (statement_runs(statement)) {
+        continue_in_cluster(daemon);
+    }
+    if (daemon->now >= stated->send_next &&
+        statement_is_announced(statement, daemon->core, daemon->now)) {
+        struct wire_message message = {.kind = WIRE_STATEMENT,
+                                       .statement = statement_message(statement)};
+        message.statement.counter = stated->counter;
+        daemon_send(daemon, &message);
+        stated->send_next = daemon->now + SEND_MS;
+    }
+}
+
+/* ---- the operator's requests ---- */
+
+/* @return false: refused */
+static bool check_cluster_can_take(const struct daemon *daemon,
+                                   const struct statement_message *message, json_t *reply) {
+    if (daemon_coordinator(daemon) == 0) {
+        admin_refuse(
+            reply, "there is no coordinator, so nothing is changed. Start the members that are "
+                   "down, or remove one that will not return: slotshare member remove NAME --dead");
+        return false;
+    }
+    daemon_each_member(daemon, member) {
+        if (member_is_older_release(member)) {
+            admin_refuse(reply, "%s has a version before 0.3.0: upgrade it first", member->name);
+            return false;
+        }
+    }
+    const char *why =
+        statement_refusal(&daemon->stated.statement, daemon->core, daemon->now, message);
+    if (why != NULL) {
+        admin_refuse(reply, "%s, so nothing is changed. See 'slotshare status', and try again",
+                     why);
+    }
+    return why == NULL;
+}
+
+/* @return false: refused */
+static bool begin_statement(struct daemon *daemon, const struct ruleset_match *quota, uint64_t id,
+                            int32_t used, json_t *reply) {
+    uint64_t taker[CORE_MEMBERS_MAX];
+    struct statement_message message;
+    bool begun = false;
+    if (statement_runs(&daemon->stated.statement)) {
+        admin_refuse(reply, "another such command is under way: try again in some seconds");
+        return false;
+    }
+    if (!daemon->conf->clustered || conf_is_per_node(quota->option)) {
+        begun = begin_alone(daemon, quota, id, used);
+    } else {
+        statement_draft(daemon->core, daemon->now, taker, &message);
+        message.id = id;
+        message.used = used;
+        if (!check_cluster_can_take(daemon, &message, reply)) {
+            return false;
+        }
+        begun = take_part(daemon, quota, &message);
+    }
+    if (!begun) {
+        admin_refuse(reply, "%s: there is no room for this counter. See 'slotshare status'",
+                     quota->counter);
+    }
+    return begun;
+}
+
+/* A higher limit can be in use before its commit. */
+static int32_t limit_in_use(const struct daemon *daemon, const struct ruleset_match *quota) {
+    const struct ruleset pending = control_pending_rules(daemon->control);
+    struct ruleset_match next;
+    if (daemon->core != NULL && core_config_state(daemon->core).raised && pending.size != 0 &&
+        ruleset_resolve_counter(&pending, quota->counter, &next) == SLOTSHARE_OK) {
+        return next.limit;
+    }
+    return quota->limit;
+}
+
+void stated_usage_answer_begin(struct daemon *daemon, const json_t *request, json_t *reply) {
+    const char *counter = field_text(request, "counter");
+    const int64_t used = field_number(request, "used");
+    struct ruleset_match quota;
+    struct conf_note note;
+    if (!find_quota(daemon, counter, &quota)) {
+        admin_refuse(
+            reply,
+            "%.400s: no quota has this counter. A quota is a rate limit with a window above "
+            "60 s, and 'slotshare explain' names its counter",
+            counter);
+        return;
+    }
+    if (!json_is_integer(json_object_get(request, "used")) || used < 0 || used > CONF_LIMIT_MAX) {
+        admin_refuse(reply, "the number must be from 0 to %d", CONF_LIMIT_MAX);
+        return;
+    }
+    checkpoint_tick(daemon); /* a quota that is new has no stored usage before that */
+    const uint64_t id = (control_incarnation(daemon->control) ^ daemon->now << 1) | 1;
+    if (!begin_statement(daemon, &quota, id, (int32_t)used, reply)) {
+        return;
+    }
+    conf_set_user_and_reason(&note, field_text(request, "user"), field_text(request, "reason"));
+    daemon_audit_stated_usage(daemon, &quota, (int32_t)used, &note);
+    (void)json_object_set_new(reply, "id", json_string(text_hex(id).text));
+    (void)json_object_set_new(reply, "limit", json_integer(limit_in_use(daemon, &quota)));
+}
+
+void stated_usage_answer_result(struct daemon *daemon, const json_t *request, json_t *reply) {
+    const struct stated_usage *stated = &daemon->stated;
+    const struct statement *statement = &stated->statement;
+    const char *state = "failed";
+    uint64_t awaited = stated->awaited;
+    if (!field_equals(request, "id", text_hex(statement->id).text)) {
+        awaited = 0; /* of an earlier bridge, or replaced */
+    } else if (statement_runs(statement)) {
+        state = "running";
+    } else if (statement->stage == STATEMENT_DONE) {
+        awaited = statement_awaited_member(statement);
+        if (awaited == 0) {
+            state = is_alone(statement) || daemon->now > statement->ended + SHOWN_MS ? "done"
+                                                                                     : "running";
+        } else if (statement_is_announced(statement, daemon->core, daemon->now)) {
+            state = "running";
+        }
+    }
+    (void)json_object_set_new(reply, "state", json_string(state));
+    (void)json_object_set_new(reply, "set_aside", json_integer(statement->set_aside));
+    if (awaited != 0) {
+        (void)json_object_set_new(reply, "awaited", text_json(daemon_member_name(daemon, awaited)));
+    }
+}
