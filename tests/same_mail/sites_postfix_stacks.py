@@ -150,7 +150,7 @@ def directory_of_postfix(t):
         server.run("install", "-d", "-o", "postfix", "-g", "postfix", "-m", "2770", "/run/own")
         said = server.run("slotshare", "postfix", "on", "--set", "directory=/run/own,config=/etc/slotshare/slotshare.ini")
         t.require("no longer apply: wait=77\n" in said, f"--set says: {said}")
-    t.each("start")
+    t.each("run", "setpriv", "--bounding-set=-fowner,-fsetid,-kill", "postfix", "start")  # as the unit of Debian 13
     t.until_ready()
     deliver(t, "with that directory")
     t.finish()

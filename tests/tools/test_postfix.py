@@ -151,6 +151,16 @@ class OnTest(Case):
             with unittest.mock.patch("builtins.open", unittest.mock.mock_open(read_data=maps)):
                 self.assertEqual(command.lacks_library("1"), lacks, maps)
 
+    def test_only_daemons_need_the_library(self) -> None:
+        """As process 1 of a container, master(8) also has the bridge and the watcher as children."""
+        command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+        command.master = lambda: "1"
+        for arguments, is_outdated in (([], False), (["-t", "unix"], True)):
+            child = self.start("sh", "-c", "echo; read line", *arguments, stdin=subprocess.PIPE, stdout=subprocess.PIPE)
+            child.stdout.readline()
+            command.children = lambda _, child=child: [str(child.pid)]
+            self.assertEqual(command.is_outdated(), is_outdated)
+
     def test_the_usual_file(self) -> None:
         """Only of a single host, and only for the usual segment."""
         command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()

@@ -92,11 +92,14 @@ static void create_segment_directory(const struct account *owner) {
     (void)close(fd);
 }
 
+/* The unit of Debian 13 lacks CAP_FOWNER, so root can change only the mode of its own files. */
 static bool hand_over_directory(int fd, uid_t owner, gid_t group, mode_t mode) {
     struct stat status;
-    return fstat(fd, &status) == 0 &&
-           ((status.st_mode & ALLPERMS) == mode || fchmod(fd, mode) == 0) &&
-           ((status.st_uid == owner && status.st_gid == group) || fchown(fd, owner, group) == 0);
+    if (fstat(fd, &status) == 0 && (status.st_mode & ALLPERMS) == mode && status.st_uid == owner &&
+        status.st_gid == group) {
+        return true;
+    }
+    return fchown(fd, 0, group) == 0 && fchmod(fd, mode) == 0 && fchown(fd, owner, group) == 0;
 }
 
 /* Before 0.3.0, Postfix's own user opened the segment, so an operator's directory can be made for
