@@ -330,7 +330,8 @@ static int listen_on_url(struct net *net, const char *url, char *error, size_t e
     int failure = NET_LATER;
     address_split(url, host, sizeof host, &port);
     const char *why = "the host is unknown, or not an address of this machine; check the URL, or "
-                      "set listen = URL in [node]";
+                      "set listen = URL in [node]. If this host has moved, or is a clone, which "
+                      "can EXCEED limits, run 'slotshare join' here with a new token";
     if (getaddrinfo(host, port, &hints, &to) == 0) {
         int result = listen_on_address(net, to);
         const int code = errno;

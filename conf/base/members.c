@@ -32,13 +32,22 @@ bool conf_has_other_sending_member(const struct conf *conf, const char *name) {
     return others;
 }
 
+static bool has_moved(const struct conf_changes *changes, const char *name) {
+    for (uint32_t i = 0; i < changes->nodes; i++) {
+        if (strcmp(changes->node[i].name, name) == 0) {
+            return changes->node[i].moved;
+        }
+    }
+    return false;
+}
+
 void conf_copy_node_settings(struct conf *to, const struct conf *from) {
     const size_t first = offsetof(struct conf, segment);
     memcpy((char *)to + first, (const char *)from + first,
            offsetof(struct conf, clustered) - first);
     for (uint32_t i = 0; i < to->members; i++) {
         const struct conf_member *member = conf_member_find(from, to->member[i].name);
-        if (member != NULL) {
+        if (member != NULL && !has_moved(&to->changes, member->name)) {
             memcpy(to->member[i].url, member->url, sizeof to->member[i].url);
         }
     }

@@ -489,6 +489,7 @@ static const char *fill_in_drain_or_member_change(const struct daemon *daemon,
     const struct conf_node before = found != NULL ? *found : (struct conf_node){0};
     if (node->listed == CONF_LISTED_IN_FILE) {
         node->listed = before.listed;
+        node->moved = before.moved;
         memcpy(node->url, before.url, sizeof node->url);
         return validate_drain_request(daemon, node, before.drained);
     }

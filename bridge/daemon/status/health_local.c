@@ -140,11 +140,13 @@ static void add_duplicate_member_problem(struct daemon *daemon, struct problem_l
         return;
     }
     char cost[PROBLEM_PART_MAX];
-    const struct problem_facts facts = {.kind = "twin",
-                                        .level = PROBLEM_WARNING,
-                                        .node = twin.name,
-                                        .cost = "limits can be exceeded",
-                                        .advice = "stop the mail server and the bridge of one"};
+    const struct problem_facts facts = {
+        .kind = "twin",
+        .level = PROBLEM_WARNING,
+        .node = twin.name,
+        .cost = "limits can be exceeded",
+        .advice =
+            "stop the mail server and the bridge of one, or run 'slotshare join' on the clone"};
     (void)snprintf(cost, sizeof cost, "two machines are member %s, at %s and %s", twin.name,
                    twin.address[0], twin.address[1]);
     problem_add(out, &facts, "%s", cost);

@@ -18,6 +18,8 @@ struct settings {
     struct ask ask;
     const char *config;
     bool witness, dead;
+    /* "__move" instead of "add", private to init and join: URL replaces those in all files */
+    bool moves;
 };
 
 static const struct option_row option_rows[] = {
@@ -220,6 +222,7 @@ static int change_cluster_membership(const struct settings *settings, char **ope
     struct conf_changes new = {.nodes = 1};
     struct conf_node *node = new.node;
     const char *problem = adding ? value_parse_url(operand[2], node->url) : NULL;
+    node->moved = settings->moves;
     node->listed = !adding             ? CONF_LISTED_REMOVED
                    : settings->witness ? CONF_LISTED_WITNESS
                                        : CONF_LISTED_MEMBER;
@@ -301,7 +304,8 @@ static int change_members(const struct command *self, const struct settings *set
         adding ? member != NULL && strcmp(member->url, operand[2]) == 0 : member == NULL;
     const bool edits = settings->config != NULL || (!done && !outdated);
     if (edits) {
-        status = edit_member_list(&edit, self, settings, operand, adding, was_removed);
+        status = edit_member_list(&edit, self, settings, operand, adding,
+                                  settings->moves || was_removed);
     }
     if (status == EX_OK && settings->dead) {
         status = declare_member_dead(&settings->ask, operand[1]);
@@ -337,7 +341,8 @@ static int run_member(const struct command *self, int argc, char **argv) {
     const int first = command_parse_or_exit(self, argc, argv, &settings);
     char **operand = argv + first;
     int operands = argc - first;
-    bool adding = operands > 0 && strcmp(operand[0], "add") == 0;
+    settings.moves = operands > 0 && strcmp(operand[0], "__move") == 0;
+    bool adding = settings.moves || (operands > 0 && strcmp(operand[0], "add") == 0);
     if (operands == 0 || (!adding && strcmp(operand[0], "remove") != 0)) {
         return command_usage(self, "say add or remove");
     }

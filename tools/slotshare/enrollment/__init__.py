@@ -9,11 +9,11 @@ configuration, and a secret with which it renews the certificate. SECURITY.md ha
 Each module imports only those below it:
 
     init, join, enroll   the commands
-    leave                a command, too
+    leave                a command, too, and what a clone does before it joins
     renewal              a member's side of renewals
     authority            the CA host's side of all requests
     host                 this host: its files, its bridge and its services
-    addresses            the addresses of this host
+    addresses            those of this host
     protocol             tokens, addresses, and messages over TLS
     certificates         calls of openssl
     config               edits of slotshare.ini

@@ -8,10 +8,19 @@ import socket
 import struct
 from pathlib import Path
 
+from . import protocol
 from .base import USAGE, Failure, read
 
 SIOCGIFADDR = 0x8915
 UNSTABLE = 0x01 | 0x08 | 0x20  # flags of an IPv6 address: temporary, a duplicate, deprecated
+
+
+def is_local(address: str) -> bool:
+    try:
+        protocol.listen(address, 0).close()
+    except OSError:
+        return False
+    return True
 
 
 def table(name: str) -> list[list[str]]:

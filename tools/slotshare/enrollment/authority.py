@@ -24,7 +24,7 @@ from collections.abc import Callable
 
 from . import certificates, config, protocol
 from .base import LATER, REFUSED, Failure, read, sync_directory, write
-from .host import COMMIT_SECONDS, Host, load, store, wait_for
+from .host import COMMIT_SECONDS, Host, load, store, wait_for, witnesses
 from .protocol import NAME, Channel, Message, field
 
 CONTACT_SECONDS = 5  # for a bridge that is busy, or has just started
@@ -190,18 +190,24 @@ class Authority:
         while True:
             with self.one_join:
                 is_new, replaces = self.check_join(message, url)
-                offer = self.configuration({name: url} if is_new else {})
+                moves = not is_new and message.get("moves") is True
+                if is_new or moves:
+                    self.check_address(name, url)
+                listed = {name: url} if is_new or moves else {}
+                offer = self.configuration(listed, is_new)
                 if offer["members"] == checked:
                     self.use_token(token)
                     if is_new:
                         self.admit(name, url, replaces)
-                    log(f"{name} joins at {url}" if is_new else f"{name} is enrolled again")
+                    if moves:
+                        self.host.move_member(name, url)
+                    log(f"{name} joins at {url}" if listed else f"{name} is enrolled again")
                     answer = {"secret": self.enroll(name, is_new), "certificate": self.register(certificate, name),
                               "ca": self.bundle(self.current_members() | {name: {}}), "ready": is_new,
-                              **self.configuration({name: url} if is_new else {})}
+                              **self.configuration(listed, is_new)}
                     self.last_join = name, time.monotonic()
                     break
-            if is_new and checked is None and (why := protocol.unreachable(*address)):
+            if listed and checked is None and (why := protocol.unreachable(*address)):
                 raise refuse(f"the CA host cannot connect to {url}: {why}. Open that port, or name another address with --address")
             with protocol.deadline(channel.connection, GO_SECONDS):
                 channel.send(**offer)
@@ -236,6 +242,11 @@ class Authority:
         return bool(old) and certificates.is_signed_by(old, read(self.host.ca), name) and \
             certificates.have_same_key(old, message["request"]) and certificates.serial(old) not in unexpired(load(self.revoked) or {})
 
+    def check_address(self, name: str, url: str) -> None:
+        for other, member in self.current_members().items():
+            if other != name and member["url"] == url:
+                raise refuse(f"{url} is the address of {other}. Use --address or --port")
+
     def check_newcomer(self, message: Message, members: dict[str, Message], url: str) -> None:
         """Refuse a join that could not be committed, because it would keep the others at lower shares."""
         name = message["name"]
@@ -255,8 +266,6 @@ class Authority:
             if not self.host.is_in_contact(member):
                 raise refuse(f"{other} is down, and all members must agree on a new one. Start it, or run "
                              f"'slotshare member remove {other}{' --dead' if member['member_now'] else ''}'")
-            if member["url"] == url:
-                raise refuse(f"{url} is the address of {other}. Use --address or --port")
         if lacking := self.lacking(others, "trusts"):
             raise refuse(f"these members do not trust the new CA yet: {', '.join(lacking)}. Run 'slotshare join' there first")
         if before is None and not wait_for(lambda: "pending" not in self.host.status(), 30):
@@ -268,14 +277,15 @@ class Authority:
             status, text = self.host.slotshare("member", *reason, "--wait", str(COMMIT_SECONDS), "remove", name, "--dead")
             if status != 0:
                 raise refuse(f"the earlier {name} could not be removed; try again with a new token: {text}")
-        status, text = self.host.slotshare("member", *reason, "--wait", "0", "add", name, url)
+        returns = replaces or (self.members / name).exists()  # then the files of others can have its earlier address
+        status, text = self.host.slotshare("member", *reason, "--wait", "0", "__move" if returns else "add", name, url)
         if status not in (0, LATER):
             raise refuse(f"{name} could not be added; try again with a new token: {text}")
 
-    def configuration(self, more: dict[str, str]) -> Message:
-        """Return the committed files, with the present members and these."""
+    def configuration(self, more: dict[str, str], are_new: bool = False) -> Message:
+        """Return the committed files, with the present members and these. A new one is never a witness."""
         status = self.host.status()
-        witnesses = {node["name"] for node in status.get("nodes") or [] if node.get("role") == "witness"} - set(more)
+        voters = witnesses(status) - set(more if are_new else ())
         members = {name: member["url"] for name, member in self.current_members().items()} | more
-        lines = {f"{'witness' if name in witnesses else 'member'} {name}": url for name, url in members.items()}
+        lines = {f"{'witness' if name in voters else 'member'} {name}": url for name, url in members.items()}
         return {"members": members, "files": config.with_members(config.without_section(self.host.committed(), "node"), lines)}

@@ -53,14 +53,14 @@ def without_section(files: Files, section: str) -> Files:
 
 def put(files: Files, section: str, settings: dict[str, str]) -> Files:
     """Set options of [node] or [cluster]. A missing section goes to the end of the main file."""
-    new = "".join(f"{key} = {value}\n" for key, value in settings.items())
+    new, keys = "".join(f"{key} = {value}\n" for key, value in settings.items()), {key.lower() for key in settings}
     if not section_text(files, section):
         main = "".join(line for _, line in lines(files.get("", ""))).rstrip("\n")
         return {**files, "": f"{main}\n\n[{section}]\n{new}".lstrip("\n")}
     result = {}
     for file, text in files.items():
         result[file] = "".join(
-            line if name != section else line + new if HEADER.match(line) else "" if setting(line)[0].lower() in settings else line
+            line if name != section else line + new if HEADER.match(line) else "" if setting(line)[0].lower() in keys else line
             for name, line in lines(text))
     return result
 

@@ -80,6 +80,10 @@ def files_of(line: bytes) -> config.Files:
     return files
 
 
+def witnesses(status: Message) -> set[str]:
+    return {node["name"] for node in status.get("nodes") or [] if node.get("role") == "witness"}
+
+
 class Host:
     def __init__(self, options: dict[str, str]) -> None:
         usual = [path for path in CONFIGS if path.exists()] + [path for path in CONFIGS if path.parent.exists()] + [CONFIGS[0]]
@@ -240,6 +244,17 @@ class Host:
                  for role in ("member", "witness")]
         return next((split_address(url, BRIDGE_PORT) for url in urls if url), None)
 
+    def is_behind_nat(self) -> bool:
+        """Then this host need not have the address at which the others reach it."""
+        return config.get(self.files(), "node", "listen") is not None
+
+    def move_member(self, name: str, url: str) -> None:
+        """Give a member another address. The bridge passes that on to the others."""
+        role = ["--witness"] if name in witnesses(self.status()) else []
+        code, text = self.slotshare("member", *role, "--reason", "a new address", "--wait", "0", "__move", name, url)
+        if code not in (0, LATER):
+            raise Failure(UNAVAILABLE, f"the bridge on {self.name()} does not take the new address of {name}: {text}")
+
     def session_seconds(self) -> float:
         return config.seconds(self.files(), "session", 6)
 
@@ -278,7 +293,11 @@ class Host:
                 os.kill(process, signal.SIGTERM)
 
     def await_session(self) -> Message:
-        if not wait_for(lambda: self.status().get("session"), COMMIT_SECONDS):
+        def takes_part(status: Message) -> bool:
+            needs_none = bool(status) and status["node"] in {*status["changes"]["drained"], *witnesses(status)}
+            return bool(status.get("coordinator" if needs_none else "session"))
+
+        if not wait_for(lambda: takes_part(self.status()), COMMIT_SECONDS):
             raise Failure(LATER, f"the bridge runs, but has no session after {COMMIT_SECONDS} s. It goes on trying; "
                           "'slotshare status' on the CA host says what the cluster waits for")
         return self.status()

@@ -6,7 +6,7 @@ import json
 import sys
 
 from . import certificates, config, protocol
-from .addresses import default_address
+from .addresses import default_address, is_local
 from .authority import Authority
 from .base import REFUSED, UNAVAILABLE, USAGE, Failure, number, parse, read
 from .host import Host, call, next_step, wait_for
@@ -21,6 +21,7 @@ services slotshare-bridge and slotshare-enroll. If the host limits mail already,
 slots and quotas go on. Each printed command works once, so run 'slotshare init' again for the
 next host: it then only prints another one. Members must reach each other on TCP port 7946,
 and this host on port 7947. On a member whose file has lost [cluster], this only restores it.
+On the CA host, another --address or port moves it; then run 'slotshare join' on each other member.
 
 Timers such as 'drain' cannot change while a cluster runs. Write them into [cluster] first.
 
@@ -50,7 +51,7 @@ Exit status:
 
 
 def check_port(host: Host, address: str, port: int) -> None:
-    if config.get(host.files(), "node", "listen") is None:
+    if not host.is_behind_nat():
         try:
             protocol.listen(address, port).close()
         except OSError as error:
@@ -100,6 +101,43 @@ def replace_authority(host: Host, record: Message, enroll_port: int, days: int) 
     create_authority(host, record["name"], address, enroll_port, days, is_new=False)
 
 
+def apply_options(host: Host, record: Message) -> bool:
+    """On the CA host, change what the options name, and write its files. Return whether it has moved."""
+    own = host.own_address()
+    if own is None:
+        raise Failure(REFUSED, "the cluster has removed this host: run 'slotshare init --new-ca' on a member")
+    if host.options.get("node", record["name"]) != record["name"]:
+        raise Failure(REFUSED, f"this member is {record['name']}. To rename it, run 'slotshare leave', and join again")
+    if not is_local(record["host"]) and not host.is_behind_nat():
+        if protocol.unreachable(*own) is None:
+            raise Failure(REFUSED, f"this host is a copy of the CA host, which runs at {record['host']}. Run 'slotshare init' there, "
+                          "and what it prints here")
+        if host.options.get("address", record["host"]) == record["host"]:
+            raise Failure(USAGE, f"this host does not have the address {record['host']} any more: name its new one with --address")
+    new = {**record, "host": host.options.get("address", record["host"]), "days": number(host.options, "days", record["days"], 3650),
+           "port": number(host.options, "enroll-port", record["port"], 65535)}
+    bridge = new["host"] if new["host"] != record["host"] else own[0], number(host.options, "port", own[1], 65535)
+    has_moved = (new["host"], new["port"]) != (record["host"], record["port"])
+    if has_moved:
+        check_port(host, new["host"], new["port"])
+    if bridge != own:
+        check_port(host, *bridge)
+        url, status = protocol.bridge_url(*bridge), host.status()
+        files = host.as_member(host.with_own_node(host.committed()), record["name"]) if status.get("adopted") else host.files()
+        host.save(config.put(files, "cluster", {f"member {record['name']}": url}), ".before-move")
+    if new != record:
+        with host.certificates_lock():
+            host.save_record(**new)
+    return has_moved or bridge != own
+
+
+def announce_address(host: Host, name: str) -> None:
+    """The address of an earlier move would override the one in the file."""
+    url = config.get(host.files(), "cluster", f"member {name.lower()}")
+    if url and any(one["self"] and one["url"] != url for one in host.status().get("members", [])):
+        host.move_member(name, url)
+
+
 def restore_section(host: Host, name: str) -> None:
     """Give a member's file back the [cluster] that an edit has removed."""
     if not host.status():
@@ -134,16 +172,20 @@ def main(words: list[str]) -> int:
     elif not record.get("authority"):
         raise Failure(REFUSED, f"the CA host is {record['host']}: run 'slotshare init' there. If it is lost, add --new-ca here")
     created = is_first or "new-ca" in options
+    moved = not created and apply_options(host, host.record() or {})
     record = host.record() or {}
-    needs_bridge = is_first or host.has_units() and not host.status()
+    needs_bridge = is_first or moved or host.has_units() and not host.status()
     notes = []
     if created or needs_bridge or host.has_units() and call("systemctl", "is-active", "slotshare-enroll")[0] != 0:
         notes.append(host.start(needs_bridge))
         if host.has_units():
-            if "new-ca" not in options:  # the others may be cut off until they have joined again
+            if "new-ca" not in options and not moved:  # the others may be cut off until they have joined again
                 host.await_session()
             wait_for(lambda: protocol.unreachable(record["host"], record["port"]) is None, 20)
-    if is_first:
+    if moved:
+        announce_address(host, record["name"])
+        notes = [f"{record['name']} has moved. Let each other member join again, so that it learns the new address.", *notes]
+    elif is_first:
         notes = [f"{record['name']} is a cluster of one, and its CA host.", *notes, next_step()]
     elif created:
         notes = [f"{record['name']} is the CA host now. Let each other member join again; it keeps running meanwhile.", *notes]

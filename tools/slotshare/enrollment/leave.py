@@ -11,7 +11,7 @@ import shutil
 
 from . import config
 from .base import LATER, OS_ERROR, REFUSED, UNAVAILABLE, USAGE, Failure, parse
-from .host import BIN, BRIDGE, BRIDGE_UNIT, COMMIT_SECONDS, Host, call, wait_for
+from .host import BIN, BRIDGE, BRIDGE_UNIT, COMMIT_SECONDS, Host, call, wait_for, witnesses
 from .protocol import Message
 
 HELP = """Usage: slotshare leave [OPTION]...
@@ -76,8 +76,7 @@ def withdraw(host: Host, status: Message, force: bool) -> bool:
     """Let the cluster remove this member. Return whether all that the cluster has sent is accounted for."""
     if not any(one["self"] and one["member_now"] for one in status["members"]):
         return True
-    witnesses = {node["name"] for node in status.get("nodes") or [] if node.get("role") == "witness"}
-    if all(one["name"] in witnesses for one in other_members(status)):
+    if all(one["name"] in witnesses(status) for one in other_members(status)):
         return not has_part_set_aside(host)
     wait_for(lambda: all(map(host.is_in_contact, other_members(host.status()))), 5)
     if down := [one["name"] for one in other_members(host.status()) if not host.is_in_contact(one)]:

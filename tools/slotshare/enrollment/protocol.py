@@ -4,9 +4,11 @@
 The server presents the CA's own certificate. So the client needs only its hash, the pin, and no member can pose as the
 server. The first message of a client has a secret, and the server reads nothing else of it unless that is right.
 
-    join:   token, name, host, port, request, certificate, has_state, replace  ->  members, files
+    join:   token, name, host, port, request, certificate, has_state, replace, moves  ->  members, files
             go                                                       ->  certificate, ready, ca, secret, members, files
     renew:  name, secret, trusts, uses, request, now                 ->  certificate, ready, ca
+
+"moves" is optional: the member with this key has this address now. An earlier server ignores it, and offers the old address.
 
 An answer with "refused" ends the exchange. A join changes nothing before "go". If another host has joined meanwhile, the
 answer to "go" is a new offer, which needs another "go".
