@@ -76,7 +76,7 @@ bool core_in_session(const struct core *core, uint64_t now) {
 }
 
 bool core_is_coordinator(const struct core *core, uint64_t now) {
-    return core->leading && now < core->lease_end;
+    return core->lead.leading && now < core->lead.lease_end;
 }
 
 bool core_any_config_pending(const struct core *core) {
@@ -90,21 +90,21 @@ bool core_any_config_pending(const struct core *core) {
 /* ---- actions ---- */
 
 bool core_action_queue_is_empty(const struct core *core) {
-    return core->action_head == core->action_tail;
+    return core->out.action_head == core->out.action_tail;
 }
 
 static bool action_queue_has_room(const struct core *core, uint32_t spare) {
-    return core->action_tail + spare < core->action_room;
+    return core->out.action_tail + spare < core->out.action_room;
 }
 
 void core_store_if_dirty(struct core *core) {
     if (core->persistent_dirty && action_queue_has_room(core, 0)) {
-        core->action[core->action_tail++] =
+        core->out.action[core->out.action_tail++] =
             (struct core_action){.type = CORE_STORE_PERSISTENT, .persistent = core->persistent};
         core->persistent_dirty = false;
     }
     if (core->notes_dirty && core->stores && action_queue_has_room(core, 0)) {
-        core->action[core->action_tail++] = (struct core_action){.type = CORE_STORE_NOTES};
+        core->out.action[core->out.action_tail++] = (struct core_action){.type = CORE_STORE_NOTES};
         core->notes_dirty = false;
     }
 }
@@ -121,8 +121,8 @@ bool core_push_action(struct core *core, struct core_action action) {
     if (!action_queue_has_room(core, 0)) {
         return false;
     }
-    core->action[core->action_tail++] = action;
-    core->queued[action.type] = true;
+    core->out.action[core->out.action_tail++] = action;
+    core->out.queued[action.type] = true;
     return true;
 }
 
@@ -134,14 +134,14 @@ struct core_refusal core_take_refusal_for_log(struct core *core) {
 }
 
 const struct core_action *core_next_action(struct core *core) {
-    core->queued[core->taken] = false;
-    core->taken = CORE_STORE_PERSISTENT;
-    if (core->action_head == core->action_tail) {
-        core->action_head = core->action_tail = 0;
+    core->out.queued[core->out.taken] = false;
+    core->out.taken = CORE_STORE_PERSISTENT;
+    if (core->out.action_head == core->out.action_tail) {
+        core->out.action_head = core->out.action_tail = 0;
         return NULL;
     }
-    const struct core_action *action = &core->action[core->action_head++];
-    core->taken = action->type;
+    const struct core_action *action = &core->out.action[core->out.action_head++];
+    core->out.taken = action->type;
     return action;
 }
 
@@ -154,15 +154,15 @@ uint64_t next_send_time(const struct core *core, uint64_t next, uint64_t now) {
 }
 
 void schedule_heartbeat_soon(struct core *core, uint64_t now) {
-    uint64_t at = core_later(now, core->heartbeat_next);
-    core->heartbeat_due = core_earlier(core->heartbeat_due, at);
+    uint64_t at = core_later(now, core->member.heartbeat_next);
+    core->member.heartbeat_due = core_earlier(core->member.heartbeat_due, at);
 }
 
 void schedule_broadcast_at(struct core *core, uint64_t at) {
-    core->publish_due = core_earlier(core->publish_due, at);
+    core->lead.publish_due = core_earlier(core->lead.publish_due, at);
 }
 
 void repeat_leaving_join(struct core *core) {
-    core->leave_sequence = 0;
-    core->left = false;
+    core->member.leave_sequence = 0;
+    core->member.left = false;
 }

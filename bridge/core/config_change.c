@@ -43,10 +43,10 @@ static void fill_holders_of_both_configs(struct core *core, struct division *par
                        core->pending.members != 0 ? &core->pending : &core->committed, rates);
     parts->change = !share_holders_equal(&parts->committed, &parts->pending);
     parts->present = parts->pending;
-    core->partial = false;
+    core->change.partial = false;
     for (uint32_t i = 0; i < core->pending.members; i++) {
         if (core->pending.member[i].absent) {
-            core->partial = true;
+            core->change.partial = true;
             share_holders_remove(&parts->present, core->pending.member[i].hash);
         }
     }
@@ -119,12 +119,12 @@ static void recompute_from_configs(struct core *core, uint64_t now) {
 void config_init_from_options(struct core *core, const struct core_options *options, uint64_t now) {
     core->committed = options->committed;
     core->pending = options->pending;
-    core->promised = options->promised;
-    if (!core->promised && core->pending.members != 0) {
+    core->change.promised = options->promised;
+    if (!core->change.promised && core->pending.members != 0) {
         core->pending.epoch = core->committed.epoch + 1;
     }
-    core->raised_at = core->persistent.raised != 0 ? now : 0;
-    core->lost_state = options->lost_state;
+    core->change.raised_at = core->persistent.raised != 0 ? now : 0;
+    core->quota.lost_state = options->lost_state;
     recompute_from_configs(core, now);
     quarantine_start(core, now);
     notes_restore(core, now, options->notes);
@@ -149,14 +149,14 @@ bool config_options_are_valid(const struct core_options *options) {
 static void end_session(struct core *core, uint64_t now) {
     if (core->persistent.session_end > now) {
         core->persistent.session_end = now;
-        core->scan = SCAN_NEEDED;
+        core->member.scan = SCAN_NEEDED;
     }
-    core->admitting = false;
+    core->member.admitting = false;
     core->persistent.session.number = 0;
     core->persistent_dirty = true;
     /* An admission under way would return what the node has just given up. Its session cannot be
      * compared with the old one, so accept only answers to later joins. */
-    core->joins_from = core->sequence + 1;
+    core->member.joins_from = core->member.sequence + 1;
 }
 
 /* End the session, and step down. */
@@ -173,7 +173,8 @@ bool pending_config_removes(const struct core *core, uint64_t hash) {
 
 /* Return true if others have committed this file after the promise of this node. */
 static bool promise_is_superseded(const struct core *core, uint64_t digest) {
-    return core->foreign.epoch >= core->pending.epoch && core->foreign.digest == digest;
+    return core->change.foreign.epoch >= core->pending.epoch &&
+           core->change.foreign.digest == digest;
 }
 
 enum core_config_result core_config_check(const struct core *core,
@@ -184,7 +185,7 @@ enum core_config_result core_config_check(const struct core *core,
     if (core->pending.members != 0 && core->pending.digest == config->digest) {
         return CORE_CONFIG_SAME;
     }
-    bool bound = core->promised || core->promising || core->overtaken;
+    bool bound = core->change.promised || core->change.promising || core->change.overtaken;
     if (bound && !promise_is_superseded(core, config->digest)) {
         return CORE_CONFIG_PROMISED;
     }
@@ -242,28 +243,28 @@ void core_config_freeze_shares(struct core *core, uint64_t now,
     bool replaces = result == CORE_CONFIG_PROPOSED || result == CORE_CONFIG_WITHDRAWN;
 
     /* An earlier bridge may have reported counters that are not watched here. */
-    core->held = replaces && core->pending.members != 0 && core->proposed_from != 0 &&
-                 core->applying == 0 && core_in_session(core, now);
-    for (uint32_t i = 0; core->held && i < core->watched_count; i++) {
+    core->change.held = replaces && core->pending.members != 0 && core->change.proposed_from != 0 &&
+                        core->member.applying == 0 && core_in_session(core, now);
+    for (uint32_t i = 0; core->change.held && i < core->watched_count; i++) {
         struct counter *counter = &core->counter[core->watched[i]];
         int32_t cap = local_slot_cap(core, now, counter);
         if (cap < counter->share) {
             /* Workers can use all of a stored share, also of a rate limit with unknown events
              * (42). */
-            core->held = local_usable_slots(core, now, counter) == cap;
-            if (core->held) {
+            core->change.held = local_usable_slots(core, now, counter) == cap;
+            if (core->change.held) {
                 local_set_share(core, counter, cap, local_last_grant(core, counter), 0);
             }
         }
     }
-    if (core->held) {
+    if (core->change.held) {
         invalidate_usage_readings(core, now); /* while the caps are those of the old proposal */
     }
 }
 
 /* Return true if core_config_freeze_shares() has stored all shares. */
 static bool shares_are_frozen(const struct core *core, uint64_t now) {
-    return core->held && core->applying == 0 && core_in_session(core, now);
+    return core->change.held && core->member.applying == 0 && core_in_session(core, now);
 }
 
 /* Rules 21, 25. */
@@ -280,14 +281,14 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
         }
         invalidate_usage_readings(core, now);
     }
-    core->held = false;
+    core->change.held = false;
     if (core->pending.members != 0) {
         invalidate_unwatched_readings(core);
     }
     /* Others count this node with what it has promised, or with what they have committed since.
      * This file is the latter. A third one might allow more than both. */
-    core->overtaken = core->promised || core->overtaken;
-    core->promised = core->promising = core->fits = false;
+    core->change.overtaken = core->change.promised || core->change.overtaken;
+    core->change.promised = core->change.promising = core->change.fits = false;
     if (result == CORE_CONFIG_WITHDRAWN) {
         memset(&core->pending, 0, sizeof core->pending);
     } else {
@@ -295,8 +296,8 @@ enum core_config_result config_propose(struct core *core, uint64_t now,
         core->pending.epoch = core->committed.epoch + 1;
     }
     /* Only answers to later heartbeats refer to this proposal. */
-    core->proposed_from = core->sequence + 1;
-    core->scan = SCAN_NEEDED; /* earlier readings may be too low */
+    core->change.proposed_from = core->member.sequence + 1;
+    core->member.scan = SCAN_NEEDED; /* earlier readings may be too low */
     recompute_from_configs(core, now);
     reread_reported_counters(core);
     schedule_heartbeat_soon(core, now);
@@ -324,7 +325,7 @@ static bool give_up_rate_shares(struct core *core) {
 }
 
 void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
-    if (core->promised || core->promising || core->pending.members == 0 ||
+    if (core->change.promised || core->change.promising || core->pending.members == 0 ||
         core->pending.digest != digest || epoch <= core->committed.epoch ||
         !give_up_rate_shares(core)) {
         return;
@@ -332,12 +333,12 @@ void config_promise(struct core *core, uint64_t epoch, uint64_t digest) {
     if (core_push_action(
             core, (struct core_action){.type = CORE_PROMISE, .commit = {epoch, digest, true}})) {
         core->pending.epoch = epoch;
-        core->promising = true;
+        core->change.promising = true;
     }
 }
 
 void config_record_early_raise(struct core *core, uint64_t now, uint64_t digest) {
-    core->raised_at = digest != 0 ? now : core->raised_at;
+    core->change.raised_at = digest != 0 ? now : core->change.raised_at;
     core->persistent_dirty = core->persistent_dirty || core->persistent.raised != digest;
     core->persistent.raised = digest;
 }
@@ -355,8 +356,8 @@ static bool request_commit_from_driver(struct core *core, uint64_t epoch,
                                                      .commit = {epoch, config->digest, member}})) {
         return false;
     }
-    core->promised = core->overtaken = false;
-    memset(&core->foreign, 0, sizeof core->foreign);
+    core->change.promised = core->change.overtaken = false;
+    memset(&core->change.foreign, 0, sizeof core->change.foreign);
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].vouched_dead = false;
         core->peer[i].vouch_until = 0;
@@ -383,7 +384,7 @@ static void drop_changed_records(struct core *core) {
 
 /* Rule 24. */
 bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
-    if (core->applying != 0 || core->promising) {
+    if (core->member.applying != 0 || core->change.promising) {
         return false; /* others will repeat it */
     }
     if (!member_holds_shares(&core->pending, core->self)) {
@@ -402,9 +403,9 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
     core->committed = core->pending;
     core->committed.epoch = epoch;
     memset(&core->pending, 0, sizeof core->pending);
-    core->fits = false;
+    core->change.fits = false;
     config_record_early_raise(core, now, 0);
-    core->gone = core->gone_before = 0;
+    core->member.gone = core->member.gone_before = 0;
     for (uint32_t key = 0; key < core->keys; key++) {
         core->counter[key].limit = core->counter[key].pending;
     }
@@ -420,12 +421,12 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
  * share. Rule 25. */
 static void record_commit_of_unknown_config(struct core *core, uint64_t now, uint64_t from,
                                             uint64_t epoch, uint64_t digest) {
-    if (epoch < core->foreign.epoch ||
-        (core->foreign.epoch == epoch && core->foreign.digest == digest)) {
+    if (epoch < core->change.foreign.epoch ||
+        (core->change.foreign.epoch == epoch && core->change.foreign.digest == digest)) {
         return;
     }
-    core->foreign.epoch = epoch;
-    core->foreign.digest = digest;
+    core->change.foreign.epoch = epoch;
+    core->change.foreign.digest = digest;
     fall_back_to_reserve(core, now);
     core_push_action(
         core, (struct core_action){.type = CORE_FOREIGN_CONFIG, .config = {from, epoch, digest}});
@@ -445,12 +446,12 @@ static void adopt_later_epoch(struct core *core, uint64_t now, uint64_t epoch) {
 /* Rules 25, 26. */
 void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, uint64_t epoch,
                                uint64_t digest, bool proven) {
-    if (epoch <= core->committed.epoch || core->promising) {
+    if (epoch <= core->committed.epoch || core->change.promising) {
         return;
     }
     /* A promised configuration can be accepted from any member, however late: without this promise,
      * nothing later was committed. Others need a recent proof. */
-    bool kept = core->promised && epoch == core->pending.epoch;
+    bool kept = core->change.promised && epoch == core->pending.epoch;
     /* It is also safe to accept that this node was removed. */
     bool removed = !core_has_member(&core->pending, core->self);
     if (core->pending.members != 0 && core->pending.digest == digest) {
@@ -458,15 +459,15 @@ void config_accept_peer_commit(struct core *core, uint64_t now, uint64_t from, u
             coordinator_step_down(core); /* its accounts belong to the old configuration */
         }
     } else if (core->committed.epoch != 0 && core->committed.digest == digest) {
-        if (proven || !core->promised) {
+        if (proven || !core->change.promised) {
             adopt_later_epoch(core, now, epoch);
         }
     } else if (core->committed.epoch == 0) {
         coordinator_step_down(core); /* a cluster exists, so this node founds none */
         /* A promise to found a cluster is void if a member has committed something else. That
          * member did not promise it, so it was never committed. Another file can be loaded. */
-        if (core->promised && epoch >= core->pending.epoch) {
-            core->promised = false;
+        if (core->change.promised && epoch >= core->pending.epoch) {
+            core->change.promised = false;
             record_commit_of_unknown_config(core, now, from, epoch, digest);
         }
     } else {
@@ -481,11 +482,11 @@ struct core_config_state core_config_state(const struct core *core) {
         .committed = core->committed.epoch,
         .committed_digest = core->committed.digest,
         .pending_digest = core->pending.digest,
-        .promised = core->promised ? core->pending.epoch : 0,
-        .overtaken = core->overtaken,
-        .fits = core->fits,
+        .promised = core->change.promised ? core->pending.epoch : 0,
+        .overtaken = core->change.overtaken,
+        .fits = core->change.fits,
         .raised = core->pending.members != 0 && core->persistent.raised == core->pending.digest,
-        .foreign = core->foreign.epoch,
-        .foreign_digest = core->foreign.digest,
+        .foreign = core->change.foreign.epoch,
+        .foreign_digest = core->change.foreign.digest,
     };
 }

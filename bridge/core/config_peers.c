@@ -50,7 +50,7 @@ void peers_on_heartbeat(struct core *core, uint64_t now, const struct core_heart
     peer->received = now;
     peer->vouched_dead = false; /* because it has sent this */
     peer->vouch_until = 0;
-    core->led = heartbeat->echo_time != peer->last.echo_time ? now : core->led;
+    core->election.led = heartbeat->echo_time != peer->last.echo_time ? now : core->election.led;
     peer->last = *heartbeat;
     learn_declared_dead(core, now, heartbeat);
     compare_files(core, now, peer);
@@ -73,7 +73,7 @@ bool core_member_state(const struct core *core, uint64_t member, struct core_mem
         .ready_digest = peer->last.ready_digest,
         .committed = peer->committed,
         .pending = peer->pending,
-        .gone = core->leading && (state == PEER_GONE || state == PEER_UNKNOWN_GONE),
+        .gone = core->lead.leading && (state == PEER_GONE || state == PEER_UNKNOWN_GONE),
         .vouched_dead = peer->vouched_dead,
         .leaving = peer->last.leaving,
     };
@@ -93,23 +93,24 @@ void peers_count_links(struct core *core, uint64_t now) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         if (i != self && !core_in_contact(core, now, peer)) {
-            core->heartbeat.unheard |= peer->bit;
+            core->out.heartbeat.unheard |= peer->bit;
         } else if (i != self && peer->committed && peer->last.epoch == core->committed.epoch) {
             reach += (peer->last.unheard & core->peer[self].bit) == 0 ? 1 : 0;
         }
     }
     /* A promise needs the votes of another configuration, too. */
-    bool leads = !core->leaving && !core->promised && core->foreign.epoch == 0 &&
-                 !pending_config_removes(core, core->self);
-    core->heartbeat.reach = leads ? reach : 0;
+    bool leads = !core->member.leaving && !core->change.promised &&
+                 core->change.foreign.epoch == 0 && !pending_config_removes(core, core->self);
+    core->out.heartbeat.reach = leads ? reach : 0;
 }
 
 /* A member that has just failed does not count for long, because an election waits for it.
  * Rule 49. */
 bool has_better_connected_peer(const struct core *core, uint64_t now) {
-    for (int i = 0; core->heartbeat.reach != 0 && i < core->peers; i++) {
+    for (int i = 0; core->out.heartbeat.reach != 0 && i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        if (peer->last.reach > core->heartbeat.reach && peer->last.epoch == core->committed.epoch &&
+        if (peer->last.reach > core->out.heartbeat.reach &&
+            peer->last.epoch == core->committed.epoch &&
             now <= peer->received + core->timers.leader) {
             return true;
         }
@@ -155,7 +156,7 @@ static bool peer_has_same_proposal(const struct core *core, uint64_t now, const 
 
 /* Rule 46. */
 bool peers_agree(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && !core->partial &&
+    return core->pending.members != 0 && !core->change.partial &&
            is_true_for_all_other_members(core, now, peer_has_same_proposal);
 }
 
@@ -176,7 +177,7 @@ bool peers_outvote_own_proposal(const struct core *core, uint64_t now) {
     uint64_t digest = 0;
     uint32_t votes = 0;
 
-    if (core->pending.members == 0 || core->pending.same_file || core->promised) {
+    if (core->pending.members == 0 || core->pending.same_file || core->change.promised) {
         return false;
     }
     /* The majority vote of Boyer and Moore finds the only candidate, which is then counted. */
@@ -207,7 +208,7 @@ static bool may_raise_limits_before_commit(const struct core *core, int have, in
 bool peers_allow_raise(const struct core *core, uint64_t now) {
     int members = 0, have = 0, gone = 0;
 
-    if (core->pending.members == 0 || core->committed.epoch == 0 || core->minority) {
+    if (core->pending.members == 0 || core->committed.epoch == 0 || core->lead.minority) {
         return false;
     }
     for (int i = 0; i < core->peers; i++) {
@@ -235,7 +236,7 @@ uint32_t peers_list_dead(struct core *core, uint64_t now) {
     uint32_t count = 0;
     for (int i = 0; i < core->peers; i++) {
         if (now < core->peer[i].vouch_until) {
-            core->vouched[count++] = core->peer[i].hash;
+            core->change.vouched[count++] = core->peer[i].hash;
         }
     }
     return count;
@@ -265,7 +266,7 @@ static const struct peer *find_promising_peer(const struct core *core, uint64_t 
 }
 
 uint64_t peers_promised_digest(const struct core *core, uint64_t now) {
-    bool open = core->pending.members != 0 && !core->promised;
+    bool open = core->pending.members != 0 && !core->change.promised;
     const struct peer *other = open ? find_promising_peer(core, now) : NULL;
 
     return other != NULL && other->last.ready_digest == core->pending.digest ? core->pending.digest
@@ -289,12 +290,12 @@ static uint64_t digest_promised_by_peer(const struct core *core, uint64_t now) {
 }
 
 bool core_peer_promised_our_proposal(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && !core->promised &&
+    return core->pending.members != 0 && !core->change.promised &&
            digest_promised_by_peer(core, now) == core->pending.digest;
 }
 
 uint64_t core_other_promised_digest(const struct core *core, uint64_t now) {
-    bool bound = core->promised || core->overtaken;
+    bool bound = core->change.promised || core->change.overtaken;
     uint64_t digest = bound ? 0 : digest_promised_by_peer(core, now);
 
     return digest != core->pending.digest ? digest : 0;
@@ -314,7 +315,7 @@ static bool peer_proposes_pending(const struct core *core, uint64_t now, const s
  * So members that only propose it do not keep it alive, unless all do. One of them can have
  * promised it without being ready. Then this node returns to it later. */
 bool core_pending_is_replaceable(const struct core *core, uint64_t now) {
-    return core->pending.members != 0 && !core->promised && !core->overtaken &&
+    return core->pending.members != 0 && !core->change.promised && !core->change.overtaken &&
            digest_promised_by_peer(core, now) == 0 &&
            is_true_for_all_other_members(core, now, peer_has_not_committed) &&
            !is_true_for_all_other_members(core, now, peer_proposes_pending);

@@ -97,8 +97,8 @@ static bool may_have_session(const struct core *core, uint64_t now,
     bool unknown = lead->state == PEER_UNKNOWN && !lead->was_gone;
 
     return (unknown || lead->state == PEER_LIVE || (lead->state == PEER_LOST && !lead->left)) &&
-           now <=
-               core_later(lead->last_ack, core->since) + core_add_clock_drift(core->timers.session);
+           now <= core_later(lead->last_ack, core->lead.since) +
+                      core_add_clock_drift(core->timers.session);
 }
 
 /* Return true if each member that can have a session has stored the grant limit. Rule 47. */
@@ -116,8 +116,8 @@ static bool all_know_grant_limit(const struct core *core, uint64_t now,
 
 void account_assign_grant_number(struct core *core, const struct account *account,
                                  struct account_entry *entry) {
-    core->grant_sequence += GRANT_NUMBER_STEP;
-    entry->grant = core->grant_sequence - (uint64_t)account->grant_limit;
+    core->lead.grant_sequence += GRANT_NUMBER_STEP;
+    entry->grant = core->lead.grant_sequence - (uint64_t)account->grant_limit;
     entry->pending_cap =
         entry->grant_limit == account->grant_limit ? entry->pending_cap : INT32_MAX;
     entry->grant_limit = account->grant_limit;
@@ -205,13 +205,13 @@ bool usage_may_predate_segment(uint64_t now, const struct counter *counter,
 static bool window_precedes_election(const struct core *core, uint64_t now,
                                      const struct counter *counter) {
     uint64_t silent =
-        core->minority ? core_reserve_recovery_ms(&core->timers) : core_drain_timeout_ms(core);
-    return now <= core->since + silent + core_add_clock_drift(local_window_ms(counter));
+        core->lead.minority ? core_reserve_recovery_ms(&core->timers) : core_drain_timeout_ms(core);
+    return now <= core->lead.since + silent + core_add_clock_drift(local_window_ms(counter));
 }
 
 /* Rule 42. */
 bool account_may_miss_usage(const struct core *core, uint64_t now, const struct counter *counter) {
-    if (counter->usage_stored && core->starts_known) {
+    if (counter->usage_stored && core->quota.starts_known) {
         return false;
     }
     return window_precedes_election(core, now, counter);
@@ -237,7 +237,7 @@ static bool usage_may_be_unreported(const struct core *core, uint64_t now,
     /* Without their reports, an offline note can lack what its members sent before the limit was
      * lowered, as long as that counts. Rule 45. */
     const bool trusts_note =
-        !raises || core->inherited.reported || offline_usage_has_expired(core, now, counter);
+        !raises || core->quota.inherited.reported || offline_usage_has_expired(core, now, counter);
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         bool noted = trusts_note && counter->usage_stored && offline_note_covers_member(core, peer);
@@ -281,9 +281,9 @@ static void lower_unaccounted_slots(const struct core *core, uint64_t now,
 }
 
 void accounts_shrink_unaccounted(struct core *core, uint64_t now) {
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        lower_unaccounted_slots(core, now, &core->account[i]);
-        account_mark_dirty(core, &core->account[i]);
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        lower_unaccounted_slots(core, now, &core->lead.account[i]);
+        account_mark_dirty(core, &core->lead.account[i]);
     }
 }
 
@@ -321,7 +321,7 @@ void account_set_grant_limit(struct core *core, uint64_t now, struct account *ac
     if (account->announced >= account->grant_limit || all_know_grant_limit(core, now, account)) {
         account->announced = account->grant_limit;
     }
-    core->raised_at = account->grant_limit > limit ? now : core->raised_at;
+    core->change.raised_at = account->grant_limit > limit ? now : core->change.raised_at;
 }
 
 /* Return what members without a session are known to have sent of a quota. Of those that have not
@@ -335,7 +335,7 @@ static int64_t usage_of_missing_members(const struct core *core, const struct ac
         const struct peer *peer = &core->peer[i];
         if (coordinator_is_unknown(peer)) {
             const bool left = offline_note_covers_member(core, peer) &&
-                              (core->inherited.at_base_share & peer->bit) == 0;
+                              (core->quota.inherited.at_base_share & peer->bit) == 0;
             if_idle += left ? entry->reserve : entry->base_share;
             unknown = true;
         } else if (peer->lead.state == PEER_LOST || peer->lead.state == PEER_GONE) {
@@ -389,7 +389,7 @@ void account_expire_usage(struct core *core, uint64_t now, struct account *accou
 
 void account_mark_dirty(struct core *core, struct account *account) {
     account->dirty = true;
-    core->dirty = true;
+    core->lead.dirty = true;
 }
 
 /* The member has reported nothing about this counter. Can it have its base share in use? Otherwise
@@ -441,9 +441,9 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
     }
     int32_t grant_limit = account_next_grant_limit(core, counter);
     int64_t unaccounted = core_max(grant_limit, counter->limit.slots);
-    struct account *account = counter->account = &core->account[core->accounts++];
+    struct account *account = counter->account = &core->lead.account[core->lead.accounts++];
     *account = (struct account){.counter = counter,
-                                .entry = &core->entry[(size_t)key * CORE_MEMBERS_MAX],
+                                .entry = &core->lead.entry[(size_t)key * CORE_MEMBERS_MAX],
                                 .grant_limit = grant_limit,
                                 .calm_since = CORE_NEVER,
                                 .all_first = now,
@@ -470,7 +470,7 @@ struct account *account_find_or_create(struct core *core, uint64_t now, uint32_t
 }
 
 void account_drop(struct core *core, struct account *account) {
-    struct account *last = &core->account[--core->accounts];
+    struct account *last = &core->lead.account[--core->lead.accounts];
 
     last->counter->account = account;
     account->counter->account = NULL;
@@ -478,8 +478,8 @@ void account_drop(struct core *core, struct account *account) {
 }
 
 void coordinator_step_down(struct core *core) {
-    while (core->accounts > 0) {
-        account_drop(core, &core->account[core->accounts - 1]);
+    while (core->lead.accounts > 0) {
+        account_drop(core, &core->lead.account[core->lead.accounts - 1]);
     }
-    core->leading = false;
+    core->lead.leading = false;
 }

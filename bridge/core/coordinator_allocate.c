@@ -90,7 +90,7 @@ static int32_t allocate_max_min_fair(struct table *table, level asks) {
 static void begin_rotation_turn(const struct core *core, uint64_t now, struct account *account) {
     uint64_t part = core->timers.rotation / TURN_PARTS;
     uint64_t turn = now / part, length = 1;
-    bool always_long = core->accounts > SLICE_ACCOUNTS;
+    bool always_long = core->lead.accounts > SLICE_ACCOUNTS;
 
     while (length < TURN_PARTS && (always_long || length * part < TURN_DRAINS * account->slowest)) {
         length *= 2;
@@ -435,7 +435,7 @@ static bool return_to_base_shares(struct core *core, uint64_t now, struct accoun
     bool forgets = left < 0;
     if (base_share && all && !forgets) {
         account_drop(core, account);
-        core->whole_due = core_earlier(core->whole_due, now + WHOLE_LESS_MS);
+        core->lead.whole_due = core_earlier(core->lead.whole_due, now + WHOLE_LESS_MS);
         return true;
     }
     for (int i = 0; i < table->count; i++) {

@@ -16,7 +16,7 @@ static bool add_grant_to_message(struct core *core, struct core_part *part, uint
     if (*used == 2 * core->keys) {
         return false;
     }
-    core->grant[*used] = (struct core_grant){
+    core->out.grant[*used] = (struct core_grant){
         account->counter->key, assumes ? entry->outstanding : entry->share, entry->grant};
     part->grants++;
     (*used)++;
@@ -29,12 +29,12 @@ static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
                                      struct core_part *part, uint32_t *used) {
     part->admission = true;
     part->grant_floor = peer->lead.grant_floor;
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        struct account_entry *entry = account_entry(core, &core->account[i], peer);
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
         if (entry->peer == NULL || entry->grant == 0) {
             continue;
         }
-        if (!add_grant_to_message(core, part, used, &core->account[i], entry)) {
+        if (!add_grant_to_message(core, part, used, &core->lead.account[i], entry)) {
             return false;
         }
         entry->resend = CORE_NEVER;
@@ -45,8 +45,8 @@ static bool fill_grants_of_admission(struct core *core, const struct peer *peer,
 /* Rule 15. */
 static void fill_unconfirmed_grants(struct core *core, uint64_t now, const struct peer *peer,
                                     struct core_part *part, uint32_t *used) {
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        const struct account *account = &core->account[i];
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct account *account = &core->lead.account[i];
         struct account_entry *entry = account_entry(core, account, peer);
         if (account->granting && entry->peer != NULL && !entry->confirmed && entry->resend <= now &&
             add_grant_to_message(core, part, used, account, entry)) {
@@ -68,8 +68,8 @@ static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *p
                                .boot = peer->lead.boot,
                                .ack = peer->lead.ack,
                                .processed = peer->lead.processed,
-                               .session = {core->term, peer->lead.session},
-                               .grant = &core->grant[before]};
+                               .session = {core->election.term, peer->lead.session},
+                               .grant = &core->out.grant[before]};
     if (peer->lead.ack != 0 && peer->lead.admit) {
         if (!fill_grants_of_admission(core, peer, part, used)) {
             *used = before; /* the member joins again */
@@ -99,16 +99,16 @@ static bool fill_reply_to_member(struct core *core, uint64_t now, struct peer *p
  * change all the time could keep the last ones from getting any grant. Rule 15. */
 static void fill_replies_to_members(struct core *core, uint64_t now) {
     uint32_t used = 0;
-    int first = core->part_first;
+    int first = core->lead.part_first;
 
     for (int i = 0; i < core->peers; i++) {
         int at = (first + i) % core->peers;
         bool room = used < 2 * core->keys;
         bool filled = fill_reply_to_member(core, now, &core->peer[at],
-                                           &core->part[core->allocation.parts], &used);
-        core->allocation.parts += filled ? 1 : 0;
+                                           &core->out.part[core->out.allocation.parts], &used);
+        core->out.allocation.parts += filled ? 1 : 0;
         if (room && used == 2 * core->keys) {
-            core->part_first = at + 1;
+            core->lead.part_first = at + 1;
         }
     }
 }
@@ -155,20 +155,21 @@ static void check_unconfirmed_grants(struct core *core, uint64_t now, struct acc
 }
 
 static void prepare_counter_lists(struct core *core, uint64_t now) {
-    core->allocation.whole = now >= core->whole_due;
-    core->allocation.contended_key = core->contended_key;
-    bool notes = core->allocation.whole && core->allocation.offline.id != 0;
-    core->allocation.offline_held = notes ? core->offline_held : NULL;
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        if (ask_for_records(core, now, &core->account[i]) || core->allocation.whole) {
-            core->offline_held[core->allocation.contended] =
-                notes ? offline_published_usage_bound(core, now, &core->account[i]) : 0;
-            core->contended_key[core->allocation.contended++] = core->account[i].counter->key;
+    core->out.allocation.whole = now >= core->lead.whole_due;
+    core->out.allocation.contended_key = core->out.contended_key;
+    bool notes = core->out.allocation.whole && core->out.allocation.offline.id != 0;
+    core->out.allocation.offline_held = notes ? core->out.offline_held : NULL;
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        if (ask_for_records(core, now, &core->lead.account[i]) || core->out.allocation.whole) {
+            core->out.offline_held[core->out.allocation.contended] =
+                notes ? offline_published_usage_bound(core, now, &core->lead.account[i]) : 0;
+            core->out.contended_key[core->out.allocation.contended++] =
+                core->lead.account[i].counter->key;
         }
-        check_unconfirmed_grants(core, now, &core->account[i]);
+        check_unconfirmed_grants(core, now, &core->lead.account[i]);
     }
-    if (core->allocation.whole) {
-        core->whole_due = now + WHOLE_MS;
+    if (core->out.allocation.whole) {
+        core->lead.whole_due = now + WHOLE_MS;
     }
 }
 
@@ -178,7 +179,7 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
     if (core->committed.epoch == 0) {
         return false; /* others can have founded the cluster already */
     }
-    if (!core->starts_known && !quarantined_usage_is_accounted(core, now)) {
+    if (!core->quota.starts_known && !quarantined_usage_is_accounted(core, now)) {
         return false; /* former members report nothing */
     }
     for (int i = 0; i < core->peers; i++) {
@@ -193,14 +194,14 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
             return false;
         }
     }
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        const struct account *account = &core->account[i];
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct account *account = &core->lead.account[i];
         if (account->counter->usage_stored &&
             (account->granting || account_free_slots(core, account) < 0)) {
             return false;
         }
     }
-    core->starts_known = true; /* from now on, the accounts contain them all */
+    core->quota.starts_known = true; /* from now on, the accounts contain them all */
     return true;
 }
 
@@ -208,12 +209,14 @@ static bool knows_all_quota_usage(struct core *core, uint64_t now) {
  * Rule 48. */
 static uint64_t gone_members_mask(struct core *core, uint64_t now) {
     uint64_t gone = 0, expiry = core_drain_timeout_ms(core);
-    bool raised = core->raised_at != 0 && now <= core->raised_at + expiry && !core->minority;
+    bool raised = core->change.raised_at != 0 && now <= core->change.raised_at + expiry &&
+                  !core->lead.minority;
 
     for (int i = 0; raised && i < core->peers; i++) {
         struct coordinator_view *lead = &core->peer[i].lead;
         if ((lead->state == PEER_UNKNOWN && lead->was_gone) || lead->state == PEER_UNKNOWN_GONE ||
-            (lead->state == PEER_GONE && now > core_later(lead->last_ack, core->since) + expiry)) {
+            (lead->state == PEER_GONE &&
+             now > core_later(lead->last_ack, core->lead.since) + expiry)) {
             gone |= core->peer[i].bit;
             lead->named = now;
         }
@@ -222,35 +225,36 @@ static uint64_t gone_members_mask(struct core *core, uint64_t now) {
 }
 
 bool broadcast_if_due(struct core *core, uint64_t now) {
-    if (!core_is_coordinator(core, now) || core->queued[CORE_SEND_ALLOCATION] ||
-        now < core->publish_next || (now < core->publish_due && now < core->whole_due)) {
+    if (!core_is_coordinator(core, now) || core->out.queued[CORE_SEND_ALLOCATION] ||
+        now < core->lead.publish_next ||
+        (now < core->lead.publish_due && now < core->lead.whole_due)) {
         return false;
     }
-    core->publish_due = now + core->timers.heartbeat;
-    core->allocation = (struct core_allocation){.from = core->self,
-                                                .term = core->term,
-                                                .time = now,
-                                                .since = core->since,
-                                                .epoch = core->committed.epoch,
-                                                .epoch_digest = core->committed.digest,
-                                                .gone = gone_members_mask(core, now),
-                                                .served = members_that_held_shares(core),
-                                                .minority = core->minority,
-                                                .partial_lists = true,
-                                                .starts_known = !core->minority &&
-                                                                knows_all_quota_usage(core, now),
-                                                .part = core->part};
-    core->allocation.agreed_digest = core->persistent.raised;
-    if (!core->minority && peers_agree(core, now)) {
-        core->allocation.agreed = core->pending.epoch;
-        core->allocation.agreed_digest = core->pending.digest;
+    core->lead.publish_due = now + core->timers.heartbeat;
+    core->out.allocation = (struct core_allocation){
+        .from = core->self,
+        .term = core->election.term,
+        .time = now,
+        .since = core->lead.since,
+        .epoch = core->committed.epoch,
+        .epoch_digest = core->committed.digest,
+        .gone = gone_members_mask(core, now),
+        .served = members_that_held_shares(core),
+        .minority = core->lead.minority,
+        .partial_lists = true,
+        .starts_known = !core->lead.minority && knows_all_quota_usage(core, now),
+        .part = core->out.part};
+    core->out.allocation.agreed_digest = core->persistent.raised;
+    if (!core->lead.minority && peers_agree(core, now)) {
+        core->out.allocation.agreed = core->pending.epoch;
+        core->out.allocation.agreed_digest = core->pending.digest;
     }
     offline_publish_note(core, now);
     prepare_counter_lists(core, now);
     fill_replies_to_members(core, now);
-    core->publish_next = next_send_time(core, core->publish_next, now);
+    core->lead.publish_next = next_send_time(core, core->lead.publish_next, now);
     if (!core_push_action(core, (struct core_action){.type = CORE_SEND_ALLOCATION,
-                                                     .allocation = &core->allocation})) {
+                                                     .allocation = &core->out.allocation})) {
         return false;
     }
     return true;

@@ -12,7 +12,7 @@
  * report slots that others have by now. Rule 14. */
 static bool heartbeat_echoes_recent_message(const struct core *core, uint64_t now,
                                             const struct core_heartbeat *heartbeat) {
-    return core_compare_terms(&heartbeat->echo_term, &core->term) == 0 &&
+    return core_compare_terms(&heartbeat->echo_term, &core->election.term) == 0 &&
            heartbeat->echo_time <= now && now - heartbeat->echo_time <= core->timers.fresh;
 }
 
@@ -226,14 +226,14 @@ static void account_for_joining_member(struct core *core, uint64_t now,
 static void count_held_in_all_accounts(struct core *core, uint64_t now,
                                        const struct core_heartbeat *heartbeat,
                                        const struct peer *peer, bool new_boot) {
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        core->account[i].joins = NULL;
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        core->lead.account[i].joins = NULL;
     }
     for (uint32_t i = 0; i < heartbeat->records; i++) {
         account_find_or_create(core, now, heartbeat->record[i].key)->joins = &heartbeat->record[i];
     }
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        account_for_joining_member(core, now, heartbeat, peer, new_boot, &core->account[i]);
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        account_for_joining_member(core, now, heartbeat, peer, new_boot, &core->lead.account[i]);
     }
 }
 
@@ -279,13 +279,13 @@ static void start_member_session(struct core *core, uint64_t now,
     peer->lead.left = false;
     peer->lead.processed = 0;
     peer->lead.reported = heartbeat->join == CORE_JOIN_VALID;
-    peer->lead.session = ++core->session_number;
-    peer->lead.grant_floor = core->grant_sequence;
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        struct account_entry *entry = account_entry(core, &core->account[i], peer);
-        int64_t left = account_free_slots(core, &core->account[i]);
+    peer->lead.session = ++core->lead.session_number;
+    peer->lead.grant_floor = core->lead.grant_sequence;
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
+        int64_t left = account_free_slots(core, &core->lead.account[i]);
         int64_t up = entry->base_share - entry->outstanding;
-        int64_t room = account_grantable_slots(core, &core->account[i]);
+        int64_t room = account_grantable_slots(core, &core->lead.account[i]);
         up = up < room ? up : room;
         if (up > 0) {
             entry->outstanding += (int32_t)up;
@@ -296,26 +296,27 @@ static void start_member_session(struct core *core, uint64_t now,
              * drained and was granted again. So count it, but do not grant it. In a session, the
              * member keeps what it has of its reserve. */
             int64_t less = entry->outstanding + left;
-            int32_t own = reserve_not_lent_out(heartbeat, &core->account[i], entry);
+            int32_t own = reserve_not_lent_out(heartbeat, &core->lead.account[i], entry);
             less = less > own ? less : own;
             entry->share = less < entry->outstanding ? (int32_t)less : entry->outstanding;
         }
-        if (account_has_lower_grant_limit(&core->account[i])) {
-            entry->share = core_min(
-                entry->share, admission_share_under_lower_limit(core, &core->account[i], peer));
+        if (account_has_lower_grant_limit(&core->lead.account[i])) {
+            entry->share =
+                core_min(entry->share,
+                         admission_share_under_lower_limit(core, &core->lead.account[i], peer));
         }
-        if (account_ceiling(core, &core->account[i]) != INT32_MAX) {
+        if (account_ceiling(core, &core->lead.account[i]) != INT32_MAX) {
             /* Its base share is a part of the whole limit, and others may have all that is left.
              * Rule 20.
              */
-            bool keeps = heartbeat->join == CORE_JOIN_VALID && core->account[i].joins != NULL;
-            entry->share =
-                core_min(entry->share, keeps ? slots_reported_by_member(&core->account[i]) : 0);
+            bool keeps = heartbeat->join == CORE_JOIN_VALID && core->lead.account[i].joins != NULL;
+            entry->share = core_min(entry->share,
+                                    keeps ? slots_reported_by_member(&core->lead.account[i]) : 0);
         }
-        if (peer->lead.lost_state && core->account[i].counter->usage_stored) {
-            assume_usage_of_lost_state(&core->account[i], entry);
+        if (peer->lead.lost_state && core->lead.account[i].counter->usage_stored) {
+            assume_usage_of_lost_state(&core->lead.account[i], entry);
         }
-        account_assign_grant_number(core, &core->account[i], entry);
+        account_assign_grant_number(core, &core->lead.account[i], entry);
         entry->resend = CORE_NEVER; /* sent with the admission */
     }
     peer->lead.admit = true;
@@ -328,13 +329,13 @@ static void start_member_session(struct core *core, uint64_t now,
  * joined yet. Rule 40. */
 static bool join_must_await_lenders(const struct core *core, uint64_t now,
                                     const struct peer *peer) {
-    if (coordinator_knows_all_members(core) || now >= core->since + core->timers.heartbeat) {
+    if (coordinator_knows_all_members(core) || now >= core->lead.since + core->timers.heartbeat) {
         return false;
     }
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        const struct account_entry *entry = account_entry(core, &core->account[i], peer);
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
         if (entry->outstanding > entry->reserve &&
-            account_free_slots(core, &core->account[i]) < 0) {
+            account_free_slots(core, &core->lead.account[i]) < 0) {
             return true;
         }
     }
@@ -344,7 +345,7 @@ static bool join_must_await_lenders(const struct core *core, uint64_t now,
 /* Note which members the coordinator before has named as gone. Rule 48. */
 static void learn_gone_members(struct core *core, const struct core_heartbeat *heartbeat) {
     if (heartbeat->join != CORE_JOIN_VALID || heartbeat->epoch != core->committed.epoch ||
-        core->minority) {
+        core->lead.minority) {
         return;
     }
     for (int i = 0; i < core->peers; i++) {
@@ -430,7 +431,7 @@ static void process_join_request(struct core *core, uint64_t now,
  * node has promised may be committed elsewhere, after an operator declared that new node's name
  * dead. So it gets no answer. Rule 25. */
 static bool committed_may_be_outdated(const struct core *core, const struct peer *peer) {
-    bool bound = core->promised || core->promising;
+    bool bound = core->change.promised || core->change.promising;
     return peer->lead.is_new && bound && core->committed.epoch != 0 &&
            peer->lead.proposed != core->pending.digest;
 }
@@ -440,8 +441,8 @@ static bool committed_may_be_outdated(const struct core *core, const struct peer
 static bool needs_answer_to_confirm_note(const struct core *core,
                                          const struct core_heartbeat *heartbeat,
                                          const struct peer *peer) {
-    return peer->committed && !peer->holds && core->published.id != 0 &&
-           heartbeat->offline.id != core->published.id;
+    return peer->committed && !peer->holds && core->quota.published.id != 0 &&
+           heartbeat->offline.id != core->quota.published.id;
 }
 
 /* Note what a member reports about its configurations. */
@@ -454,12 +455,12 @@ static void store_reported_configs(struct core *core, uint64_t now,
         return;
     }
     if (peer->lead.proposed != heartbeat->proposed) {
-        peer->lead.grant_proposed = core->grant_sequence;
-        for (uint32_t i = 0; i < core->accounts; i++) {
-            struct account_entry *entry = account_entry(core, &core->account[i], peer);
+        peer->lead.grant_proposed = core->lead.grant_sequence;
+        for (uint32_t i = 0; i < core->lead.accounts; i++) {
+            struct account_entry *entry = account_entry(core, &core->lead.account[i], peer);
             entry->pending_cap = INT32_MAX;
             entry->recorded = false;
-            account_mark_dirty(core, &core->account[i]);
+            account_mark_dirty(core, &core->lead.account[i]);
         }
     }
     peer->lead.proposed = heartbeat->proposed;
@@ -504,7 +505,8 @@ static void note_config_mismatch(struct core *core, uint64_t now,
 /* Rule 39. */
 void coordinator_on_heartbeat(struct core *core, uint64_t now,
                               const struct core_heartbeat *heartbeat) {
-    if (!core_is_coordinator(core, now) || core_compare_terms(&heartbeat->term, &core->term) != 0) {
+    if (!core_is_coordinator(core, now) ||
+        core_compare_terms(&heartbeat->term, &core->election.term) != 0) {
         return;
     }
     int at = core_find_peer(core, heartbeat->from);
@@ -557,7 +559,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         process_join_request(core, now, heartbeat, peer, known && !same_boot);
         return;
     }
-    struct core_session session = {core->term, peer->lead.session};
+    struct core_session session = {core->election.term, peer->lead.session};
     if (peer->lead.state == PEER_LIVE && peer->lead.session != 0 &&
         core_same_session(&session, &heartbeat->session)) {
         peer->lead.contact = heartbeat->echo_time;

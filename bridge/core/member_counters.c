@@ -215,7 +215,7 @@ bool local_demand_has_fallen(const struct core *core, uint64_t now, const struct
 }
 
 void local_resend_records(struct core *core) {
-    core->rates_sent_in = 0;
+    core->quota.rates_sent_in = 0;
     for (uint32_t i = 0; i < core->watched_count; i++) {
         core->counter[core->watched[i]].sent_in = 0;
         core->counter[core->watched[i]].offer.grant = 0;
@@ -233,7 +233,7 @@ void local_set_share(struct core *core, struct counter *counter, int32_t share, 
         counter->applying = true;
         counter->next_share = share;
         counter->next_grant = grant;
-        core->applying++;
+        core->member.applying++;
     }
 }
 
@@ -253,7 +253,7 @@ void local_request_reading(struct core *core, const struct counter *counter) {
 
 /* Rule 4. */
 void local_time_out_share_changes(struct core *core, uint64_t now) {
-    if (now < core->apply_due || !core_action_queue_is_empty(core)) {
+    if (now < core->member.apply_due || !core_action_queue_is_empty(core)) {
         return;
     }
     for (uint32_t i = 0; i < core->watched_count; i++) {
@@ -265,9 +265,9 @@ void local_time_out_share_changes(struct core *core, uint64_t now) {
             counter->applying = false;
         }
     }
-    core->applying = 0;
-    core->apply_due = CORE_NEVER;
-    core->admitting = false; /* this node joins again instead */
+    core->member.applying = 0;
+    core->member.apply_due = CORE_NEVER;
+    core->member.admitting = false; /* this node joins again instead */
 }
 
 /* Above its share, another node may wait for each slot. So read the counter soon. */
@@ -365,7 +365,7 @@ bool local_counter_update(struct core *core, uint64_t now, uint32_t key, int32_t
     }
     set_in_use(counter, in_use);
     counter->wants = core_clamp(wants);
-    counter->scanned = core->scan == SCAN_RUNS;
+    counter->scanned = core->member.scan == SCAN_RUNS;
     local_update_watched(core, now, counter);
     int32_t cap = local_slot_cap(core, now, counter);
     bool hungry = counter->wants > local_usable_slots(core, now, counter) && !counter->sent_hungry;
@@ -389,7 +389,7 @@ bool local_share_applied(struct core *core, uint64_t now, uint32_t key, uint64_t
         return false;
     }
     counter->applying = false;
-    core->applying--;
+    core->member.applying--;
     counter->record = RECORD_STORED;
     counter->share = counter->next_share;
     counter->grant = grant;
@@ -406,8 +406,8 @@ uint32_t core_watched_counters(const struct core *core, const uint32_t **keys) {
 }
 
 void core_scan_begin(struct core *core, uint64_t now) {
-    core->scan = SCAN_RUNS;
-    core->scan_from = now;
+    core->member.scan = SCAN_RUNS;
+    core->member.scan_from = now;
     for (uint32_t i = 0; i < core->watched_count; i++) {
         core->counter[core->watched[i]].scanned = false;
     }
@@ -415,9 +415,9 @@ void core_scan_begin(struct core *core, uint64_t now) {
 
 void local_scan_done(struct core *core, uint64_t now, bool complete) {
     /* Only a scan that began after the session shows what is in use above the reserve. */
-    bool good =
-        core->scan == SCAN_RUNS && complete && core->scan_from >= core->persistent.session_end;
-    core->scan = good ? SCAN_DONE : SCAN_NEEDED;
+    bool good = core->member.scan == SCAN_RUNS && complete &&
+                core->member.scan_from >= core->persistent.session_end;
+    core->member.scan = good ? SCAN_DONE : SCAN_NEEDED;
     for (uint32_t i = 0; good && i < core->watched_count; i++) {
         /* The scan reports all counters with more than their reserve in use. */
         struct counter *counter = &core->counter[core->watched[i]];

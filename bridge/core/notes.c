@@ -23,7 +23,7 @@ void notes_learn_past_holders(struct core *core, uint64_t epoch, uint64_t digest
     if (core->committed.epoch == 0 && epoch != 0 && digest == core->pending.digest) {
         const struct core_member *self = core_find_member(&core->pending, core->self);
         const ptrdiff_t at = self != NULL ? self - core->pending.member : 64;
-        core->lost_state = core->lost_state || (at < 64 && (served >> at & 1) != 0);
+        core->quota.lost_state = core->quota.lost_state || (at < 64 && (served >> at & 1) != 0);
     }
     for (int i = 0; i < core->peers && epoch == core->committed.epoch; i++) {
         struct peer *peer = &core->peer[i];
@@ -49,27 +49,27 @@ void notes_before_commit(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].served = core->peer[i].served && core->peer[i].pending_holds;
     }
-    core->lost_state = core->lost_state && core->pending_holds;
+    core->quota.lost_state = core->quota.lost_state && core->pending_holds;
 }
 
 void notes_reset_for_new_epoch(struct core *core) {
     offline_withdraw_confirmation(core);
-    core->unheard = 0;
-    core->inherited = (struct offline){.id = 0};
-    core->published = (struct core_offline){.id = 0};
-    core->from_dead = (struct inheritance_from_dead){.began = 0};
+    core->quota.unheard = 0;
+    core->quota.inherited = (struct offline){.id = 0};
+    core->quota.published = (struct core_offline){.id = 0};
+    core->quota.from_dead = (struct inheritance_from_dead){.began = 0};
     core->notes_dirty = true;
 }
 
 void core_notes(const struct core *core, uint64_t now, struct core_notes *out) {
     *out = (struct core_notes){.epoch = core->committed.epoch,
                                .served = members_that_held_shares(core),
-                               .offline_id = core->offline.id,
-                               .offline_members = core->offline.members,
-                               .offline_complete = core->offline.complete,
-                               .offline_at_base_share = core->offline.at_base_share,
+                               .offline_id = core->quota.offline.id,
+                               .offline_members = core->quota.offline.members,
+                               .offline_complete = core->quota.offline.complete,
+                               .offline_at_base_share = core->quota.offline.at_base_share,
                                .offline_age = offline_note_for_heartbeat(core, now).age,
-                               .offline_reported = core->offline.reported,
+                               .offline_reported = core->quota.offline.reported,
                                .quarantined = core->committed.quarantined};
     quarantine_get_ages(core, now, out->quarantine_age);
 }
@@ -82,7 +82,8 @@ void notes_restore(struct core *core, uint64_t now, const struct core_notes *not
     if (notes->quarantined == core->committed.quarantined) {
         quarantine_merge_ages(core, now, notes->quarantine_age);
     }
-    core->offline = (struct offline){.id = notes->offline_id, .members = notes->offline_members};
+    core->quota.offline =
+        (struct offline){.id = notes->offline_id, .members = notes->offline_members};
     core->notes_dirty = false;
 }
 
@@ -97,11 +98,11 @@ void core_restore_offline_bounds(struct core *core, uint64_t now, const struct c
     for (uint32_t i = 0; good && i < count; i++) {
         good = local_counter_find(core, key[i]) != NULL;
     }
-    if (good && notes->offline_id == core->offline.id) {
+    if (good && notes->offline_id == core->quota.offline.id) {
         offline_set_usage_bounds(core, now, &note, count, key, bound);
     }
 }
 
 bool core_has_lost_state(const struct core *core) {
-    return core->lost_state;
+    return core->quota.lost_state;
 }

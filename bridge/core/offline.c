@@ -33,13 +33,13 @@ static void forget_offline_bounds(struct core *core) {
     for (uint32_t i = 0; i < core->watched_count; i++) {
         core->counter[core->watched[i]].offline = 0;
     }
-    core->offline.complete = false;
+    core->quota.offline.complete = false;
 }
 
 void offline_withdraw_confirmation(struct core *core) {
     forget_offline_bounds(core);
-    core->notes_dirty = core->notes_dirty || core->offline.id != 0;
-    core->offline = (struct offline){.id = 0};
+    core->notes_dirty = core->notes_dirty || core->quota.offline.id != 0;
+    core->quota.offline = (struct offline){.id = 0};
 }
 
 static uint64_t downtime_note_id(uint64_t members) {
@@ -49,12 +49,12 @@ static uint64_t downtime_note_id(uint64_t members) {
 /* The note has no numbers, so its members count with their reserves. They have nothing to report.
  */
 static void confirm_downtime_note(struct core *core) {
-    if (core->unheard != 0) {
-        core->offline = (struct offline){.id = downtime_note_id(core->unheard),
-                                         .members = core->unheard,
-                                         .since = (int64_t)core->created,
-                                         .reported = true,
-                                         .complete = true};
+    if (core->quota.unheard != 0) {
+        core->quota.offline = (struct offline){.id = downtime_note_id(core->quota.unheard),
+                                               .members = core->quota.unheard,
+                                               .since = (int64_t)core->created,
+                                               .reported = true,
+                                               .complete = true};
         core->notes_dirty = true;
     }
 }
@@ -63,20 +63,21 @@ static void confirm_downtime_note(struct core *core) {
 void core_report_long_downtime(struct core *core) {
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        core->unheard |= peer->hash != core->self && peer->received == 0 ? peer->bit : 0;
+        core->quota.unheard |= peer->hash != core->self && peer->received == 0 ? peer->bit : 0;
     }
-    if (core->offline.id == 0) { /* the others may confirm that note, but not this one */
+    if (core->quota.offline.id == 0) { /* the others may confirm that note, but not this one */
         confirm_downtime_note(core);
     }
 }
 
 /* Rules 56, 58. */
 void offline_on_message_from(struct core *core, const struct peer *peer) {
-    if (core->offline.id == downtime_note_id(core->offline.members)) { /* also from the disk */
-        core->unheard |= core->offline.members;
+    if (core->quota.offline.id ==
+        downtime_note_id(core->quota.offline.members)) { /* also from the disk */
+        core->quota.unheard |= core->quota.offline.members;
     }
-    core->unheard &= ~peer->bit;
-    if (is_in_member_set(core->offline.members, peer)) {
+    core->quota.unheard &= ~peer->bit;
+    if (is_in_member_set(core->quota.offline.members, peer)) {
         offline_withdraw_confirmation(core);
         confirm_downtime_note(core);
     }
@@ -102,10 +103,10 @@ void offline_set_usage_bounds(struct core *core, uint64_t now, const struct core
         counter->offline = (int32_t)core_earlier(bound[i], CONF_LIMIT_MAX + 1);
         local_update_watched(core, now, counter);
     }
-    core->offline.complete = true;
-    core->offline.at_base_share = note->at_base_share;
-    core->offline.reported = note->reported;
-    core->offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
+    core->quota.offline.complete = true;
+    core->quota.offline.at_base_share = note->at_base_share;
+    core->quota.offline.reported = note->reported;
+    core->quota.offline.since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
 }
 
 /* Rule 56. */
@@ -116,19 +117,19 @@ void offline_on_allocation(struct core *core, uint64_t now,
     if (note->id == 0 || allocation->epoch != core->committed.epoch) {
         return;
     }
-    if (note->id != core->offline.id) {
+    if (note->id != core->quota.offline.id) {
         if (answered == 0 || !members_are_silent_since(core, note->members, answered)) {
             return;
         }
         forget_offline_bounds(core);
-        core->offline = (struct offline){.id = note->id, .members = note->members};
+        core->quota.offline = (struct offline){.id = note->id, .members = note->members};
         core->notes_dirty = true;
     }
     if (!allocation->whole || allocation->incomplete ||
         (allocation->contended != 0 && allocation->offline_held == NULL)) {
         return;
     }
-    core->notes_dirty = core->notes_dirty || !core->offline.complete;
+    core->notes_dirty = core->notes_dirty || !core->quota.offline.complete;
     offline_set_usage_bounds(core, now, note, allocation->contended, allocation->contended_key,
                              allocation->offline_held);
 }
@@ -138,7 +139,7 @@ uint32_t core_offline_usage_bound(const struct core *core, uint32_t key) {
 }
 
 struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t now) {
-    const struct offline *note = &core->offline;
+    const struct offline *note = &core->quota.offline;
 
     if (!note->complete) {
         return (struct core_offline){.id = note->id};
@@ -152,15 +153,15 @@ struct core_offline offline_note_for_heartbeat(const struct core *core, uint64_t
 /* Rule 56. */
 bool offline_on_heartbeat(struct core *core, uint64_t now, const struct core_heartbeat *heartbeat,
                           struct peer *peer) {
-    struct offline *note = &core->inherited;
+    struct offline *note = &core->quota.inherited;
     uint32_t named = 0;
 
     peer->lead.confirms = heartbeat->epoch == core->committed.epoch ? heartbeat->offline.id : 0;
-    if (peer->lead.confirms != 0 && peer->lead.confirms == core->published.id &&
+    if (peer->lead.confirms != 0 && peer->lead.confirms == core->quota.published.id &&
         heartbeat->offline.members == 0) { /* it lacks the numbers */
-        core->whole_due = core_earlier(core->whole_due, now + core->timers.heartbeat);
+        core->lead.whole_due = core_earlier(core->lead.whole_due, now + core->timers.heartbeat);
     }
-    if (note->id == 0 || note->complete || core->minority) {
+    if (note->id == 0 || note->complete || core->lead.minority) {
         return false;
     }
     for (int i = 0; i < core->peers; i++) {
@@ -182,37 +183,40 @@ void offline_on_join(struct core *core, uint64_t now, const struct core_heartbea
         return;
     }
     const int64_t since = (int64_t)now - (int64_t)core_earlier(note->age, UINT32_MAX);
-    if (core->inherited.id == note->id && since < core->inherited.since) {
-        core->inherited.since = since; /* an age from a disk lacks the time since it was stored */
+    if (core->quota.inherited.id == note->id && since < core->quota.inherited.since) {
+        core->quota.inherited.since =
+            since; /* an age from a disk lacks the time since it was stored */
     }
-    if (core->inherited.complete || core->inherited.id == note->id) {
+    if (core->quota.inherited.complete || core->quota.inherited.id == note->id) {
         return;
     }
-    core->inherited = (struct offline){.id = note->id,
-                                       .members = note->members,
-                                       .at_base_share = note->at_base_share,
-                                       .since = since,
-                                       .reported = note->reported};
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        const struct core_record *record = core->account[i].joins;
-        core->account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
+    core->quota.inherited = (struct offline){.id = note->id,
+                                             .members = note->members,
+                                             .at_base_share = note->at_base_share,
+                                             .since = since,
+                                             .reported = note->reported};
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct core_record *record = core->lead.account[i].joins;
+        core->lead.account[i].offline = record != NULL ? core_max(record->offline, 0) : 0;
     }
 }
 
 bool offline_note_covers_member(const struct core *core, const struct peer *peer) {
-    return core->inherited.complete && is_in_member_set(core->inherited.members, peer) &&
+    return core->quota.inherited.complete &&
+           is_in_member_set(core->quota.inherited.members, peer) &&
            peer->lead.joined == CORE_JOIN_NO;
 }
 
 int64_t offline_member_since(const struct core *core, const struct peer *peer) {
     return offline_note_covers_member(core, peer)
-               ? core->inherited.since
-               : (int64_t)core_later(peer->lead.ended, core->since);
+               ? core->quota.inherited.since
+               : (int64_t)core_later(peer->lead.ended, core->lead.since);
 }
 
 bool offline_usage_has_expired(const struct core *core, uint64_t now,
                                const struct counter *counter) {
-    return (int64_t)now > core->inherited.since + (int64_t)local_drain_timeout_ms(core, counter);
+    return (int64_t)now >
+           core->quota.inherited.since + (int64_t)local_drain_timeout_ms(core, counter);
 }
 
 /* Rule 56. */
@@ -228,7 +232,7 @@ int32_t offline_usage_bound(const struct core *core, uint64_t now, const struct 
         const struct peer *peer = &core->peer[i];
         if (peer->holds && offline_note_covers_member(core, peer)) {
             some = true;
-            bound += is_in_member_set(core->inherited.at_base_share, peer)
+            bound += is_in_member_set(core->quota.inherited.at_base_share, peer)
                          ? account->entry[i].base_share
                          : account->entry[i].reserve;
         }
@@ -261,7 +265,7 @@ static bool member_counts_as_offline(const struct core *core, uint64_t now,
         return peer->committed && peer->hash != core->self && !core_in_contact(core, now, peer);
     }
     /* An inherited note is more exact, so leave time to confirm one. */
-    const bool waited = now > core->since + core->timers.session;
+    const bool waited = now > core->lead.since + core->timers.session;
     return offline_note_covers_member(core, peer) ||
            (coordinator_is_unknown(peer) && waited && unknown_are_at_base_share(core, now)) ||
            ((lead->state == PEER_LOST || lead->state == PEER_GONE) &&
@@ -277,7 +281,7 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
     uint64_t members = 0;
     uint32_t named = 0;
 
-    for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
+    for (int i = 0; i < core->peers && core->stores && !core->lead.minority; i++) {
         if (member_counts_as_offline(core, now, &core->peer[i])) {
             members |= core->peer[i].bit;
             named++;
@@ -285,14 +289,14 @@ static uint64_t offline_members(const struct core *core, uint64_t now) {
             return 0; /* it could not confirm this note, and the last one may be about it */
         }
     }
-    return 2 * named < core->committed.members ? members : members & core->published.members;
+    return 2 * named < core->committed.members ? members : members & core->quota.published.members;
 }
 
 /* Remember which members that have not joined hold at most their base shares. The commit that
  * removes one needs that fact, but unknown_are_at_base_share() is false once the removal is
  * proposed. Rule 59. */
 static void remember_unknown_at_base_share(struct core *core, uint64_t now) {
-    for (int i = 0; i < core->peers && core->stores && !core->minority; i++) {
+    for (int i = 0; i < core->peers && core->stores && !core->lead.minority; i++) {
         struct peer *peer = &core->peer[i];
         if (coordinator_is_unknown(peer) && !peer->lead.at_base_share) {
             peer->lead.at_base_share =
@@ -308,7 +312,7 @@ static bool has_reported_all_usage(const struct core *core, const struct peer *p
 
 /* Rule 56. */
 void offline_publish_note(struct core *core, uint64_t now) {
-    struct core_offline note = {.id = core->published.id,
+    struct core_offline note = {.id = core->quota.published.id,
                                 .members = offline_members(core, now),
                                 .age = UINT32_MAX,
                                 .reported = true};
@@ -322,28 +326,28 @@ void offline_publish_note(struct core *core, uint64_t now) {
             const bool covered = offline_note_covers_member(core, peer);
             const bool at_reserve = lead->left && lead->omits == CORE_OMITS_NOTHING;
             const bool base_share =
-                covered ? is_in_member_set(core->inherited.at_base_share, peer)
+                covered ? is_in_member_set(core->quota.inherited.at_base_share, peer)
                         : coordinator_is_unknown(peer) || (!at_reserve && lead->ended != 0);
             const int64_t since = offline_member_since(core, peer);
             note.at_base_share |= base_share ? peer->bit : 0;
             note.age = core_earlier(note.age, (uint64_t)((int64_t)now - since));
-            note.reported = note.reported && (covered ? core->inherited.reported
+            note.reported = note.reported && (covered ? core->quota.inherited.reported
                                                       : has_reported_all_usage(core, peer));
             holders = true;
         }
     }
     if (!holders) {
         note = (struct core_offline){.id = 0};
-    } else if (note.members != core->published.members) {
-        bool same = note.members == core->inherited.members;
+    } else if (note.members != core->quota.published.members) {
+        bool same = note.members == core->quota.inherited.members;
         for (int i = 0; i < core->peers; i++) {
             same = same && (!is_in_member_set(note.members, &core->peer[i]) ||
                             offline_note_covers_member(core, &core->peer[i]));
         }
-        note.id = same ? core->inherited.id : 1 + core_random(core, UINT64_MAX);
-        core->whole_due = 0;
+        note.id = same ? core->quota.inherited.id : 1 + core_random(core, UINT64_MAX);
+        core->lead.whole_due = 0;
     }
-    core->allocation.offline = core->published = note;
+    core->out.allocation.offline = core->quota.published = note;
 }
 
 /* Rule 56. */
@@ -355,7 +359,7 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
         const struct account_entry *entry = &account->entry[i];
-        if (!peer->holds || !is_in_member_set(core->published.members, peer)) {
+        if (!peer->holds || !is_in_member_set(core->quota.published.members, peer)) {
             continue;
         }
         if (offline_note_covers_member(core, peer)) {
@@ -370,7 +374,7 @@ uint32_t offline_published_usage_bound(const struct core *core, uint64_t now,
     const int32_t before = offline_usage_bound(core, now, account);
     if (noted || unknown) {
         /* `unaccounted` is at most the limit, which can have been lowered below reported usage. */
-        rest += core_max(account->unaccounted, core->inherited.reported ? before : 0);
+        rest += core_max(account->unaccounted, core->quota.inherited.reported ? before : 0);
     }
     if (noted && !unknown) {
         /* Soon after an election, `unaccounted` is still far above what the inherited note says. */

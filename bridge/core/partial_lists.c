@@ -13,7 +13,7 @@
 #include "bridge/core/internal.h"
 
 bool core_may_omit_quotas(const struct core *core) {
-    return !core->needs_whole_lists;
+    return !core->quota.needs_whole_lists;
 }
 
 /* A join in a session needs no scan, and relies on the last report. That measures by the base
@@ -21,13 +21,13 @@ bool core_may_omit_quotas(const struct core *core) {
  * whose names a member has lost with its state. Rules 57, 60. */
 enum core_omits omissions_in_join(const struct core *core, enum core_join join) {
     if (join == CORE_JOIN_VALID) {
-        return core->rates_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
+        return core->quota.rates_omits != CORE_OMITS_NOTHING ? CORE_OMITS_ANY : CORE_OMITS_NOTHING;
     }
-    if (core->scan_omits == CORE_OMITS_NOTHING && core->rates_assumed &&
+    if (core->quota.scan_omits == CORE_OMITS_NOTHING && core->quota.rates_assumed &&
         core_may_omit_quotas(core)) {
         return CORE_OMITS_WITHIN_BASE_SHARE;
     }
-    return core->scan_omits;
+    return core->quota.scan_omits;
 }
 
 bool join_may_omit_counter(const struct peer *peer, const struct counter *counter) {
@@ -36,7 +36,7 @@ bool join_may_omit_counter(const struct peer *peer, const struct counter *counte
 }
 
 bool member_has_unlisted_quotas(const struct core *core, const struct peer *peer) {
-    return peer->lead.omits >= CORE_OMITS_ANY && !core->starts_known;
+    return peer->lead.omits >= CORE_OMITS_ANY && !core->quota.starts_known;
 }
 
 /* Rule 60. */

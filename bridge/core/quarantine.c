@@ -36,16 +36,17 @@ static int find_quarantined_node(const struct core_membership *membership, uint6
 
 void quarantine_start(struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        core->quarantine[i] = (struct quarantine){(int64_t)now, (int64_t)now, 0};
+        core->quota.quarantine[i] = (struct quarantine){(int64_t)now, (int64_t)now, 0};
     }
-    core->rates_read = false;
+    core->quota.rates_read = false;
 }
 
 void quarantine_get_ages(const struct core *core, uint64_t now, struct core_quarantine_age *out) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        out[i] = (struct core_quarantine_age){clamped_age_ms(now, core->quarantine[i].changed),
-                                              clamped_age_ms(now, core->quarantine[i].uncounted),
-                                              core->quarantine[i].bound};
+        out[i] =
+            (struct core_quarantine_age){clamped_age_ms(now, core->quota.quarantine[i].changed),
+                                         clamped_age_ms(now, core->quota.quarantine[i].uncounted),
+                                         core->quota.quarantine[i].bound};
     }
 }
 
@@ -63,7 +64,7 @@ static bool merge_quarantine_age(const struct core *core, uint64_t now, int64_t 
 void quarantine_merge_ages(struct core *core, uint64_t now,
                            const struct core_quarantine_age *ages) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        struct quarantine *part = &core->quarantine[i];
+        struct quarantine *part = &core->quota.quarantine[i];
         const bool changed = merge_quarantine_age(core, now, &part->changed, ages[i].changed);
         const bool uncounted = merge_quarantine_age(core, now, &part->uncounted, ages[i].uncounted);
         const bool bound =
@@ -96,7 +97,7 @@ static bool any_member_has_unlisted_usage(const struct core *core) {
  * to the one that made the offline note. Rules 55, 56. */
 static bool member_usage_is_known(const struct core *core, const struct peer *peer) {
     return member_has_reported_quotas(core, peer, CORE_OMITS_NOTHING) ||
-           (offline_note_covers_member(core, peer) && core->inherited.reported);
+           (offline_note_covers_member(core, peer) && core->quota.inherited.reported);
 }
 
 /* Return true if the member holds more than its base share only of counters with an account. While
@@ -132,8 +133,8 @@ static bool choose_usage_to_inherit(struct core *core, const struct peer *peer) 
                           !peer->inherited && accounts_cover_usage_of_member(core, peer);
     bool some = false;
 
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        const struct account *account = &core->account[i];
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct account *account = &core->lead.account[i];
         const struct counter *counter = account->counter;
         const int32_t limit = core_min(counter->limit.slots, counter->pending.slots);
         const int64_t excess =
@@ -156,7 +157,7 @@ static uint64_t age_of_borrowed_usage(const struct core *core, uint64_t now,
 
 /* If the driver cannot store the usage, the commit goes on with a larger bound. Rule 62. */
 bool commit_awaits_inheritance(struct core *core, uint64_t now) {
-    struct inheritance_from_dead *from_dead = &core->from_dead;
+    struct inheritance_from_dead *from_dead = &core->quota.from_dead;
 
     if (from_dead->began == 0 && core->holds && core->pending_holds) {
         struct core_action action = {.type = CORE_INHERIT_FROM_DEAD, .age_ms = CORE_NEVER};
@@ -185,18 +186,19 @@ uint32_t core_usage_to_inherit(const struct core *core, uint32_t key) {
 }
 
 void core_report_inherited_from_dead(struct core *core) {
-    core->from_dead.stored = core->from_dead.began != 0;
+    core->quota.from_dead.stored = core->quota.from_dead.began != 0;
 }
 
 /* Rules 59, 62. */
 uint32_t quarantine_bound_for_leaving_member(const struct core *core, const struct peer *peer) {
     /* A member that was heard since may have sent mail that counts for longer. */
-    const bool inherited = core->from_dead.stored && peer->received < core->from_dead.began;
+    const bool inherited =
+        core->quota.from_dead.stored && peer->received < core->quota.from_dead.began;
     uint32_t bound =
         fraction_of_limit(1, core->rates.committed.count) + unlisted_usage_of_member(core, peer);
 
-    for (uint32_t i = 0; i < core->accounts; i++) {
-        const struct account *account = &core->account[i];
+    for (uint32_t i = 0; i < core->lead.accounts; i++) {
+        const struct account *account = &core->lead.account[i];
         const int32_t limit = account->counter->limit.slots;
         const int64_t held = usage_in_account(core, account, peer) -
                              (inherited ? account_entry(core, account, peer)->inherited : 0);
@@ -227,7 +229,7 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
                   at = core_find_peer(core, hash);
         const struct peer *peer = at >= 0 ? &core->peer[at] : NULL;
         const bool leaves = peer != NULL && peer->holds && !peer->pending_holds;
-        next[i] = was >= 0 ? core->quarantine[was]
+        next[i] = was >= 0 ? core->quota.quarantine[was]
                            : (struct quarantine){(int64_t)now, (int64_t)now - (int64_t)for_ever, 0};
         if (!follows || leaves) {
             next[i].changed = (int64_t)now;
@@ -237,8 +239,8 @@ void quarantine_carry_over_ages(struct core *core, uint64_t now, uint64_t epoch)
             next[i].uncounted = (int64_t)now;
         }
     }
-    memcpy(core->quarantine, next, core->pending.quarantined * sizeof *next);
-    core->rates_read = false;
+    memcpy(core->quota.quarantine, next, core->pending.quarantined * sizeof *next);
+    core->quota.rates_read = false;
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].inherited = false;
     }
@@ -274,7 +276,7 @@ bool quarantine_affects_counter(const struct core *core, uint64_t now,
     const uint64_t counts = core_add_clock_drift(local_window_ms(counter));
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        const struct quarantine *part = &core->quarantine[i];
+        const struct quarantine *part = &core->quota.quarantine[i];
         const bool known = counter->usage_stored &&
                            (part->bound != 0 || clamped_age_ms(now, part->uncounted) > counts);
         if (clamped_age_ms(now, part->changed) <= counts &&
@@ -292,7 +294,7 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
     int64_t sum = 0;
 
     for (uint32_t i = 0; i < core->committed.quarantined && counter->usage_stored; i++) {
-        const struct quarantine *part = &core->quarantine[i];
+        const struct quarantine *part = &core->quota.quarantine[i];
         if (clamped_age_ms(now, part->uncounted) <= window) {
             sum += (limit * part->bound + CORE_WHOLE - 1) / CORE_WHOLE;
         }
@@ -307,7 +309,7 @@ int64_t quarantine_usage_bound(const struct core *core, uint64_t now, const stru
 /* Rule 55. */
 bool quarantined_usage_is_accounted(const struct core *core, uint64_t now) {
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        if (clamped_age_ms(now, core->quarantine[i].uncounted) < for_ever) {
+        if (clamped_age_ms(now, core->quota.quarantine[i].uncounted) < for_ever) {
             return false;
         }
     }
@@ -348,18 +350,19 @@ void core_report_quotas_read(struct core *core, const struct share_holders *lost
                              enum core_omits omits) {
     const struct share_holders *now = &core->rates.committed;
 
-    core->rates_excess = 0;
+    core->quota.rates_excess = 0;
     if (lost_among != NULL && !share_holders_keep_base_shares(lost_among, now)) {
         const int32_t then =
             (int32_t)fraction_of_limit(1, share_holders_min_recent_count(lost_among));
-        core->rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
+        core->quota.rates_excess = (uint32_t)core_max(then - CORE_WHOLE / (int32_t)now->count, 1);
         if (share_holders_min_recent_count(lost_among) < lost_among->count) {
-            core->rates_excess = CORE_WHOLE; /* it may have inherited what it never reported */
+            core->quota.rates_excess =
+                CORE_WHOLE; /* it may have inherited what it never reported */
         }
     }
-    core->rates_read = true;
-    core->rates_assumed = lost_among != NULL;
-    core->rates_omits = omits;
+    core->quota.rates_read = true;
+    core->quota.rates_assumed = lost_among != NULL;
+    core->quota.rates_omits = omits;
     repeat_leaving_join(core);
     local_resend_records(core);
 }
@@ -384,7 +387,7 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
     bool uncounted = any_member_has_unlisted_usage(core);
 
     for (uint32_t i = 0; i < core->committed.quarantined; i++) {
-        uncounted = uncounted || clamped_age_ms(now, core->quarantine[i].uncounted) < longest;
+        uncounted = uncounted || clamped_age_ms(now, core->quota.quarantine[i].uncounted) < longest;
     }
     return uncounted;
 }
@@ -393,14 +396,14 @@ static bool any_usage_is_uncounted(const struct core *core, uint64_t now, uint64
 uint64_t core_ended_quarantines(const struct core *core, uint64_t now, uint64_t longest,
                                 uint64_t unstored) {
     const bool decides =
-        core_is_coordinator(core, now) && !core->minority && all_support_quarantine_ages(core);
+        core_is_coordinator(core, now) && !core->lead.minority && all_support_quarantine_ages(core);
     const bool counted =
         decides && all_holders_have_reported(core) && !any_usage_is_uncounted(core, now, longest);
     uint64_t parts = 0;
     bool all = true;
 
     for (uint32_t i = 0; i < core->committed.quarantined && i < 64; i++) {
-        const uint64_t changed = clamped_age_ms(now, core->quarantine[i].changed);
+        const uint64_t changed = clamped_age_ms(now, core->quota.quarantine[i].changed);
         const bool ends = changed >= longest || (counted && changed >= unstored);
         parts |= ends ? UINT64_C(1) << i : 0;
         all = all && ends;

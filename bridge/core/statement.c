@@ -88,7 +88,7 @@ const char *statement_refusal(const struct statement *statement, const struct co
     if (members_change(core)) {
         return "a change of the members is not committed yet";
     }
-    if (core->leaving || core_has_minority_leader(core, now) ||
+    if (core->member.leaving || core_has_minority_leader(core, now) ||
         (core->holds && !core_in_session(core, now))) {
         return "this node has no session";
     }

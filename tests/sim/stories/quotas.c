@@ -38,7 +38,8 @@ static int find_coordinator(struct sim *sim) {
 
 static uint32_t bound_at(const struct sim *sim, int node) {
     const struct core *core = sim->node[node].core;
-    return core != NULL && core->quarantine[0].bound != 0 ? core->quarantine[0].bound : CORE_WHOLE;
+    return core != NULL && core->quota.quarantine[0].bound != 0 ? core->quota.quarantine[0].bound
+                                                                : CORE_WHOLE;
 }
 
 /* @param which  a node, and a number above its lowest three bits */
@@ -794,7 +795,7 @@ static double early_leave_intercept(struct sim *sim, int from, int to,
                                     struct sim_message *message) {
     (void)from;
     const bool news = to == B && sim->committed == 2 && sim->node[B].config == 1;
-    if (news && message->type == CORE_SEND_ALLOCATION && !sim->node[B].core->leaving) {
+    if (news && message->type == CORE_SEND_ALLOCATION && !sim->node[B].core->member.leaving) {
         node_bridge_leave(sim, B, 1000);
     }
     return news && seconds(sim) < 15 ? -1 : 0;
