@@ -5,10 +5,10 @@
  *
  * NAME.notes has the line "served MASK", a bit mask of the members that have ever held shares, and
  * a line "vacant CHANGED UNCOUNTED BOUND" for each quarantined part of a quota
- * (bridge/core/quarantine.c). These facts stay true for as long as the same configuration is
+ * (bridge/core/quota/quarantine.c). These facts stay true for as long as the same configuration is
  * committed.
  *
- * This member's confirmation that some members are offline (bridge/core/offline.c) does not,
+ * This member's confirmation that some members are offline (bridge/core/quota/offline.c) does not,
  * because it must be withdrawn when one of them sends a message. Earlier versions would not do
  * that. So the confirmation has a file of its own, under a name that those versions remove when
  * they start. That file also has the numbers of the note:

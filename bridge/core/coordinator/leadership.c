@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* The part of the coordinator in the protocol: leadership, members without contact, and commits.
- * coordinator_accounts.c has its accounts, coordinator_heartbeat.c processes heartbeats,
- * coordinator_allocate.c divides the slots of one counter, and coordinator_broadcast.c sends
+ * accounts/accounts.c has its accounts, coordinator/heartbeat.c processes heartbeats,
+ * accounts/allocate.c divides the slots of one counter, and coordinator/broadcast.c sends
  * allocation messages. */
 #include "bridge/core/internal.h"
 
