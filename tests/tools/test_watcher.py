@@ -359,6 +359,25 @@ class WatcherTest(WatcherCase):
             client.recv(9)
             self.assertEqual(self.connect(client, host=equal)[0][0], verdict)
 
+    def test_one_attempt_waits_for_a_silent_address(self):
+        """The receiver may ignore only one source address, so another service tries for itself."""
+        self.begin(ONE.replace("= 1", "= 3"))
+        full = socket.create_server(("127.0.0.2", self.port), backlog=0)
+        filler, unanswered = socket.create_connection(full.getsockname()), socket.socket()
+        unanswered.setblocking(False)
+        unanswered.connect_ex(full.getsockname())
+        for made in (full, filler, unanswered):
+            self.addCleanup(made.close)
+        connect = f"connect 1 127.0.0.2 {self.port} a.example 10:{MX}"
+        first, second, other = self.job(), self.job(), self.job("bulk")
+        self.assertEqual([first.recv(9), second.recv(9), other.recv(9)], [b"y"] * 3)
+        self.assertEqual(self.ask(first, connect), "y")
+        first.send(f"tie 127.0.0.1 {unanswered.getsockname()[1]} 127.0.0.2 {self.port}".encode())
+        second.send(connect.encode())
+        self.assertEqual(self.ask(other, connect), "y")
+        eventually("the second has given its slot back", lambda: self.in_use(COUNTER) == 2)
+        self.assertTrue(self.is_waiting(second))
+
     def test_a_message_counts_once(self):
         """However many addresses fail, and however its recipients come."""
         self.begin(ONE + "cluster_outbound_throttle_messages = 100/1\ncluster_outbound_throttle_recipients = 5/1\n")

@@ -10,6 +10,7 @@
  * a pause, as it does without slotshare. */
 #include <errno.h>
 #include <netinet/tcp.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/epoll.h>
@@ -80,6 +81,13 @@ static void on_socket_copy_closed(struct event_source *source) {
     connection->poll_at = now;
 }
 
+struct path path_of_job(const struct job *job) {
+    struct path path;
+    (void)snprintf(path.text, sizeof path.text, "%s %s %u", job->service, job->request.address,
+                   job->request.port);
+    return path;
+}
+
 struct connection *connection_open(const struct route *route, slotshare_slot slot, struct job *job,
                                    const struct request *connect) {
     struct connection *connection = malloc(sizeof *connection);
@@ -95,7 +103,7 @@ struct connection *connection_open(const struct route *route, slotshare_slot slo
                                       .copy = -1,
                                       .tcp_copy = -1,
                                       .opened_at = now};
-    memcpy(connection->address, connect->address, sizeof connection->address);
+    connection->path = path_of_job(job);
     memcpy(connection->host, connect->host[0].name, sizeof connection->host);
     memcpy(connection->last_domain, connect->domain, sizeof connection->last_domain);
     TAILQ_INSERT_TAIL(&connections, connection, link);
@@ -186,12 +194,12 @@ void connection_send_quit(struct connection *connection) {
 
 /* ---- polling ---- */
 
-enum address_state connections_state_of_address(const char *address) {
+enum address_state connections_state_of_path(const struct path *path) {
     enum { UNANSWERED_MS = 1000 };
     enum address_state state = ADDRESS_OPEN;
     const struct connection *connection;
     TAILQ_FOREACH(connection, &connections, link) {
-        if (strcmp(connection->address, address) != 0) {
+        if (strcmp(connection->path.text, path->text) != 0) {
             continue;
         }
         const bool is_new = now - connection->opened_at < UNANSWERED_MS;

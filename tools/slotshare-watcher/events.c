@@ -20,13 +20,10 @@ bool events_add(int fd, uint32_t events, struct event_source *source) {
     return epoll_ctl(epoll, EPOLL_CTL_ADD, fd, &event) == 0;
 }
 
-void events_remove(int fd) {
-    (void)epoll_ctl(epoll, EPOLL_CTL_DEL, fd, NULL);
-}
-
 void events_close(int *fd) {
     if (*fd >= 0) {
-        events_remove(*fd); /* close() would not, while another process has the same socket */
+        /* close() would not remove it, while another process has the same socket. */
+        (void)epoll_ctl(epoll, EPOLL_CTL_DEL, *fd, NULL);
         (void)close(*fd);
     }
     *fd = -1;

@@ -49,7 +49,7 @@ static bool connect_or_start(void) {
     }
     /* The service of master.cf ends when a watcher listens. Without it, only the starter can
      * bring one up, which pauses between two watchers. */
-    struct pollfd service = {.fd = connect_to_watcher(SOCK_STREAM, WATCHER_STARTER),
+    struct pollfd service = {.fd = connect_to_watcher(SOCK_STREAM, WATCHER_SERVICE),
                              .events = POLLIN};
     const int64_t deadline = clock_ms() + (service.fd >= 0 ? START_MS : STARTER_MS);
     for (bool has_ended = false; watcher < 0 && !has_ended && clock_ms() < deadline;) {
