@@ -38,7 +38,7 @@ def relay(rate: str, name: str = "relay") -> str:
 class Site(Cluster):
     """Three members, and two spare hosts. With `pods`, the spare ones join by themselves, as in kubernetes.yaml."""
 
-    def __init__(self, limits: str, pods: bool, single: bool) -> None:
+    def __init__(self, limits: str, pods: bool, single: bool, two: bool) -> None:
         self.port = free_ports(1)[0]
         self.pods, self.single = pods, single
         self.joins = pods
@@ -48,7 +48,7 @@ class Site(Cluster):
         self.sent = 0
         scheme = "tls+tcp" if pods else "tcp"
         super().__init__(limits, scheme, session=SESSION, urls=[f"{scheme}://127.0.0.1{i}:{self.port}" for i in range(1, 6)], start=False)
-        self.members = self.nodes[:1 if single else 3]
+        self.members = self.nodes[:1 if single else 2 if two else 3]
         self.write_files()
 
     def write_files(self) -> None:
@@ -198,7 +198,7 @@ Work = Callable[[Site], None]
 
 
 def row(target: float = PLANNED, rate: str = "600/1d", allowed: int = 600, most: float = 1, kind: str = "") -> Callable[[Work], Work]:
-    """Register a row. After its work, the running nodes send all that they can. kind: "single", or some of "pods" and "old"."""
+    """Register a row. After its work, the running nodes send all that they can. kind: "single", "two", or some of "pods" and "old"."""
     def register(work: Work) -> Work:
         ROWS[work.__name__] = Row(work.__doc__ or "", work, target, rate, allowed, most, kind)
         return work
@@ -609,6 +609,48 @@ def witness(site: Site) -> None:
     site.send({first: 4000}, enough=522)
 
 
+def state_usage(site: Site) -> None:
+    command = "quota", "set-used", "limit:relay,starts", str(site.sent)
+    wait_for("the statement", lambda: site.members[0].ask(*command)[0] == 0)
+
+
+@row(0.5, kind="two")
+def two_one_dead(site: Site) -> None:
+    """one of two hosts has died, and stays off"""
+    site.send_each(20)
+    site.switch_off(site.members[1], signal.SIGKILL)
+
+
+@row(0, kind="two")
+def two_replaced(site: Site) -> None:
+    """one of two hosts dies, and is replaced"""
+    site.send_each(20)
+    replace_dead(site)
+
+
+@row(kind="two")
+def two_replaced_stated(site: Site) -> None:
+    """the same, and the operator states the usage"""
+    two_replaced(site)
+    state_usage(site)
+
+
+@row(0, kind="two")
+def two_stated_restart(site: Site) -> None:
+    """the same, and both bridges restart before more is sent"""
+    two_replaced_stated(site)
+    site.restart(site.members)
+
+
+@row(0, kind="two")
+def two_off_reboot(site: Site) -> None:
+    """one of two hosts is off, and the other one reboots"""
+    site.send_each(20)
+    for node in reversed(site.members):
+        site.switch_off(node)
+    site.start(site.members[0], "event=started")
+
+
 def lose_the_fourth(site: Site) -> None:
     site.add(site.nodes[3])
     site.send_each(20)
@@ -781,7 +823,7 @@ def measure(name: str) -> int:
         jump.write(struct.pack("q", 0))
         jump.flush()
         os.environ.update(TIME_LAPSE=jump.name, LD_PRELOAD=os.path.join(BUILD, "tests", "libtime_lapse.so"))
-        site = Site(relay(one.rate), "pods" in one.kind, one.kind == "single")
+        site = Site(relay(one.rate), "pods" in one.kind, one.kind == "single", one.kind == "two")
         with site:
             for node in site.members if "old" in one.kind else []:
                 site.install(node, os.environ["SLOTSHARE_OLD"])
