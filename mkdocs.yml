@@ -17,6 +17,7 @@ nav:
       - Questions: docs/faq.md
   - Mail servers:
       - Postfix: docs/mta/postfix.md
+      - Postfix under a tool: docs/mta/postfix-stacks.md
       - Exim: docs/mta/exim.md
       - Haraka: docs/mta/haraka.md
       - KumoMTA: docs/mta/kumomta.md

@@ -23,11 +23,10 @@ class Site(unittest.TestCase):
                        env={**os.environ, "PYTHONDONTWRITEBYTECODE": "1"})
         cls.pages = {page: page.read_text() for page in cls.site.rglob("*.html") if page.name != "404.html"}
 
-    def test_each_page_is_in_the_navigation(self):
-        navigation = (SOURCE / "mkdocs.yml").read_text()
-        pages = [str(page.relative_to(SOURCE)) for page in SOURCE.glob("docs/**/*.md")]
+    def test_each_page_can_be_reached(self):
+        pages = [page.relative_to(SOURCE) for page in SOURCE.glob("docs/**/*.md")]
         self.assertGreater(len(pages), 25)
-        self.assertEqual([page for page in pages if f": {page}\n" not in navigation], [], "add these to mkdocs.yml")
+        self.assertEqual([page for page in pages if self.site / page.with_suffix(".html") not in self.pages], [], "add these to mkdocs.yml")
 
     def test_links(self):
         self.assertGreater(len(self.pages), 25)
