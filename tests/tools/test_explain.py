@@ -307,7 +307,7 @@ class FromSegment(Case):
     def test_a_long_rate_after_the_start(self) -> None:
         self.make_segment('[host "r.example"]\ncluster_outbound_throttle_connections = 5/86400\n')
         self.assertRegex(self.call(SLOTSHARE, "explain", "--host", "r.example")[1],
-                         r"^\S+: mail WAITS: .* has just started.*nothing was sent within 1d, .* slotshare-bridge --found ")
+                         r"^\S+: mail WAITS: .* has just started.*slotshare quota set-used host:r.example,starts NUMBER")
 
     def test_blocked(self):
         self.make_segment()
