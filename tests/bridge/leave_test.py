@@ -2,6 +2,7 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """slotshare leave, while workers hold their handles and slots."""
+import signal
 import unittest
 from pathlib import Path
 
@@ -65,8 +66,17 @@ class Leave(Case):
         wait_for("the end of the enrollment service", lambda: first.service.poll() == 0)
         self.assertNotIn("Nobody knows", self.leave(second))
         second.start(found=False)
-        send(relays[1], 45)
-        self.assertEqual((relays[1].take(), worker.take_all()), (0, 10), "the last member has all that the cluster has sent")
+        send(relays[1], 25)
+        self.assertEqual(worker.take_all(), 10)
+        for one in cluster.workers:
+            one.close()
+        second.process.send_signal(signal.SIGPWR)
+        second.kill(signal.SIGTERM)
+        second.reboot()
+        second.start(found=False)
+        relay = cluster.worker(1, "relay.example")
+        send(relay, 20)
+        self.assertEqual(relay.take(), 0, "the last member has all that the cluster has sent, also after a boot")
 
     def test_the_others_are_gone(self):
         first, second = self.host("mta1", Cluster.LIMITS + QUOTA), self.host("mta2")
@@ -82,6 +92,10 @@ class Leave(Case):
         self.assertIn("Nobody knows", self.leave(second, "--force"))
         second.start(found=False)
         self.assertEqual((worker.take_all(), relay.take()), (12, 0))
+        status, _, errors = second.ask("quota", "set-used", "host:relay.example,starts", "90")
+        self.assertEqual(status, 0, errors)
+        send(relay, 10)
+        self.assertEqual(relay.take(), 0)
 
         self.assertEqual(first.command("leave")[0], 69, "its bridge does not run")
         self.assertEqual(first.command("leave", "--force")[0], 0)

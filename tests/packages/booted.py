@@ -62,6 +62,10 @@ class BootedHost:
         self.path(f"{path}.new").write_text(text)
         self.path(f"{path}.new").replace(self.path(path))
 
+    def renumber(self, number):
+        """Give a host that is off another address. Its name stays."""
+        self.number, self.address = number, f"198.19.{number}.2"
+
     def boot(self):
         n, net = self.number, self.directory / "net"
         shell(f"""ip link add to{n} type veth peer name eth0 netns '{net}'

@@ -148,7 +148,8 @@ def main(words: list[str]) -> int:
         print("This was the CA host. Before their certificates expire, the others need a new one. Run on one of them:\n"
               "    sudo slotshare init --new-ca")
     if not usage_known:
-        print("Nobody knows what the other members have sent, so mail under each rate limit waits for one window.")
+        print("Nobody knows what the other members have sent, so mail under each rate limit waits for one window. To end that\n"
+              "for a quota, state what is used of it:\n    sudo slotshare quota set-used COUNTER NUMBER")
     if not host.has_units() and call(BIN / "slotshare", "check", "--bridge", host.path)[0] == 0:
         print(f"Start this again as a service:\n    slotshare-bridge --config {host.path}")
     return 0
