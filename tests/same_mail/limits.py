@@ -15,7 +15,8 @@ class Limit:
     host: str = ""  # a name or a pattern
     domain: str = ""
     binding: str = ""  # in a [limit]; all mail of the site must have it
-    per: str = ""  # count_per: "host", "domain" or "binding"
+    per: str = ""  # count_per: "host", "domain", "binding" or "sender", which the receiver knows by its address
+    first: str = ""
     connections: int | None = None
     messages: tuple | None = None  # (N, seconds)
     connects: tuple | None = None  # a rate of connections, which excesses() does not check
@@ -32,7 +33,7 @@ class Limit:
         else:
             lines = [f'[host "{self.host}"]' if self.host else f'[domain "{self.domain}"]' if self.domain else "[global]"]
         connections = 0 if self.closed_until == math.inf else self.connections
-        lines += [self.per and f"count_per = {self.per}",
+        lines += [self.per and f"count_per = {self.per}", self.first and f"first = {self.first}",
                   connections is not None and f"cluster_max_outbound_connections = {connections}",
                   self.connects and f"cluster_outbound_throttle_connections = {self.connects[0]}/{self.connects[1]}",
                   *(f"cluster_outbound_throttle_{unit} = {rate[0]}/{rate[1]}" for unit, rate in self.rates())]
@@ -46,7 +47,7 @@ class Limit:
         if not (fnmatch.fnmatch(session.host, self.canonical or self.host or "*")
                 and fnmatch.fnmatch(session.domain, self.domain or "*")):
             return None
-        each = {"host": session.host, "domain": session.domain, "binding": session.source, "": ""}[self.per]
+        each = {"host": session.host, "domain": session.domain, "binding": session.source, "sender": "", "": ""}[self.per]
         return each or self.host or self.domain or "all"
 
     def excesses(self, ledger, began, sliding):
@@ -62,7 +63,7 @@ class Limit:
         counted = collections.defaultdict(list)
         for message in sorted(ledger.messages, key=lambda m: m.latest):
             if counter := self.counter(message.session):
-                counted[counter].append(message)
+                counted[message.sender if self.per == "sender" else counter].append(message)
         for unit, (allowed, window) in self.rates():
             for counter, messages in counted.items():
                 events = [(m.earliest, m.latest, len(m.recipients) if unit == "recipients" else 1) for m in messages]

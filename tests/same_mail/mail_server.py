@@ -55,13 +55,16 @@ class MailServer:
         with self.host.network(), socket.socket() as probe:
             return probe.connect_ex(("127.0.0.1", 25)) == 0
 
-    def submit(self, messages, port=25):
-        """messages: (identity, sender, recipients). Return their ids in the queue."""
+    def submit(self, messages, port=25, login=""):
+        """messages: (identity, sender, recipients). login: for a server that takes XCLIENT. Return their ids in the queue."""
         with self.host.network():
             client = smtplib.SMTP("127.0.0.1", port, local_hostname="client.example", timeout=self.options.patience)
         ids = []
         with client:
             client.ehlo()
+            if login:
+                client.docmd("XCLIENT", f"LOGIN={login}")
+                client.ehlo()
             for identity, sender, recipients in messages:
                 client.mail(sender)
                 for recipient in recipients:

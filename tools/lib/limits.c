@@ -101,7 +101,7 @@ void limits_from_explanation(slotshare *handle, const struct slotshare_connectio
             .window_ms = INT64_C(1000) * limit->seconds,
             .retry_ms = limit->retry_ms <= INT64_MAX ? (int64_t)limit->retry_ms : -1};
         if (is_limited) {
-            out->key += bound.id;
+            out->key += bound_is_by_sender(&bound) ? 0 : bound.id;
             out->units |= 1U << bound.unit;
         }
         if (!limit->observed || !limit->would_admit) {

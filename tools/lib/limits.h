@@ -29,7 +29,9 @@ struct bound {
 
 /** All 0: no limit applies. */
 struct limits_view {
-    uint64_t key;         /**< identifies the set of limited counters, also only observed ones */
+    /** Identifies the set of limited counters, also only observed ones. Limits for senders are left
+     * out, because senders share connections. */
+    uint64_t key;
     uint64_t message_key; /**< identifies the bounds for messages and recipients; 0: none */
     unsigned units;       /**< has bit 1 << unit for each limit, also for an observed one */
     /** A message can be counted after its connection has opened (booking.h): each bound for
@@ -78,6 +80,10 @@ const struct bound *limits_find_exhausted_rate(const struct limits_view *limits,
 
 static inline bool bound_counts_messages(const struct bound *bound) {
     return bound->unit == SLOTSHARE_UNIT_MESSAGES || bound->unit == SLOTSHARE_UNIT_RECIPIENTS;
+}
+
+static inline bool bound_is_by_sender(const struct bound *bound) {
+    return (bound->flags & SLOTSHARE_DETAIL_BY_SENDER) != 0;
 }
 
 /** Return how much of this limit a message uses. */

@@ -78,6 +78,10 @@ bool segment_is_absent(void) {
     return segment.result == SLOTSHARE_ENOSEGMENT && settings->hold == 0;
 }
 
+bool segment_uses_senders(void) {
+    return slotshare_uses_senders(segment.handle) != 0;
+}
+
 int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {

@@ -35,11 +35,12 @@ int list_limits(const char *path) {
         char section[CONF_SECTION_TEXT];
         if (value >= 0 && !limit->observed) {
             (void)json_array_append_new(
-                list, json_pack("{s:o, s:i, s:b, s:I, s:I}", "section",
-                                text_json(conf_format_section_and_option(limit, section)), "limit",
-                                value, "recipients", conf_counts_recipients(limit->option),
-                                "window_s", (json_int_t)limit->seconds, "closed_s",
-                                (json_int_t)60 * longest_closure_minutes(conf, limit)));
+                list,
+                json_pack("{s:o, s:i, s:b, s:b, s:I, s:I}", "section",
+                          text_json(conf_format_section_and_option(limit, section)), "limit", value,
+                          "recipients", conf_counts_recipients(limit->option), "senders",
+                          conf_is_by_sender(limit), "window_s", (json_int_t)limit->seconds,
+                          "closed_s", (json_int_t)60 * longest_closure_minutes(conf, limit)));
         }
     }
     const int status = json_dumpf(list, stdout, JSON_COMPACT) == 0 ? EX_OK : EX_OSERR;
