@@ -104,13 +104,22 @@ static void read_lines(const struct reader *reader, FILE *log) {
  */
 _Noreturn static void feed_gzip(FILE *log, int out) {
     char block[BUFSIZ];
-    /* NOLINTNEXTLINE(cert-env33-c): the command is constant */
-    FILE *gzip = dup2(out, STDOUT_FILENO) >= 0 ? popen("gzip -dc", "w") : NULL;
-    size_t size = sizeof block;
-    while (gzip != NULL && size > 0) {
-        size = fwrite(block, 1, fread(block, 1, sizeof block, log), gzip);
+    int ends[2];
+    int status = EXIT_FAILURE;
+    const pid_t child = pipe2(ends, O_CLOEXEC) == 0 ? fork() : -1;
+    if (child == 0 && dup2(ends[0], STDIN_FILENO) >= 0 && dup2(out, STDOUT_FILENO) >= 0) {
+        (void)execlp("gzip", "gzip", "-dc", (char *)NULL);
     }
-    _exit(gzip != NULL && pclose(gzip) == 0 ? EXIT_SUCCESS : EXIT_FAILURE);
+    if (child <= 0) {
+        _exit(EXIT_FAILURE);
+    }
+    (void)close(ends[0]);
+    size_t size;
+    do {
+        size = fread(block, 1, sizeof block, log);
+    } while (size > 0 && write(ends[1], block, size) == (ssize_t)size);
+    (void)close(ends[1]);
+    _exit(waitpid(child, &status, 0) == child && status == 0 ? EXIT_SUCCESS : EXIT_FAILURE);
 }
 
 /* @return false: gzip has failed */
