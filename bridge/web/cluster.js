@@ -8,8 +8,8 @@ function firstSentence(status) {
   const others = status.trouble.filter(entry => !isAboutLimit(entry) && entry.kind !== "down" && entry.level !== "note");
   const more = ofKind(status, "more").length > 0 ? "at least " : "";
   return listed([
-    waits.length === 0 ? "No mail waits for a limit" : waits.length === 1 ? `Mail ${nameOf(waits[0].about).mail} waits`
-      : `Mail waits for ${more}${waits.length} limits`,
+    mailSentence(status.mail) || (waits.length === 0 ? "No mail waits for a limit"
+      : waits.length === 1 ? `Mail ${nameOf(waits[0].about).mail} waits` : `Mail waits for ${more}${waits.length} limits`),
     down.length > 0 && `${down.length} of ${status.members.length} nodes ${down.length === 1 ? "is" : "are"} down`,
     others.length > 0 && `there ${others.length === 1 ? "is" : "are"} ${counted(others.length, down.length > 0 ? "more thing" : "thing")} to do`,
     down.length + others.length === 0 && "there is nothing to repair",
@@ -33,7 +33,7 @@ function showWaits(facts) {
       sentence(entry.cost || entry.what), line("quiet", causeOf(entry.about, changes.changes))],
     use(entry.about), entry.wait_ms > 0 ? duration(entry.wait_ms / 1000) : "–", number(refusedLately(status, entry.about)),
     full.get(entry.about) > 0 ? duration(full.get(entry.about)) : "–"]);
-  show("waits", rows.length === 0 ? note("No limit holds mail back.") : table("What waits",
+  show("waits", rows.length === 0 ? note(mailSentence(status.mail) ? "No delivery waits for a slot now. The queued mail is above." : "No limit holds mail back.") : table("What waits",
     ["receiver", "why, and until when", "#in use", "#longest wait of a process", "#held back here per minute", "#full today"], rows),
   ofKind(status, "more").map(entry => note(sentence(entry.text))));
 }
@@ -89,10 +89,11 @@ function showEvents({events}) {
 function showCluster(facts) {
   const {status} = facts;
   const todo = status.trouble.filter(entry => !isAboutLimit(entry));
-  show("sections", [["to-do", `To do (${todo.length})`], ["what-waits", `What waits (${ofKind(status, "mail-waits").length})`],
+  show("sections", [["all-mail", "Mail"], ["to-do", `To do (${todo.length})`], ["what-waits", `What waits (${ofKind(status, "mail-waits").length})`],
     status.segment.clustered && ["all-nodes", "Nodes"], ["last-changes", "Changes"], ["full-today", "Full today"],
     ["all-limits", "Limits"]].filter(Boolean).map(([id, text]) => make("a", {href: `#${id}`}, text)));
   show("tasks", todo.length > 0 ? tasks(todo) : note("Nothing."));
+  showMail(status.mail, status.mail_history);
   showWaits(facts);
   showNodes(status);
   showChanges(facts.changes);

@@ -7,23 +7,6 @@
 
 #include "conf/base/array.h"
 
-const char *field_text(const json_t *object, const char *key) {
-    const char *text = json_string_value(json_object_get(object, key));
-    return text != NULL ? text : "";
-}
-
-int64_t field_number(const json_t *object, const char *key) {
-    return json_integer_value(json_object_get(object, key));
-}
-
-bool field_is_true(const json_t *object, const char *key) {
-    return json_is_true(json_object_get(object, key));
-}
-
-bool field_equals(const json_t *object, const char *key, const char *text) {
-    return strcmp(field_text(object, key), text) == 0;
-}
-
 /* Make a table of the rows in an array of the answer. */
 static bool index_json_rows(const json_t *answer, const char *key, json_t ***rows, size_t *count) {
     const json_t *array = json_object_get(answer, key);

@@ -9,14 +9,7 @@
 #include <stdbool.h>
 
 #include "shm/monitor/snapshot.h"
-
-/** Get a field of a JSON object; "", 0 or false if it is missing or has another type. */
-const char *field_text(const json_t *object, const char *key);
-int64_t field_number(const json_t *object, const char *key);
-bool field_is_true(const json_t *object, const char *key);
-
-/** Return whether a field of a JSON object equals this text. */
-bool field_equals(const json_t *object, const char *key, const char *text);
+#include "shm/util/json_fields.h"
 
 /** Return whether the bridge receives nothing from this node, which is a row of its answer to
  * "nodes". */

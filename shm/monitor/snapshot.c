@@ -10,6 +10,7 @@
 #include "conf/base/array.h"
 #include "conf/base/hash.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/snapshot_mail.h"
 #include "shm/system/clock.h"
 
 enum {
@@ -148,6 +149,9 @@ static int visit_counter(const struct slotshare_counter_stat *stat,
     bool busy = compute_rates(reading, stat, &compared) || stat->in_use > 0 || stat->waiting > 0 ||
                 stat->cluster_in_use > 0;
 
+    if (stat->refusals > 0 && stat->in_use < stat->limit && stat->seconds != 0) {
+        snapshot_check_quota(out, reading->source->handle, stat->name, stat->seconds);
+    }
     if (choice->visit != NULL) {
         choice->visit(stat, choice->arg);
     }
@@ -410,7 +414,10 @@ static void clear_rows(struct snapshot *out) {
     json_decref(out->answer);
     json_decref(out->without_slot);
     json_decref(out->status_file);
-    out->answer = out->without_slot = out->status_file = NULL;
+    json_decref(out->reports);
+    json_decref(out->mail);
+    out->answer = out->without_slot = out->status_file = out->reports = out->mail = NULL;
+    out->unserved_quota[0] = '\0';
 }
 
 int snapshot_read(struct segment_reader *source, const struct snapshot_choice *choice,
@@ -463,6 +470,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     } else {
         keep_most_used_counters(out, choice->most);
     }
+    snapshot_read_mail(out, source->handle);
     if (reading.no_memory) {
         errno = ENOMEM;
         return set_read_error(source, "cannot copy the contents of the segment");

@@ -3,7 +3,7 @@
 /**
  * The status file, NAME.bulletin next to the segment, in which the bridge publishes the state of
  * the whole cluster for monitoring. It is a JSON object with "trouble", as from problems_json(),
- * and "cluster", the nodes as snapshot_json_help() describes them. The bridge holds a lock on the
+ * and "cluster" and "mail", as snapshot_json_help() describes them. The bridge holds a lock on the
  * file, so readers can ignore the stale file of a dead bridge. Thread-safe.
  */
 #include <jansson.h>

@@ -191,6 +191,10 @@ int command_help(const struct command *self) {
     printf("Usage: %s ", self->program);
     print_indented(self->synopsis, 7);
     printf("\n%c%s.\n", self->summary[0] - 'a' + 'A', self->summary + 1);
+    if (self->examples != NULL) {
+        fputs("\nFor example,\n  ", stdout);
+        print_indented(self->examples, 2);
+    }
     if (self->details != NULL) {
         printf("\n%s\n", self->details);
     }

@@ -56,6 +56,7 @@ struct command {
     const char *program;  /**< name in messages, e.g. "slotshare run" */
     const char *synopsis; /**< arguments after the name; one form per line */
     const char *summary;  /**< a short sentence */
+    const char *examples; /**< lines to type, with which --help begins; NULL: none */
     const char *details;  /**< paragraphs for --help, each line as it is printed; NULL: none */
     const struct option_row *options; /**< ends with OPTION_ROW_HELP */
     const char *operands; /**< for completion: what an operand can be, as words, or kinds of names

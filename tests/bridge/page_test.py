@@ -126,7 +126,7 @@ class InACluster(Case):
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
             wait_for("the history", lambda: all(map(was_full, (a, b, c))))
-            self.check_access("To do", "What waits", "Nodes", "Changes since yesterday", "Full today", "Limits")
+            self.check_access("Mail", "To do", "What waits", "Nodes", "Changes since yesterday", "Full today", "Limits")
 
             # With the keyboard: to the receiver, and to a command that stops its mail.
             self.tab_to("#waits a[href*='mx.example']")

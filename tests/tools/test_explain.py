@@ -12,6 +12,7 @@ import unittest
 
 from support import (BAD_CONFIG, CONFIG, COUNTER, FULL, HOST, LIMIT_LINE, NO_HOST, SHMSTAT, SLOTSHARE,
                      UNAVAILABLE, USAGE, Case, eventually, serve_dns)
+from holder_report import reporting  # found through support
 
 # All six scopes, each of which would apply to (bulk, yahoo.com, mx.yahoo.com).
 SCOPES = (
@@ -357,6 +358,7 @@ class Named(Case):
     """NAME, as people type it: the first line answers."""
     TABLE = {"mx": {"yahoo.com": ["mta5.yahoodns.example", "mta6.yahoodns.example"],
                     "half.example": ["closed.example", "open.example"],
+                    "backup.example": [[10, "closed.example", 60], [20, "open.example", 60]],
                     "gmail.com": ["g.example"]},
              "a": {"mta5.yahoodns.example": "192.0.2.1"}, "fail": ["broken.example"]}
     CONFIG = ('[limit "yahoo"]\nhosts = *.yahoodns.example\ncluster_max_outbound_connections = 2\n'
@@ -423,6 +425,19 @@ class Named(Case):
         self.assertEqual(self.ask("half.example"), "half.example: mail flows: no limit applies; "
                                                    "no slot for 1 of 2 MX hosts")
 
+    def test_a_backup_host_gets_no_mail(self):
+        self.assertIn('mail WAITS: [host "closed.example"] is closed', self.ask("backup.example"))
+
+    def test_the_relay_of_postfix(self):
+        self.environment["PATH"] = f"{self.folder}:{os.environ['PATH']}"
+        with reporting(self.path("slotshare")):
+            for values, answer in [("[closed.example]:587\n", "mail WAITS: .*; Postfix sends it through closed.example$"),
+                                   ("yahoo.com\n", 'mail flows: .*"yahoo".*; Postfix sends it through yahoo.com$'),
+                                   ("[closed.example]\nhash:/transport", "mail flows: .*through closed.example, .* is unknown$"),
+                                   ("\n", "mail flows: no limit applies$")]:
+                os.chmod(self.write("postconf", f"#!/bin/sh\necho '{values}'\n"), 0o755)
+                self.assertRegex(self.ask("gmail.com"), f"^gmail.com: {answer}")
+
     def test_a_binding_is_found(self):
         """Which identity sends is seldom known: the one that waits is found."""
         self.assertIn("no limit applies", self.ask("gmail.com"))
@@ -455,7 +470,8 @@ class Named(Case):
     def test_without_dns(self):
         """Limits by domain still answer, and what is missing is said."""
         self.assertEqual(self.ask("broken.example", status=FULL),
-                         "broken.example: mail flows: no limit applies; limits of its MX hosts are left out")
+                         "broken.example: whether mail flows is unknown, because no name server answers; "
+                         "limits of its MX hosts are left out")
         self.assertIn("name the domain without --domain", self.ask("--domain", "yahoo.com"))
 
 

@@ -205,7 +205,7 @@ class Json(Case):
         clustered = {"members", "nodes", "events"}
         tables = {"counters", "owners", "slots"} | clustered
         self.assertEqual(set(found),
-                         {"format", "time_ms", "damaged", "answered", "idle", "trouble", "cluster", "blocked", "segment"} | tables)
+                         {"format", "time_ms", "damaged", "answered", "idle", "trouble", "mail", "cluster", "blocked", "segment"} | tables)
         self.assertEqual(set(found["segment"]), help_fields(text, "segment"))
         for name in tables - clustered:
             self.assertTrue(found[name], name)

@@ -38,6 +38,22 @@ class Usage(Case):
             for name in COMMANDS:
                 self.assertRegex(out, rf"\n  {name} ")
 
+    def test_help_begins_with_examples_that_are_valid(self):
+        self.assertRegex(self.call(SLOTSHARE, "help")[1], r"\nEvery day:\n  status ")
+        for name in ("check", "explain", "history", "changes", "reload", "status", "member", "override", "quota", "drain", "resume"):
+            examples = self.call(SLOTSHARE, "help", name)[1].split("\n\n")[2].splitlines()
+            self.assertEqual(examples[0], "For example,")
+            for words in map(str.split, examples[1:]):
+                if "gmail.com" not in words:  # no name server is asked
+                    self.assertNotRegex(self.call(SLOTSHARE, *words[1:])[2], "no such option|: takes |needs a value", words)
+
+    def test_a_single_host_says_how_to_get_a_history(self):
+        self.make_segment()
+        for name in ("history", "changes"):
+            status, _, errors = self.call(SLOTSHARE, name)
+            self.assertEqual(status, 69)
+            self.assertIn("systemctl start slotshare-bridge", errors)
+
     def test_help_of_each_command_tells_its_options_and_statuses(self):
         for name in COMMANDS:
             status, out, errors = self.call(SLOTSHARE, name, "--help")

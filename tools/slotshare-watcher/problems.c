@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /*
- * The watcher's current warnings. They go to Postfix's log, and `slotshare postfix check` lists
- * them.
+ * The watcher's current warnings. They go to Postfix's log and into the report, and `slotshare
+ * postfix check` lists them.
  */
 #include <stdarg.h>
 #include <stdio.h>
@@ -17,7 +17,7 @@ enum { REPEAT_MS = 5 * 60 * 1000 };
 
 static struct {
     char text[1024]; /* "": there is no such problem now */
-    int64_t quiet_until;
+    int64_t set_at, quiet_until;
     bool is_due; /* for postlogd */
 } problems[PROBLEMS];
 
@@ -53,6 +53,7 @@ void problem_set(enum problem problem, const char *format, ...) {
     (void)vsnprintf(text, sizeof problems[problem].text, format, arguments);
     va_end(arguments);
     (void)text_make_printable(text);
+    problems[problem].set_at = now;
     if (now < problems[problem].quiet_until) {
         return;
     }
@@ -74,4 +75,33 @@ void problems_list(char *out, size_t size) {
             (void)snprintf(out + used, size - used, "%s\n", problems[i].text);
         }
     }
+}
+
+json_t *problems_to_json(void) {
+    static const struct {
+        const char *about;
+        bool is_event; /* nothing clears it, so it would keep an alert firing */
+    } kinds[PROBLEM_CHECKED] = {
+        [PROBLEM_PRESENCE] = {"presence", false},
+        [PROBLEM_SEGMENT] = {"segment", false},
+        [PROBLEM_LISTING] = {"listing", false},
+        [PROBLEM_RETRY] = {"retry", false},
+        [PROBLEM_KEEPER] = {"keeper", false},
+        [PROBLEM_RESOURCES] = {"resources", true},
+        [PROBLEM_PROTOCOL] = {"protocol", true},
+        [PROBLEM_QUEUE_FILE] = {"queue-file", true},
+        [PROBLEM_TLS] = {"tls", true},
+        [PROBLEM_EXPIRY] = {"expiry", false},
+        [PROBLEM_LAST_ATTEMPT] = {"last-attempt", false},
+    };
+    json_t *out = json_array();
+    for (enum problem i = 0; i < PROBLEM_CHECKED; i++) {
+        const bool is_over = kinds[i].is_event && now - problems[i].set_at > REPEAT_MS;
+        if (problems[i].text[0] != '\0' && !is_over) {
+            const char *about = kinds[i].about != NULL ? kinds[i].about : "other";
+            (void)json_array_append_new(
+                out, json_pack("{s:s, s:o}", "about", about, "text", text_json(problems[i].text)));
+        }
+    }
+    return out;
 }

@@ -19,6 +19,7 @@
 
 #include "shm/system/fd_passing.h"
 #include "tools/lib/service.h"
+#include "tools/slotshare-watcher/census.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 enum { URGENT_MS = 10, BUSY_MS = 50, QUIET_MS = 1000 };
@@ -171,6 +172,7 @@ static void stop_listening(void) {
     if (listening_socket_is_still_ours()) {
         (void)unlink(WATCHER_SOCKET);
     }
+    report_close();
     events_close(&listener);
     (void)close(starter_line);
 }
@@ -260,6 +262,7 @@ int server_run(int fd, pid_t master, int starter) {
             drop_clients_without_connection();
         } else {
             presence_check();
+            report_update();
         }
         const bool is_closing = connections_sweep();
         const bool is_waiting = scheduler_run();

@@ -263,6 +263,20 @@ bool cluster_bridge_has_run(const struct ask *ask) {
     return !ask->single && access(ask->path, F_OK) == 0;
 }
 
+bool single_host_lacks_bridge(const struct ask *ask) {
+    struct slotshare_segment_stat stat;
+    if (!read_segment_stat(ask->name, ask->directory, &stat) || stat.clustered ||
+        stat.bridge_alive) {
+        return false;
+    }
+    fprintf(stderr,
+            "%s: only the bridge records this, and none runs on this host.\n"
+            "Add 'http = http://127.0.0.1:8946' to [node], which also gives you the status page, "
+            "and run:\n    systemctl start slotshare-bridge\n",
+            ask->program);
+    return true;
+}
+
 static int ask_bridge_with_timeout(const struct ask *ask, int ms, json_t *question,
                                    json_t **answer) {
     char error[1024] = "";

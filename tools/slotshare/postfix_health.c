@@ -4,6 +4,7 @@
 #include <fcntl.h>
 #include <limits.h>
 #include <stdlib.h>
+#include <string.h>
 #include <sys/wait.h>
 #include <unistd.h>
 
@@ -39,6 +40,18 @@ static json_t *ask_postfix_command(void) {
     return answer;
 }
 
+/* The watcher's report has its warnings, too, unless it cannot open the segment. */
+static bool is_reported(const struct problem_list *problems, const char *warning) {
+    for (size_t i = 0; i < problems->count; i++) {
+        const struct problem *row = &problems->row[i];
+        if (strcmp(row->node, problems->node) == 0 &&
+            strncmp(row->cost, warning, sizeof row->cost - 1) == 0) {
+            return true;
+        }
+    }
+    return false;
+}
+
 void postfix_health_add_problems(struct problem_list *out) {
     const bool has_postfix = getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0;
     if (out->directory != NULL || getenv("SLOTSHARE_DIR") != NULL || !has_postfix) {
@@ -55,7 +68,10 @@ void postfix_health_add_problems(struct problem_list *out) {
             .cost = field_text(entry, "cost"),
             .advice = field_text(entry, "advice"),
             .command = field_text(entry, "command")};
-        problem_add(out, &facts, "%s", field_text(entry, "what"));
+        if (!is_reported(out, field_text(entry, "what"))) {
+            problem_add(out, &facts, "%s", field_text(entry, "what"));
+            problem_remove(out, problem_list_find(out, "holder", out->node, "presence"));
+        }
     }
     json_decref(found);
 }

@@ -5,11 +5,14 @@
 
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/internal.h"
+#include "bridge/daemon/status/sampler.h"
 #include "shm/monitor/bridge_reply.h"
+#include "shm/monitor/mail/table.h"
 
 enum {
     STALE_MS = 10000,         /* drop a report after this time */
     MESSAGE_MAX = 256 * 1024, /* bytes */
+    MAIL_BYTES_MAX = 32 * 1024,
 };
 
 /* ---- reading a report ---- */
@@ -48,6 +51,20 @@ void health_reports_add_problems(const struct status *status, struct problem_lis
     }
 }
 
+json_t *health_reports_mail_table(const struct status *status) {
+    json_t *hosts = json_object();
+    for (size_t i = 0; i < status->listed_count; i++) {
+        const struct member *member = status->listed[i]->member;
+        json_t *reports = json_object_get(member->report, "mail");
+        if (!status->listed[i]->witness) {
+            (void)json_object_set(hosts, member->name, reports != NULL ? reports : json_null());
+        }
+    }
+    json_t *table = status->listed_count > 0 ? mail_table_merge(hosts) : NULL;
+    json_decref(hosts);
+    return table;
+}
+
 /* ---- this node's report ---- */
 
 static void store_member_health_report(struct member *member, json_t *report, uint64_t now) {
@@ -72,14 +89,25 @@ static json_t *silent_members_json(const struct daemon *daemon) {
     return out;
 }
 
+/* Members drop a message that is too large, and would then think that this node is down. */
+static json_t *own_mail_reports(const struct daemon *daemon) {
+    json_t *reports = sampler_get_mail_reports(daemon->sampler);
+    if (json_dumpb(reports, NULL, 0, JSON_COMPACT) > MAIL_BYTES_MAX) {
+        json_decref(reports);
+        return NULL;
+    }
+    return reports;
+}
+
 static json_t *build_own_health_report(const struct daemon *daemon) {
     const struct status *status = &daemon->status;
     status_each_member(status, each) {
         if (each->contact == CONTACT_SELF) {
-            return json_pack("{s:o, s:o, s:b, s:i, s:i}", "trouble",
+            return json_pack("{s:o, s:o, s:b, s:i, s:i, s:o*}", "trouble",
                              problems_to_json_array(&status->local, false), "unheard",
                              silent_members_json(daemon), "session", each->session, "connections",
-                             each->usage.in_use, "wants", each->usage.wants);
+                             each->usage.in_use, "wants", each->usage.wants, "mail",
+                             own_mail_reports(daemon));
         }
     }
     return NULL;
@@ -121,10 +149,15 @@ char *health_reports_serialize(const struct daemon *daemon) {
             (member != self && !report_needs_relay(daemon, self, member))) {
             continue;
         }
-        size += member != self ? json_dumpb(member->report, NULL, 0, JSON_COMPACT) : 0;
-        if (member == self || size < MESSAGE_MAX / 2) {
-            (void)json_object_set(all, member->name, member->report);
+        json_t *report = json_copy(member->report);
+        if (member != self) {
+            (void)json_object_del(report, "mail"); /* it would crowd out other members' reports */
+            size += json_dumpb(report, NULL, 0, JSON_COMPACT);
         }
+        if (member == self || size < MESSAGE_MAX / 2) {
+            (void)json_object_set(all, member->name, report);
+        }
+        json_decref(report);
     }
     char *text = json_dumps(all, JSON_COMPACT);
     json_decref(all);

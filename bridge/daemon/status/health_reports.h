@@ -5,9 +5,10 @@
  *
  * A report is a JSON object: "trouble", the problems of the node; "unheard", the members from which
  * it receives nothing, each with "url", "ms" of silence, "since", and "never"; "session",
- * "connections" and "wants". A message has reports by the names of their nodes: that of the sender,
- * and those that a member misses because a link is cut. So all nodes judge from the same reports.
- * Their contents are not trusted, and only this file reads them.
+ * "connections" and "wants"; and since 0.4.0 "mail", the reports of its holders. A message has
+ * reports by the names of their nodes: that of the sender, and those that a member misses because a
+ * link is cut. So all nodes judge from the same reports. Their contents are not trusted, and only
+ * this file reads them.
  */
 #include "bridge/daemon/status/model.h"
 
@@ -33,6 +34,10 @@ void reported_usage_of(const struct member *member, struct reported_usage *out);
 
 /** Add the problems that the listed members report. */
 void health_reports_add_problems(const struct status *status, struct problem_list *out);
+
+/** Return the table of mail of the listed members (shm/monitor/mail/table.h); NULL: there are none.
+ */
+json_t *health_reports_mail_table(const struct status *status);
 
 /** After a node has stopped, all others report its silence within this time. */
 enum { REPORTS_DELAY_MS = 5000 };

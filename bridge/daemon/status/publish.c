@@ -37,8 +37,9 @@ static void write_status_file(struct daemon *daemon) {
     for (size_t i = 0; i < status->listed_count; i++) {
         (void)json_array_append_new(nodes, member_json(status, status->listed[i]));
     }
-    json_t *file = json_pack("{s:o, s:o*}", "trouble",
-                             problems_to_json_array(&status->problems, false), "cluster", nodes);
+    json_t *file =
+        json_pack("{s:o, s:o*, s:o*}", "trouble", problems_to_json_array(&status->problems, false),
+                  "cluster", nodes, "mail", health_reports_mail_table(status));
     if (!json_equal(file, daemon->published)) {
         const bool written =
             status_file_publish(control_path(daemon->control), file, &daemon->status_file_fd) == 0;

@@ -24,6 +24,7 @@ struct sampler {
     int64_t history_due;
     pthread_mutex_t lock; /* guards what follows. What is above belongs to the thread */
     struct problem_list latest, cluster;
+    json_t *mail; /* the reports of the holders */
 };
 
 static void add_to_history(const struct slotshare_counter_stat *stat, void *history) {
@@ -55,16 +56,20 @@ static void take_sample(void *arg) {
     if (due) {
         sampler->history_due = clock_ms() + HISTORY_SAMPLE_MS;
     }
+    json_t *mail = NULL;
     if (scan_segment(sampler, due ? sampler->of.history : NULL) == SLOTSHARE_OK) {
         const struct slotshare_segment_stat *stat = &snapshot->segment.stat;
         snapshot->without_slot = bypass_detector_read(sampler->of.detector);
         problem_list_init(&sampler->found, stat->clustered ? stat->node : "");
         problems_detect_in_segment(snapshot, PROBLEM_WAIT_MS, &sampler->found);
+        mail = json_deep_copy(snapshot->reports);
     } else {
         problem_list_init(&sampler->found, "");
     }
     (void)pthread_mutex_lock(&sampler->lock);
     problem_copy(&sampler->latest, &sampler->found);
+    json_decref(sampler->mail);
+    sampler->mail = mail;
     (void)pthread_mutex_unlock(&sampler->lock);
     if (due) {
         web_sample_counter_totals(sampler->of.web);
@@ -93,6 +98,16 @@ void sampler_get_problems(struct sampler *sampler, struct problem_list *out) {
         problem_copy(out, &sampler->latest);
         (void)pthread_mutex_unlock(&sampler->lock);
     }
+}
+
+json_t *sampler_get_mail_reports(struct sampler *sampler) {
+    if (sampler == NULL) {
+        return NULL;
+    }
+    (void)pthread_mutex_lock(&sampler->lock);
+    json_t *copy = json_deep_copy(sampler->mail);
+    (void)pthread_mutex_unlock(&sampler->lock);
+    return copy;
 }
 
 void sampler_set_cluster_problems(struct sampler *sampler, const struct problem_list *problems) {

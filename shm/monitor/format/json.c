@@ -4,6 +4,7 @@
  */
 #include "shm/monitor/format/json.h"
 
+#include "shm/monitor/format/mail.h"
 #include "shm/monitor/health/list.h"
 #include "shm/system/clock.h"
 #include "shm/util/text.h"
@@ -63,6 +64,7 @@ json_t *snapshot_json(const struct snapshot *snapshot) {
     json_t *cluster = json_object_get(snapshot->status_file, "cluster");
     (void)json_object_set_new(root, "cluster",
                               cluster != NULL ? json_incref(cluster) : json_array());
+    (void)json_object_set(root, "mail", snapshot->mail);
     for (enum view_name name = 0; name < VIEWS && root != NULL; name++) {
         if (json_object_set_new(root, view_get(name)->name, snapshot_rows_json(snapshot, name)) !=
             0) {
@@ -126,6 +128,7 @@ void snapshot_json_help(FILE *out) {
           "    wants            these, and those that are requested\n"
           "    unheard          an array of the members that it does not hear\n",
           out);
+    mail_table_describe_json(out);
     print_view_help(out, VIEW_BLOCKED);
     print_view_help(out, VIEW_SEGMENT);
     for (enum view_name name = 0; name < VIEWS; name++) {

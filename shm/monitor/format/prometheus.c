@@ -7,6 +7,7 @@
 #include <time.h>
 
 #include "conf/base/sender.h"
+#include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/view.h"
 #include "shm/monitor/health/list.h"
 #include "shm/util/text.h"
@@ -64,7 +65,7 @@ static const char *write_metric_help(const struct metric *metric, char out[128])
     return out;
 }
 
-static void write_escaped_label(FILE *out, const char *text) {
+void metrics_write_label(FILE *out, const char *text) {
     char clean[TEXT_ESCAPED(1024)];
     text_escape(clean, sizeof clean, text);
     fputc('"', out);
@@ -106,7 +107,7 @@ static void write_metric_sample(FILE *out, const struct metric *metric,
     fprintf(out, "slotshare_%s", metric->name);
     if (labels[metric->view] != NULL) {
         fprintf(out, "{%s=", labels[metric->view]);
-        write_escaped_label(out, view_cell_text(view_get(metric->view)->column, row));
+        metrics_write_label(out, view_cell_text(view_get(metric->view)->column, row));
         if (metric->view == VIEW_COUNTERS) {
             fprintf(out, ",scope=\"%s\"", ((const struct counter_row *)row)->scope);
         }
@@ -130,11 +131,11 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
                                    "# HELP slotshare_segment_info ",
           out);
     fputs("The segment, and this node.\nslotshare_segment_info{name=", out);
-    write_escaped_label(out, segment->name);
+    metrics_write_label(out, segment->name);
     fputs(",node=", out);
-    write_escaped_label(out, segment->node);
+    metrics_write_label(out, segment->node);
     fprintf(out, ",layout=\"%" PRIu32 "\",version=", segment->layout);
-    write_escaped_label(out, slotshare_version());
+    metrics_write_label(out, slotshare_version());
     fputs("} 1\n", out);
 }
 
@@ -159,7 +160,7 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
         const int64_t age = row->since != 0 ? time(NULL) - row->since : 0;
         for (size_t i = 0; i < sizeof label / sizeof *label; i++) {
             fprintf(out, "%s%s=", i == 0 ? "slotshare_trouble_seconds{" : ",", label[i][0]);
-            write_escaped_label(out, label[i][1]);
+            metrics_write_label(out, label[i][1]);
         }
         fprintf(out, "} %" PRId64 "\n", age > 0 ? age : 0);
     }
@@ -177,6 +178,7 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
             write_metric_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
         }
     }
+    mail_table_write_metrics(out, format, snapshot->mail);
     write_all_problem_metrics(out, format, snapshot);
     metrics_write_head(out, format, "counters_left_out", "Counters that are not shown here");
     fprintf(out, "slotshare_counters_left_out %zu\n", snapshot->left_out);
@@ -199,5 +201,6 @@ void metrics_describe(FILE *out) {
         fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name,
                 write_metric_help(&metrics[i], help));
     }
+    mail_table_describe_metrics(out);
     fputs("  slotshare_trouble_seconds\n      " PROBLEM_HELP "\n", out);
 }

@@ -32,3 +32,6 @@ void metrics_write_head(FILE *out, enum metrics_format format, const char *name,
 
 /** Print the name and meaning of each metric. */
 void metrics_describe(FILE *out);
+
+/** Write the value of a label, in quotes. */
+void metrics_write_label(FILE *out, const char *text);

@@ -12,6 +12,7 @@
 #include "shm/monitor/bypass/detect_bypass.h"
 #include "shm/monitor/health/gate_problems.h"
 #include "shm/monitor/health/list.h"
+#include "shm/monitor/health/mail_problems.h"
 #include "shm/util/text.h"
 
 enum { FULL_PERCENT = 90, DAY_S = 86400 };
@@ -340,6 +341,7 @@ void problems_detect_in_segment(const struct snapshot *snapshot, int64_t wait_ms
     add_bypass_problem(snapshot->without_slot, out);
     add_idle_slots_problem(snapshot->without_slot, out);
     problem_add_gate(&snapshot->gate, out);
+    problem_add_mail_reports(snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
 }
 
@@ -390,6 +392,19 @@ static void add_published_problems(const struct snapshot *snapshot, int64_t wait
     }
 }
 
+static void add_unserved_quota_problem(const char *counter, struct problem_list *out) {
+    char cost[PROBLEM_PART_MAX];
+    const struct problem_facts facts = {.kind = "bridge-dead",
+                                        .level = PROBLEM_CRITICAL,
+                                        .cost = cost,
+                                        .advice = "start it",
+                                        .command = "systemctl start slotshare-bridge"};
+    (void)snprintf(cost, sizeof cost,
+                   "mail under %.300s waits, because only the bridge remembers what was sent",
+                   counter);
+    problem_add(out, &facts, "the bridge does not run");
+}
+
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
     static const struct problem_facts dead = {.kind = "bridge-dead",
                                               .level = PROBLEM_CRITICAL,
@@ -406,6 +421,7 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     add_idle_slots_problem(snapshot->without_slot, out);
     add_published_problems(snapshot, wait_ms, out);
     problem_add_gate(&snapshot->gate, out);
+    problem_add_mail_reports(snapshot->reports, out);
     add_segment_table_problems(snapshot, out);
     const bool starts = problem_list_find(out, "start-waits", NULL, NULL) != NULL;
     if (snapshot->status_file == NULL || snapshot->only != NULL || starts) {
@@ -418,6 +434,9 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     }
     if (!stat->clustered && stat->drained) {
         add_drained_node_note("", out);
+    }
+    if (snapshot->unserved_quota[0] != '\0' && !starts) {
+        add_unserved_quota_problem(snapshot->unserved_quota, out);
     }
     if (!stat->clustered || starts) {
         return;

@@ -98,6 +98,9 @@ static int run_changes(const struct command *self, int argc, char **argv) {
     const int64_t since =
         settings.hours > 0 ? time(NULL) - settings.hours * HOUR_S : start_of_day(-1);
     init_bridge_client(&settings.ask, self);
+    if (single_host_lacks_bridge(&settings.ask)) {
+        return EX_UNAVAILABLE;
+    }
     const int status =
         ask_bridge(&settings.ask,
                    json_pack("{s:s, s:I, s:o}", "command", "changes", "since", (json_int_t)since,
@@ -128,6 +131,8 @@ const struct command command_changes = {
     .program = "slotshare changes",
     .synopsis = "[OPTION]... [NAME]",
     .summary = "show who changed what, and whether it is in force",
+    .examples = "slotshare changes\n"
+                "slotshare changes --hours 168 google",
     .details =
         "Lists what files, overrides, drains and receivers' replies have changed on all nodes,\n"
         "the newest last. Older overrides and drains are listed while they last, and all changes\n"

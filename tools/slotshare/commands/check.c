@@ -165,6 +165,8 @@ const struct command command_check = {
     .program = "slotshare check",
     .synopsis = "[OPTION]... [FILE]",
     .summary = "check a configuration file",
+    .examples = "slotshare check\n"
+                "slotshare check draft.ini",
     .details =
         "Prints all errors on standard error, as 'file:line: message'. If there are none,\n"
         "prints a summary on standard output, and then each limit in words. Prints a warning for\n"

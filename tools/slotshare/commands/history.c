@@ -134,6 +134,9 @@ static int run_history(const struct command *self, int argc, char **argv) {
     }
     const char *counter = first < argc ? argv[first] : "";
     init_bridge_client(&settings.ask, self);
+    if (single_host_lacks_bridge(&settings.ask)) {
+        return EX_UNAVAILABLE;
+    }
     int status = ask_bridge_for_history(self, &settings.ask, settings.hours, counter, &answer);
     if (status != EX_OK) {
         return status;
@@ -159,6 +162,8 @@ const struct command command_history = {
     .program = "slotshare history",
     .synopsis = "[OPTION]... [COUNTER]",
     .summary = "show what the limits did in the last hours",
+    .examples = "slotshare history\n"
+                "slotshare history --hours 168 google",
     .details =
         "For each limit: the connections of this host that got a slot, and those that were\n"
         "refused; the longest wait on any node, and how long the limit was full or held mail\n"

@@ -363,6 +363,8 @@ const struct command command_member = {
     .program = "slotshare member",
     .synopsis = "[OPTION]... add NAME URL\nslotshare member [OPTION]... remove NAME",
     .summary = "add a member to the cluster, or remove one",
+    .examples = "slotshare member add mta4 tls+tcp://mta4.example.com:7946\n"
+                "slotshare member remove mta4",
     .details =
         "Changes the member list of the whole cluster, so run it once, on any node. The bridges\n"
         "remember the change, and pass it on. If the configuration file of this node can be\n"

@@ -135,6 +135,7 @@ const struct command command_mx = {
     .program = "slotshare mx",
     .synopsis = "[OPTION]... DOMAIN",
     .summary = "list the MX hosts of a domain, and the limit of each",
+    .examples = "slotshare mx gmail.com",
     .details =
         "Looks up the MX records of the domain, and prints a line for each host:\n"
         "\n"

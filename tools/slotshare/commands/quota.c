@@ -99,6 +99,7 @@ const struct command command_quota = {
     .program = "slotshare quota",
     .synopsis = "[OPTION]... set-used COUNTER NUMBER",
     .summary = "state how much of a quota is used",
+    .examples = "slotshare quota set-used host:relay.example,messages 120",
     .details =
         "After a fault, slotshare may not know what was sent under a quota, and holds mail back\n"
         "to be safe. Look up the true NUMBER, for example in the dashboard of your relay, and\n"

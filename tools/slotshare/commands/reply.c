@@ -253,6 +253,8 @@ const struct command command_reply = {
     .program = "slotshare reply",
     .synopsis = "[OPTION]... [REPLY | FILE]...",
     .summary = "print what receivers' replies mean for limits",
+    .examples = "slotshare reply --summary /var/log/mail.log\n"
+                "slotshare reply '421 too many connections'",
     .details =
         "A FILE is a log of Postfix or Exim, or the output of journalctl, also as JSON or "
         "gzipped.\n"

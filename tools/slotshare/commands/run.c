@@ -332,6 +332,7 @@ const struct command command_run = {
     .program = "slotshare run",
     .synopsis = "[OPTION]... [--] COMMAND [ARGUMENT]...",
     .summary = "run a command while holding a slot",
+    .examples = "slotshare run --domain example.com --wait 60 -- ./send-newsletter",
     .details =
         "Acquires a slot for a connection of binding B to host H for domain D, runs COMMAND,\n"
         "and releases the slot when COMMAND has ended. Give at least one of these names, and\n"

@@ -10,15 +10,17 @@
 #include <unistd.h>
 
 #include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/monitor/format/mail.h"
 #include "shm/monitor/format/tables.h"
 #include "shm/monitor/health/list.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/postfix_health.h"
 #include "tools/slotshare/quota_breakdown.h"
+#include "tools/slotshare/status_brief.h"
 
 struct settings {
     struct ask ask;
-    bool json, check;
+    bool json, check, verbose;
 };
 
 static const struct option_row option_rows[] = {
@@ -28,6 +30,8 @@ static const struct option_row option_rows[] = {
     {'c', OPTION_FLAG, "check", NULL, AT(check), 0, 0,
      "for a monitoring system: the exit status is 0 if all is well,\n"
      "1 after a warning, 2 if something is critical, 3 if unknown"},
+    {'v', OPTION_FLAG, "verbose", NULL, AT(verbose), 0, 0,
+     "also on a terminal, print epochs, digests, the session and each member"},
     OPTION_ROW_HELP,
 };
 
@@ -254,12 +258,23 @@ static int monitoring_exit_status(const struct problem_list *problems, bool know
     return known ? (int)problem_worst_level(problems) : EXIT_UNKNOWN;
 }
 
-static void print_status(const json_t *status, const struct problem_list *problems, bool known,
-                         bool single) {
+/* A file that is outdated, or unknown to the others, is explained by its digests. */
+static bool wants_brief_status(const struct settings *settings, const json_t *status) {
+    return isatty(STDOUT_FILENO) && !settings->verbose &&
+           json_object_get(status, "reverts") == NULL && json_object_get(status, "foreign") == NULL;
+}
+
+static void print_status(const json_t *status, const json_t *mail,
+                         const struct problem_list *problems, bool known, bool single) {
     if (known && problem_worst_level(problems) == PROBLEM_NOTE) {
         puts("OK");
     }
     tables_show_problem(stdout, problems);
+    if (mail_table_has_figures(mail)) {
+        putchar('\n');
+        mail_table_print(stdout, mail);
+        putchar('\n');
+    }
     if (single) {
         print_line(stdout, "segment      %s, of a single host", field_text(status, "path"));
         print_bypass_status(status);
@@ -323,9 +338,14 @@ static int show_status(const struct settings *settings, const struct segment_rea
     if (settings->json) {
         (void)json_object_set_new(status, "trouble", problems_json(&problems));
         (void)json_object_set(status, "nodes", json_object_get(snapshot->status_file, "cluster"));
+        (void)json_object_set(status, "mail", snapshot->mail);
         result = command_print_json(ask->program, status);
     } else {
-        print_status(status, &problems, known, single);
+        if (snapshot->mail != NULL && wants_brief_status(settings, status)) {
+            status_print_brief(status, snapshot, &problems);
+        } else {
+            print_status(status, snapshot->mail, &problems, known, single);
+        }
         json_decref(status);
         result = command_flush_stdout(ask->program, EX_OK);
     }
@@ -372,7 +392,9 @@ static int run_status(const struct command *self, int argc, char **argv) {
 const struct command command_status = {
     .program = "slotshare status",
     .synopsis = "[OPTION]...",
-    .summary = "show what is wrong, and which configuration the members run",
+    .summary = "show what is wrong, which mail waits, and until when",
+    .examples = "slotshare status\n"
+                "slotshare status --check",
     .details =
         "Begins with the list of what is wrong in the whole cluster: what, since when, what it\n"
         "costs, and what to type. Only root sees which programs of other users have connections\n"
@@ -380,7 +402,10 @@ const struct command command_status = {
         "'shmstat --help'. If a part of a quota is only assumed or set aside, the lines 'quota'\n"
         "say how much, why and until when, for the five most used ones ('quotas' in JSON).\n"
         "\n"
-        "Then asks the bridge of this host for the configuration in force, the pending one and "
+        "The table of mail shows, for each limit, the messages that wait in the Postfix queues of\n"
+        "all hosts, and when they will be gone. In JSON it is 'mail', as in 'shmstat --help'.\n"
+        "\n"
+        "In a pipe, or with --verbose, also prints the configuration in force, the pending one, "
         "the\n"
         "members that it waits for, and the coordinator. For each member, prints the epoch and\n"
         "digest that it has committed, and the digest of the file that it proposes. Members\n"

@@ -25,7 +25,8 @@ static void print_verdict(const struct found *found, int columns) {
 
 static void print_mail_queue_size(const struct found *found, int columns) {
     const struct backlog *backlog = &found->backlog;
-    const char *domain = found->connection.domain;
+    const char *domain =
+        found->target.relay.is_certain ? found->target.text : found->connection.domain;
     char text[LINE_BYTES];
     char oldest[64] = "";
     if (backlog->server == NULL) {

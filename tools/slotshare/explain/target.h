@@ -6,6 +6,7 @@
  */
 #include "shm/monitor/snapshot.h"
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/explain/relay.h"
 #include "tools/slotshare/mx_lookup.h"
 
 struct target {
@@ -15,9 +16,10 @@ struct target {
     char binding[SLOTSHARE_BINDING_MAX + 1];
     char domain[SLOTSHARE_DOMAIN_MAX + 1];
     char host[SLOTSHARE_DOMAIN_MAX + 1];
-    struct mx_list mx; /**< none: see `status` */
-    size_t full;       /**< MX hosts to which this binding gets no slot now */
-    int status;        /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
+    struct mx_list mx;  /**< none: see `status` */
+    size_t full;        /**< MX hosts to which this binding gets no slot now */
+    int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
+    struct relay relay; /**< of Postfix; if is_certain, the connection is to it */
     char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< or this one: the text is not of a connection */
     char other[SLOTSHARE_COUNTER_MAX +
                1]; /**< a counter that delays the mail of that one; "": none */

@@ -1,0 +1,232 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/monitor/format/mail.h"
+
+#include <inttypes.h>
+#include <string.h>
+
+#include "shm/monitor/mail/table.h"
+#include "shm/util/json_fields.h"
+#include "shm/util/text.h"
+
+/* ---- for people ---- */
+
+enum { COLUMNS = 5, CELL_BYTES = 96, GAP = 3, LINE_COLUMNS = 100 };
+
+struct line {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    char cell[COLUMNS][CELL_BYTES];
+};
+
+static bool has_number(const json_t *row, const char *key) {
+    return json_is_integer(json_object_get(row, key)) && field_number(row, key) >= 0;
+}
+
+/* Write "4,210". */
+static struct short_text grouped(int64_t number) {
+    struct short_text out = {""};
+    char digits[24];
+    const int length = snprintf(digits, sizeof digits, "%" PRId64, number);
+    for (int i = 0, at = 0; i < length; i++) {
+        if (i > 0 && (length - i) % 3 == 0) {
+            out.text[at++] = ',';
+        }
+        out.text[at++] = digits[i];
+    }
+    return out;
+}
+
+/* Write a time with one unit, because the estimate is not more exact. */
+static struct short_text rounded_duration(int64_t ms) {
+    static const struct {
+        int64_t from_s, seconds;
+        const char *name;
+    } units[] = {{172800, 86400, "days"}, {7200, 3600, "h"}, {120, 60, "min"}, {0, 1, "s"}};
+    struct short_text out;
+    size_t i = 0;
+    while (ms / 1000 < units[i].from_s) {
+        i++;
+    }
+    (void)snprintf(out.text, sizeof out.text, "%" PRId64 " %s",
+                   (ms / 1000 + units[i].seconds / 2) / units[i].seconds, units[i].name);
+    return out;
+}
+
+static void set_cell(char cell[CELL_BYTES], const json_t *row, const char *key,
+                     struct short_text (*format)(int64_t number)) {
+    const char *absent = field_equals(row, "state", MAIL_EMPTY) ? "-" : "unknown";
+    (void)snprintf(cell, CELL_BYTES, "%s",
+                   has_number(row, key) ? format(field_number(row, key)).text : absent);
+}
+
+static void set_forecast(char cell[CELL_BYTES], const json_t *row) {
+    if (field_equals(row, "state", MAIL_EMPTY)) {
+        (void)snprintf(cell, CELL_BYTES, "-");
+    } else if (field_equals(row, "state", MAIL_STUCK)) {
+        (void)snprintf(cell, CELL_BYTES, "STUCK");
+    } else if (field_equals(row, "state", MAIL_CLOSED) && has_number(row, "opens_at")) {
+        (void)snprintf(cell, CELL_BYTES, "opens %s",
+                       text_day_and_time(field_number(row, "opens_at")).text);
+    } else if (field_equals(row, "state", MAIL_CLOSED)) {
+        (void)snprintf(cell, CELL_BYTES, "closed");
+    } else {
+        set_cell(cell, row, "empty_in_ms", rounded_duration);
+    }
+}
+
+static struct line line_of(const json_t *row) {
+    static const char prefix[] = "limit:";
+    struct line line = {.cell = {"-"}};
+    const char *name = field_text(row, "name");
+    name += strncmp(name, prefix, strlen(prefix)) == 0 ? strlen(prefix) : 0;
+    (void)snprintf(line.name, sizeof line.name, "%s", name);
+    (void)text_make_printable(line.name);
+    if (has_number(row, "connections") && has_number(row, "connection_limit")) {
+        (void)snprintf(line.cell[0], CELL_BYTES, "%s of %s",
+                       grouped(field_number(row, "connections")).text,
+                       grouped(field_number(row, "connection_limit")).text);
+    }
+    set_cell(line.cell[1], row, "queued", grouped);
+    set_cell(line.cell[2], row, "sent_per_minute", grouped);
+    set_cell(line.cell[3], row, "oldest_ms", rounded_duration);
+    set_forecast(line.cell[4], row);
+    return line;
+}
+
+/* width: of the names, and then of each column */
+static void widen_columns(const struct line *line, int width[COLUMNS + 1]) {
+    for (size_t i = 0; i <= COLUMNS; i++) {
+        const int needed = text_width(i == 0 ? line->name : line->cell[i - 1]);
+        width[i] = needed > width[i] ? needed : width[i];
+    }
+}
+
+static void print_aligned(FILE *out, const struct line *line, const int width[COLUMNS + 1]) {
+    fprintf(out, "%s%*s", line->name, width[0] - text_width(line->name), "");
+    for (size_t i = 0; i < COLUMNS; i++) {
+        fprintf(out, "%*s", GAP + width[i + 1], line->cell[i]);
+    }
+    fputc('\n', out);
+}
+
+static void print_rows(FILE *out, const json_t *rows) {
+    static const struct line titles = {"LIMIT",
+                                       {"CONNECTIONS", "QUEUED", "SENT/MIN", "OLDEST", "EMPTY IN"}};
+    int width[COLUMNS + 1] = {0};
+    size_t i;
+    json_t *row;
+    widen_columns(&titles, width);
+    json_array_foreach(rows, i, row) {
+        const struct line line = line_of(row);
+        widen_columns(&line, width);
+    }
+    print_aligned(out, &titles, width);
+    json_array_foreach(rows, i, row) {
+        const struct line line = line_of(row);
+        print_aligned(out, &line, width);
+    }
+}
+
+static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
+    char text[1024] = "";
+    size_t i;
+    json_t *host;
+    FILE *sentence = json_array_size(hosts) > 0 ? fmemopen(text, sizeof text - 1, "w") : NULL;
+    if (sentence == NULL) {
+        return;
+    }
+    fputs("Queued mail is not counted on", sentence);
+    json_array_foreach(hosts, i, host) {
+        const char *name = json_string_length(host) > 0 ? json_string_value(host) : "this host";
+        fprintf(sentence, "%s %s", i > 0 ? "," : "", name);
+    }
+    fputs(": no Postfix reports its queue there.", sentence);
+    (void)fclose(sentence);
+    const int columns = terminal_width(out);
+    text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, 0, 0);
+}
+
+bool mail_table_has_figures(const json_t *table) {
+    return has_number(json_array_get(json_object_get(table, "limits"), 0), "queued");
+}
+
+void mail_table_print(FILE *out, const json_t *table) {
+    const json_t *rows = json_object_get(table, "limits");
+    const json_t *uncounted = json_object_get(table, "uncounted_on");
+    const int64_t untried = field_number(table, "untried");
+    if (json_array_size(rows) > 0) {
+        print_rows(out, rows);
+    } else if (json_array_size(uncounted) == 0 && untried == 0) {
+        fputs("No mail waits for a limit.\n", out);
+    }
+    if (field_is_true(table, "left_out")) {
+        fputs("Further limits have shorter queues.\n", out);
+    }
+    if (untried > 0) {
+        fprintf(out, "Not tried yet, so under no known limit: %s message%s.\n",
+                grouped(untried).text, untried == 1 ? "" : "s");
+    }
+    print_uncounted_hosts(out, uncounted);
+}
+
+/* ---- for programs ---- */
+
+static const struct mail_metric {
+    const char *name, *field, *help;
+    int divisor;
+} metrics[] = {
+    {"mail_queued", "queued", "Messages that wait under a limit, in the whole cluster", 1},
+    {"mail_sent_per_minute", "sent_per_minute",
+     "Messages sent under a limit in the last minute, in the whole cluster", 1},
+    {"mail_oldest_seconds", "oldest_ms", "Age of the oldest message that waits under a limit",
+     1000},
+    {"mail_empty_in_seconds", "empty_in_ms",
+     "Estimated time until the messages that wait under a limit are sent; omitted if unknown",
+     1000},
+};
+enum { METRICS = sizeof metrics / sizeof *metrics };
+
+#define UNCOUNTED_NAME "mail_uncounted_hosts"
+#define UNCOUNTED_HELP "Hosts whose queues the other metrics of mail do not include"
+
+void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table) {
+    size_t i;
+    json_t *row;
+    for (const struct mail_metric *metric = metrics; metric < metrics + METRICS; metric++) {
+        metrics_write_head(out, format, metric->name, metric->help);
+        json_array_foreach(json_object_get(table, "limits"), i, row) {
+            if (has_number(row, metric->field)) {
+                fprintf(out, "slotshare_%s{limit=", metric->name);
+                metrics_write_label(out, field_text(row, "name"));
+                fprintf(out, "} %" PRId64 "\n", field_number(row, metric->field) / metric->divisor);
+            }
+        }
+    }
+    metrics_write_head(out, format, UNCOUNTED_NAME, UNCOUNTED_HELP);
+    fprintf(out, "slotshare_" UNCOUNTED_NAME " %zu\n",
+            json_array_size(json_object_get(table, "uncounted_on")));
+}
+
+void mail_table_describe_metrics(FILE *out) {
+    for (size_t i = 0; i < METRICS; i++) {
+        fprintf(out, "  slotshare_%s\n      %s\n", metrics[i].name, metrics[i].help);
+    }
+    fputs("  slotshare_" UNCOUNTED_NAME "\n      " UNCOUNTED_HELP "\n", out);
+}
+
+void mail_table_describe_json(FILE *out) {
+    fputs("  mail: the mail that waits in the whole cluster; an unknown figure is null\n"
+          "    uncounted_on     an array of the hosts that report no queue; empty name: this one\n"
+          "    untried          messages whose limits are not known yet\n"
+          "    left_out         whether further limits have queued mail\n"
+          "    limits           an array, the longest queue first, with these fields:\n"
+          "    name             of the limit's counter for connections\n"
+          "    state            queued, empty, closed, stuck or unknown\n"
+          "    connections      in use\n"
+          "    connection_limit the most that are allowed\n"
+          "    queued           messages, without those that a receiver has deferred\n"
+          "    sent_per_minute  messages in the last minute\n"
+          "    oldest_ms        age of the oldest queued message\n"
+          "    empty_in_ms      estimated time until they are sent, if no more mail comes\n"
+          "    opens_at         of closed: in seconds since 1970\n",
+          out);
+}

@@ -1,0 +1,20 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Write the table of mail (shm/monitor/mail/table.h) for people, and as metrics. It can come from
+ * the status file, so it is not trusted. */
+#include <jansson.h>
+#include <stdio.h>
+
+#include "shm/monitor/format/prometheus.h"
+
+/** Does it have a row that a host has reported? */
+bool mail_table_has_figures(const json_t *table);
+
+/** Print the table, and below it what it does not count. */
+void mail_table_print(FILE *out, const json_t *table);
+
+void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table);
+
+/** Describe the metrics, and the JSON, for --help. */
+void mail_table_describe_metrics(FILE *out);
+void mail_table_describe_json(FILE *out);

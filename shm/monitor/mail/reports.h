@@ -1,0 +1,61 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Read the reports in which holders of slots publish their warnings and the mail that waits in
+ * their server's queue. Each is a file NAME.report-* beside the segment, which its holder locks and
+ * rewrites every few seconds (tools/lib/report.h). It has one JSON object. Readers ignore unknown
+ * fields, and files of another format. Thread-safe.
+ *
+ *     format      MAIL_REPORT_FORMAT
+ *     server      the mail server, such as "Postfix"
+ *     time        of writing, in seconds since 1970
+ *     warnings    [{"about": a word, "text"}]
+ *     listed      whether the queue could be listed
+ *     untried     messages whose limits are not known, because none like them was tried yet
+ *     left_out    whether further limits have queued mail
+ *     limits      an array, the longest backlog first:
+ *       name        that of its counters, without the part that names an option
+ *       queued, recipients, oldest_s
+ *       sent        messages in the last minute
+ *       pace        messages per minute since sending began, if that was less than a minute ago
+ *       idle_s      since the last message was sent; 0: unknown
+ *       stuck_s     for how long no limit has explained why nothing is sent; 0: mail is not stuck
+ *       closed      the queued messages of which some limit is closed
+ *       opens_at    when those open, in seconds since 1970; 0: unknown
+ *       open_ended  whether its mail has a limit for which no time can be estimated
+ *       connections {"used", "limit", "per_node"}; absent: it does not limit them
+ *       rates       the limits for messages and recipients that apply to its mail, also those of
+ *                   other names: [{"counter", "of", "recipients", "per_node", "used", "limit",
+ *                   "window_s", "retry_s"}]
+ *
+ * The contents are not trusted, and other nodes' come by gossip.
+ */
+#include <jansson.h>
+#include <stdint.h>
+
+#include <slotshare/slotshare.h>
+
+#define MAIL_REPORT_ENDING "report-"
+#define MAIL_ROW_OF_SENDERS "senders" /**< one name for the counters of all of them */
+
+enum {
+    MAIL_REPORT_FORMAT = 1,
+    MAIL_REPORT_LIMITS = 20,  /**< rows of a report, and of the table of mail */
+    MAIL_REPORT_STALE_S = 60, /**< a holder that has not written for so long hangs */
+    MAIL_REPORTS_MAX = 16     /**< of one segment */
+};
+
+/** Parse a report. @return a new object; NULL: it is none of this format */
+json_t *mail_report_parse(const char *text, size_t size);
+
+/** Read the reports of the holders that run. Those that hang get "silent": true.
+ * @param segment  path of the segment
+ * @return a new array; NULL: no memory */
+json_t *mail_reports_read(const char *segment);
+
+/** Get a number of a report, which sums and products of two cannot overflow. Invalid ones are 0. */
+int64_t mail_report_number(const json_t *object, const char *key);
+
+/** Write the name of the row to which a counter belongs: "limit:google" for
+ * "limit:google,messages". */
+void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]);

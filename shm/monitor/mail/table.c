@@ -1,0 +1,303 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/monitor/mail/table.h"
+
+#include <math.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "shm/monitor/mail/reports.h"
+#include "shm/util/json_fields.h"
+#include "shm/util/text.h"
+
+enum { ROWS_MAX = 256, MINUTE_S = 60 };
+
+struct row {
+    const char *name;
+    int64_t queued, recipients, oldest_s, sent, pace, closed, opens_at;
+    int64_t idle_s;          /* the least of the hosts that know it; 0: none does */
+    int64_t used, limit;     /* connections */
+    const json_t *last_host; /* whose limit per node was added last */
+    bool limits_connections, is_stuck, is_open_ended;
+    double rates_s; /* the time that the slowest rate limit needs for the queue */
+    bool is_paused; /* by a long window, so `pace` says nothing about the future */
+};
+
+struct rows {
+    struct row row[ROWS_MAX];
+    size_t count;
+    int64_t untried;
+    bool left_out;
+};
+
+static int64_t larger(int64_t a, int64_t b) {
+    return a > b ? a : b;
+}
+
+static struct row *find_row(struct rows *rows, const char *name) {
+    for (size_t i = 0; i < rows->count; i++) {
+        if (strcmp(rows->row[i].name, name) == 0) {
+            return &rows->row[i];
+        }
+    }
+    return NULL;
+}
+
+static bool has_figures(const json_t *report) {
+    return field_is_true(report, "listed") && !field_is_true(report, "silent");
+}
+
+/* ---- sums ---- */
+
+/* Each host sees the use of the whole cluster, unless the limit is one for each host. */
+static void add_connections(struct row *row, const json_t *host, const json_t *connections) {
+    const int64_t used = mail_report_number(connections, "used");
+    const int64_t limit = mail_report_number(connections, "limit");
+    row->limits_connections = true;
+    if (!field_is_true(connections, "per_node")) {
+        row->used = larger(row->used, used);
+        row->limit = larger(row->limit, limit);
+    } else if (row->last_host != host) {
+        row->last_host = host;
+        row->used += used;
+        row->limit += limit;
+    }
+}
+
+static void add_entry(struct rows *rows, const json_t *host, const json_t *entry) {
+    struct row *row = find_row(rows, field_text(entry, "name"));
+    if (row == NULL && rows->count == ROWS_MAX) {
+        rows->left_out = true;
+        return;
+    }
+    if (row == NULL) {
+        row = &rows->row[rows->count++];
+        row->name = field_text(entry, "name");
+    }
+    const int64_t idle_s = mail_report_number(entry, "idle_s");
+    const int64_t opens_at = field_number(entry, "opens_at");
+    row->queued += mail_report_number(entry, "queued");
+    row->recipients += mail_report_number(entry, "recipients");
+    row->sent += mail_report_number(entry, "sent");
+    row->pace += mail_report_number(entry, "pace");
+    row->oldest_s = larger(row->oldest_s, mail_report_number(entry, "oldest_s"));
+    row->opens_at = larger(row->opens_at, opens_at < UINT32_MAX ? opens_at : 0);
+    row->is_stuck |= mail_report_number(entry, "stuck_s") > 0;
+    row->is_open_ended |= field_is_true(entry, "open_ended");
+    row->closed += mail_report_number(entry, "closed");
+    if (idle_s > 0 && (row->idle_s == 0 || idle_s < row->idle_s)) {
+        row->idle_s = idle_s;
+    }
+    if (json_object_get(entry, "connections") != NULL) {
+        add_connections(row, host, json_object_get(entry, "connections"));
+    }
+}
+
+/* ---- the estimate ---- */
+
+static bool is_used_up(const json_t *rate) {
+    return mail_report_number(rate, "retry_s") > 0 &&
+           10 * mail_report_number(rate, "used") >= 9 * mail_report_number(rate, "limit");
+}
+
+/* A sliding window admits new events as the old ones leave it, so the last window repeats itself.
+ * Its events are taken to lie evenly between the oldest one and the last message. */
+static double seconds_to_admit(const json_t *rate, int64_t demand, int64_t idle_s) {
+    const int64_t limit = mail_report_number(rate, "limit");
+    const double window = (double)mail_report_number(rate, "window_s");
+    const int64_t rest = demand - larger(0, limit - mail_report_number(rate, "used"));
+    if (limit == 0 || rest <= 0) {
+        return 0;
+    }
+    const int64_t whole_windows = (rest - 1) / limit;
+    if (!is_used_up(rate)) {
+        return (double)(whole_windows + 1) * window;
+    }
+    const double first = (double)mail_report_number(rate, "retry_s");
+    const double spread = fmax(0, window - first - (double)idle_s);
+    return first + (double)whole_windows * window +
+           spread * (double)(rest - whole_windows * limit) / (double)limit;
+}
+
+static int64_t demand_in_report(const json_t *report, const char *name, const char *key) {
+    size_t i;
+    json_t *entry;
+    json_array_foreach(json_object_get(report, "limits"), i, entry) {
+        if (field_equals(entry, "name", name)) {
+            return mail_report_number(entry, key);
+        }
+    }
+    return 0;
+}
+
+/* Mail leaves in the order of arrival, so it waits for the whole queue of each of its limits. */
+static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
+                       const json_t *rate) {
+    const struct row *of = find_row(rows, field_text(rate, "of"));
+    const bool is_of_recipients = field_is_true(rate, "recipients");
+    if (of == NULL) {
+        return;
+    }
+    int64_t demand = is_of_recipients ? of->recipients : of->queued;
+    if (field_is_true(rate, "per_node")) {
+        demand = demand_in_report(report, of->name, is_of_recipients ? "recipients" : "queued");
+    }
+    const double seconds = seconds_to_admit(rate, demand, of->idle_s);
+    row->rates_s = fmax(row->rates_s, seconds);
+    row->is_paused |=
+        seconds > 0 && is_used_up(rate) && mail_report_number(rate, "window_s") >= MINUTE_S;
+}
+
+static void apply_rates(struct rows *rows, const json_t *report, const json_t *entry) {
+    struct row *row = find_row(rows, field_text(entry, "name"));
+    size_t i;
+    json_t *rate;
+    if (row == NULL || mail_report_number(entry, "queued") == 0) {
+        return;
+    }
+    json_array_foreach(json_object_get(entry, "rates"), i, rate) {
+        apply_rate(rows, row, report, rate);
+    }
+}
+
+static json_t *empty_in_ms_json(const struct row *row) {
+    enum { MOST_S = 1000000000 };
+    if (row->queued == 0) {
+        return json_integer(0);
+    }
+    if (row->is_stuck || row->is_open_ended || row->closed > 0 ||
+        (row->pace == 0 && !row->is_paused)) {
+        return json_null();
+    }
+    const double at_pace = row->is_paused ? 0 : (double)row->queued * MINUTE_S / (double)row->pace;
+    return json_integer(1000 * (json_int_t)ceil(fmin(fmax(at_pace, row->rates_s), MOST_S)));
+}
+
+/* ---- the table ---- */
+
+static const char *state_of(const struct row *row) {
+    if (row->queued == 0) {
+        return MAIL_EMPTY;
+    }
+    if (row->is_stuck) {
+        return MAIL_STUCK;
+    }
+    return row->closed >= row->queued ? MAIL_CLOSED : MAIL_QUEUED;
+}
+
+static json_t *number_if(bool is_known, int64_t number) {
+    return is_known ? json_integer(number) : json_null();
+}
+
+static json_t *row_json(const struct row *row, bool is_reported) {
+    return json_pack("{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name", text_json(row->name),
+                     "state", is_reported ? state_of(row) : MAIL_UNKNOWN, "connections",
+                     number_if(row->limits_connections, row->used), "connection_limit",
+                     number_if(row->limits_connections, row->limit), "queued",
+                     number_if(is_reported, row->queued), "sent_per_minute",
+                     number_if(is_reported, row->sent), "oldest_ms",
+                     number_if(row->queued > 0, 1000 * row->oldest_s), "empty_in_ms",
+                     is_reported ? empty_in_ms_json(row) : json_null(), "opens_at",
+                     number_if(row->queued > 0 && row->closed >= row->queued && row->opens_at > 0,
+                               row->opens_at));
+}
+
+static int compare_by_backlog(const void *one, const void *other) {
+    const struct row *a = one, *b = other;
+    if (a->is_stuck != b->is_stuck) {
+        return a->is_stuck ? -1 : 1;
+    }
+    if (a->queued != b->queued) {
+        return a->queued > b->queued ? -1 : 1;
+    }
+    if (a->sent != b->sent) {
+        return a->sent > b->sent ? -1 : 1;
+    }
+    return strcmp(a->name, b->name);
+}
+
+/* @return false: the host has no report, or one that lacks the queue */
+static bool add_host(struct rows *rows, const json_t *host) {
+    bool is_complete = json_array_size(host) > 0;
+    size_t i, j;
+    json_t *report, *entry;
+    json_array_foreach(host, i, report) {
+        if (!has_figures(report)) {
+            is_complete = false;
+            continue;
+        }
+        rows->untried += mail_report_number(report, "untried");
+        rows->left_out |= field_is_true(report, "left_out");
+        json_array_foreach(json_object_get(report, "limits"), j, entry) {
+            add_entry(rows, host, entry);
+        }
+    }
+    return is_complete;
+}
+
+static void estimate_host(struct rows *rows, const json_t *host) {
+    size_t i, j;
+    json_t *report, *entry;
+    json_array_foreach(host, i, report) {
+        json_array_foreach(has_figures(report) ? json_object_get(report, "limits") : NULL, j,
+                           entry) {
+            apply_rates(rows, report, entry);
+        }
+    }
+}
+
+json_t *mail_table_merge(const json_t *hosts) {
+    struct rows *rows = calloc(1, sizeof *rows);
+    if (rows == NULL) {
+        return NULL;
+    }
+    json_t *uncounted = json_array();
+    json_t *limits = json_array();
+    const char *name;
+    json_t *host;
+    json_object_foreach((json_t *)hosts, name, host) {
+        if (!add_host(rows, host)) {
+            (void)json_array_append_new(uncounted, text_json(name));
+        }
+    }
+    json_object_foreach((json_t *)hosts, name, host) {
+        estimate_host(rows, host);
+    }
+    qsort(rows->row, rows->count, sizeof *rows->row, compare_by_backlog);
+    for (size_t i = 0; i < rows->count; i++) {
+        if (i < MAIL_REPORT_LIMITS) {
+            (void)json_array_append_new(limits, row_json(&rows->row[i], true));
+        } else {
+            rows->left_out |= rows->row[i].queued > 0;
+        }
+    }
+    json_t *table =
+        json_pack("{s:o, s:I, s:o, s:b}", "limits", limits, "untried", (json_int_t)rows->untried,
+                  "uncounted_on", uncounted, "left_out", rows->left_out);
+    free(rows);
+    return table;
+}
+
+void mail_table_add_unreported(json_t *table, slotshare *handle, const char *counter) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    struct slotshare_explanation why;
+    struct row row = {.name = name};
+    json_t *limits = json_object_get(table, "limits");
+    size_t i;
+    json_t *entry;
+    mail_row_name(counter, name);
+    json_array_foreach(limits, i, entry) {
+        if (field_equals(entry, "name", name)) {
+            return;
+        }
+    }
+    if (json_array_size(limits) >= MAIL_REPORT_LIMITS) {
+        return;
+    }
+    if (slotshare_explain_counter(handle, name, &why) == SLOTSHARE_OK &&
+        why.counter[0].limit >= 0) {
+        row.limits_connections = true;
+        row.used = why.counter[0].cluster_in_use;
+        row.limit = why.counter[0].limit;
+    }
+    (void)json_array_append_new(limits, row_json(&row, false));
+}

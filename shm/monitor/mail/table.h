@@ -1,0 +1,25 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * The table of mail: for each limit, how much mail waits on all hosts, how fast it leaves, and when
+ * it will be gone. It is a JSON object, which snapshot_json_help() describes. A figure that nobody
+ * has reported is null, never 0. Thread-safe.
+ */
+#include <jansson.h>
+
+#include <slotshare/slotshare.h>
+
+/** The values of a row's `state`. Programs compare them, so they never change. */
+#define MAIL_STUCK "stuck"
+#define MAIL_CLOSED "closed"
+#define MAIL_QUEUED "queued"
+#define MAIL_EMPTY "empty"
+#define MAIL_UNKNOWN "unknown"
+
+/** Add up the reports of all hosts. This function is pure.
+ * @param hosts  for the name of each, an array of its reports (reports.h); anything else: none
+ * @return a new table; NULL: no memory */
+json_t *mail_table_merge(const json_t *hosts);
+
+/** Add a row for a counter that delays mail, unless a report has it or the table is full. */
+void mail_table_add_unreported(json_t *table, slotshare *handle, const char *counter);

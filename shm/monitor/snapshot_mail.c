@@ -1,0 +1,79 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/monitor/snapshot_mail.h"
+
+#include "conf/cluster/windows.h"
+#include "shm/monitor/health/list.h"
+#include "shm/monitor/mail/reports.h"
+#include "shm/monitor/mail/table.h"
+#include "shm/util/json_fields.h"
+
+void snapshot_check_quota(struct snapshot *snapshot, slotshare *handle, const char *counter,
+                          int64_t window_s) {
+    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
+    struct slotshare_explanation why;
+    struct slotshare_detail detail;
+    if (segment->clustered || segment->bridge_alive || segment->drained ||
+        window_s <= CONF_SECONDS_STORED || snapshot->unserved_quota[0] != '\0' ||
+        slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK ||
+        slotshare_explain_detail(handle, counter, NULL, &detail, sizeof detail) != SLOTSHARE_OK) {
+        return;
+    }
+    const struct slotshare_limit *quota = &why.counter[0];
+    const bool is_unused = quota->in_use == 0 && quota->limit > 0;
+    if (!quota->would_admit && !quota->observed &&
+        (is_unused || (detail.flags & SLOTSHARE_DETAIL_NOT_STORED) != 0)) {
+        (void)snprintf(snapshot->unserved_quota, sizeof snapshot->unserved_quota, "%s", counter);
+    }
+}
+
+/* A holder defers mail without asking if that is in vain, so the counter need not exist. */
+static void check_reported_quotas(struct snapshot *snapshot, slotshare *handle) {
+    size_t i, j, k;
+    json_t *report, *row, *rate;
+    json_array_foreach(snapshot->reports, i, report) {
+        json_array_foreach(json_object_get(report, "limits"), j, row) {
+            json_array_foreach(json_object_get(row, "rates"), k, rate) {
+                snapshot_check_quota(snapshot, handle, field_text(rate, "counter"),
+                                     field_number(rate, "window_s"));
+            }
+        }
+    }
+}
+
+/* For a single host, and for a member whose bridge is dead or publishes no table. */
+static json_t *table_of_this_host(const struct snapshot *snapshot) {
+    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
+    json_t *hosts = json_object();
+    for (size_t i = 0; i < snapshot->members; i++) {
+        (void)json_object_set_new(hosts, snapshot->member[i].stat.name, json_null());
+    }
+    (void)json_object_set(hosts, segment->clustered ? segment->node : "", snapshot->reports);
+    json_t *table = mail_table_merge(hosts);
+    json_decref(hosts);
+    return table;
+}
+
+/* Where a host reports no queue, only the refusals show that mail waits. */
+static void add_unreported_limits(struct snapshot *snapshot, slotshare *handle) {
+    size_t i;
+    json_t *entry;
+    json_array_foreach(json_object_get(snapshot->status_file, "trouble"), i, entry) {
+        if (field_equals(entry, "kind", PROBLEM_WAITS)) {
+            mail_table_add_unreported(snapshot->mail, handle, field_text(entry, "about"));
+        }
+    }
+    for (i = 0; i < snapshot->counters; i++) {
+        if (snapshot->counter[i].held_since != 0) {
+            mail_table_add_unreported(snapshot->mail, handle, snapshot->counter[i].stat.name);
+        }
+    }
+}
+
+void snapshot_read_mail(struct snapshot *snapshot, slotshare *handle) {
+    json_t *published = json_object_get(snapshot->status_file, "mail");
+    snapshot->reports = mail_reports_read(snapshot->segment.stat.path);
+    snapshot->mail =
+        json_is_object(published) ? json_incref(published) : table_of_this_host(snapshot);
+    add_unreported_limits(snapshot, handle);
+    check_reported_quotas(snapshot, handle);
+}

@@ -1,0 +1,11 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The part of snapshot_read() that is about mail. */
+#include "shm/monitor/snapshot.h"
+
+/** Set `reports` and `mail`. Call it when the rest of the snapshot is read. */
+void snapshot_read_mail(struct snapshot *snapshot, slotshare *handle);
+
+/** Set `unserved_quota` if this counter of a rate limit is one. */
+void snapshot_check_quota(struct snapshot *snapshot, slotshare *handle, const char *counter,
+                          int64_t window_s);

@@ -1,0 +1,21 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/util/json_fields.h"
+
+#include <string.h>
+
+const char *field_text(const json_t *object, const char *key) {
+    const char *text = json_string_value(json_object_get(object, key));
+    return text != NULL ? text : "";
+}
+
+int64_t field_number(const json_t *object, const char *key) {
+    return json_integer_value(json_object_get(object, key));
+}
+
+bool field_is_true(const json_t *object, const char *key) {
+    return json_is_true(json_object_get(object, key));
+}
+
+bool field_equals(const json_t *object, const char *key, const char *text) {
+    return strcmp(field_text(object, key), text) == 0;
+}

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Read the fields of JSON objects that are not trusted. Thread-safe. */
+#include <jansson.h>
+#include <stdbool.h>
+#include <stdint.h>
+
+/** Get a field of a JSON object; "", 0 or false if it is missing or has another type. */
+const char *field_text(const json_t *object, const char *key);
+int64_t field_number(const json_t *object, const char *key);
+bool field_is_true(const json_t *object, const char *key);
+
+/** Return whether a field of a JSON object equals this text. */
+bool field_equals(const json_t *object, const char *key, const char *text);

@@ -1,0 +1,44 @@
+#!/usr/bin/env python3
+# SPDX-License-Identifier: MIT
+"""The table of mail in a cluster of real bridges, and on the page. The holders' reports are given."""
+import os
+import unittest
+
+import page_test
+from bridges import wait_for
+from holder_report import reporting  # found through bridges
+from web_test import Served
+
+ROW = {"name": "limit:google", "queued": 2105, "oldest_s": 420, "sent": 305, "pace": 305, "connections": {"used": 5, "limit": 5}}
+
+
+def report(node, row, **fields):
+    return reporting(os.path.join(node.directory, node.segment), row, **fields)
+
+
+class InACluster(page_test.Case):
+    def test_each_member_shows_the_mail_of_all(self):
+        with Served(session="6") as cluster:
+            first, second, third = cluster.nodes
+            with report(second, ROW), report(third, ROW | {"oldest_s": 60}):
+                for node in cluster.nodes:
+                    wait_for("the sums", lambda node=node: [(row["queued"], row["oldest_ms"], row["connections"]) for row in (
+                        node.status().get("mail", {}).get("limits", []))] == [(4210, 420000, 5)])
+                self.open(cluster)
+                self.see("h1", "^4,210 messages under limit “google” wait for about 7 min")
+                self.see("#queues", "google” 5 of 5 4,210 610 7 min 7 min .*Queued mail is not counted on mta1:")
+                self.see("#flows", "Queued under limit “google”, up to 4,210 .*Sent per minute under limit “google”, up to 610")
+                self.check_access("Mail", "To do", "Mail over time", "What waits", "Nodes", "Changes since yesterday",
+                                  "Full today", "Limits")
+                self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
+            with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):
+                self.see("h1", "^2,105 messages under limit “google” are stuck")
+                self.see("#tasks", "mta2: Postfix needs attention.*<img src=x.*mta2: mail under limit:google is stuck")
+                self.assertEqual(first.ask("status", "--check")[0], 1)
+                self.assertIn('kind="stuck",level="warning",member="mta2"', cluster.get("/metrics")[2])
+                second.kill()
+                self.see("#queues", "^Queued mail is not counted on mta1, mta2, and mta3")
+
+
+if __name__ == "__main__":
+    unittest.main()

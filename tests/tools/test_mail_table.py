@@ -1,0 +1,106 @@
+# SPDX-License-Identifier: MIT
+"""The table of mail and its problems, from given reports of holders."""
+import json
+import unittest
+
+from support import COUNTER, HOST, SHMSTAT, SIZES, SLOTSHARE, Case, eventually
+from holder_report import reporting  # found through support
+
+GOOGLE = {"name": "limit:google", "queued": 4210, "recipients": 4210, "oldest_s": 420, "sent": 610, "pace": 610,
+          "connections": {"used": 5, "limit": 5}}
+
+
+def rate(limit, window_s, used, retry_s=0, **more):
+    return {"counter": "limit:google,messages", "of": "limit:google", "limit": limit, "window_s": window_s, "used": used,
+            "retry_s": retry_s, **more}
+
+
+class MailTableTest(Case):
+    def setUp(self):
+        super().setUp()
+        self.make_segment()
+
+    def report(self, *limits, **fields):
+        return reporting(self.path("slotshare"), *limits, **fields)
+
+    def status(self):
+        return json.loads(self.call(SLOTSHARE, "status", "--json")[1])
+
+    def on_terminal(self, *options):
+        command = " ".join([SLOTSHARE, "status", *options])
+        return self.call("script", "-qc", command, "/dev/null")[1].splitlines()
+
+    def test_all_outputs(self):
+        with self.report(GOOGLE):
+            lines = self.on_terminal()
+            self.assertRegex(lines[0], r"^OK\. Single host\.")
+            table = ["LIMIT    CONNECTIONS   QUEUED   SENT/MIN   OLDEST   EMPTY IN",
+                     "google        5 of 5    4,210        610    7 min      7 min"]
+            self.assertEqual(lines[2:4], table)
+            self.assertEqual(self.on_terminal("--verbose"), self.call(SLOTSHARE, "status")[1].splitlines())
+            self.assertIn("\n".join(table), self.call(SLOTSHARE, "status")[1])
+            self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "limits": [{
+                "name": "limit:google", "state": "queued", "connections": 5, "connection_limit": 5, "queued": 4210,
+                "sent_per_minute": 610, "oldest_ms": 420000, "empty_in_ms": 415000, "opens_at": None}]})
+            self.assertEqual(self.json()["mail"], self.status()["mail"])
+            self.assertEqual([line for line in self.call(SHMSTAT, "--prometheus")[1].splitlines() if line.startswith("slotshare_mail")], [
+                'slotshare_mail_queued{limit="limit:google"} 4210', 'slotshare_mail_sent_per_minute{limit="limit:google"} 610',
+                'slotshare_mail_oldest_seconds{limit="limit:google"} 420', 'slotshare_mail_empty_in_seconds{limit="limit:google"} 415',
+                "slotshare_mail_uncounted_hosts 0"])
+
+    def test_two_instances_add_up(self):
+        with self.report(GOOGLE), self.report(GOOGLE | {"oldest_s": 9}, number=1):
+            row = self.status()["mail"]["limits"][0]
+        self.assertEqual([row[key] for key in ("connections", "queued", "sent_per_minute", "oldest_ms")], [5, 8420, 1220, 420000])
+
+    def test_what_cannot_be_had_is_unknown(self):
+        with self.report(GOOGLE):
+            pass
+        self.assertEqual(self.status()["mail"]["uncounted_on"], [""], "its holder has ended")
+        for fields in {"format": 2}, {"listed": False}, {"time": 1}:
+            with self.subTest(fields), self.report(GOOGLE, **fields):
+                self.assertEqual([self.status()["mail"][key] for key in ("limits", "uncounted_on")], [[], [""]])
+        self.hold()
+        self.hold()
+        self.start(SLOTSHARE, "run", "--host", HOST, "--wait", "600", "true")
+        eventually("it waits", lambda: self.counter(COUNTER)["waiting"] == 1)
+        lines = self.on_terminal()
+        self.assertEqual(lines[3].split(), [COUNTER, "2", "of", "2", *4 * ["unknown"]])
+        self.assertIn("Queued mail is not counted on this host", lines[4])
+
+    def test_the_estimate(self):
+        hour, day = 3600, 86400
+        for what, row, seconds in [
+                ("a quota that suffices", {"rates": [rate(10000, day, 100)]}, 415),
+                ("the rest leaves in the next window", {"rates": [rate(4000, day, 100)]}, day),
+                ("a burst has used it", {"rates": [rate(1000, hour, 1000, 600)], "idle_s": 3000, "pace": 3}, 600 + 4 * hour),
+                ("it was used evenly", {"rates": [rate(1000, hour, 1000, 1)], "idle_s": 1}, 4 * hour + 757),
+                ("recipients", {"recipients": 9000, "rates": [rate(4000, hour, 0, recipients=True)]}, 2 * hour),
+                ("nothing was sent yet", {"pace": 0}, None),
+                ("a part is closed", {"closed": 1}, None),
+                ("a limit of senders", {"open_ended": True}, None)]:
+            with self.subTest(what), self.report(GOOGLE | row):
+                self.assertEqual(self.status()["mail"]["limits"][0]["empty_in_ms"], seconds and 1000 * seconds)
+
+    def test_mail_waits_for_the_quota_of_another_name(self):
+        with self.report(GOOGLE, GOOGLE | {"name": "host:mx", "queued": 5, "rates": [rate(4000, 86400, 100)]}):
+            self.assertEqual(self.status()["mail"]["limits"][1]["empty_in_ms"], 86400000)
+
+    def test_problems(self):
+        for kind, status, row, fields in [(None, 0, {}, {}), (None, 0, {"closed": 4210}, {}), ("stuck", 1, {"stuck_s": 70}, {}),
+                                          ("holder", 1, {}, {"warnings": [{"about": "expiry", "text": "it will bounce"}]}),
+                                          ("holder", 2, {}, {"time": 1})]:
+            with self.subTest(row=row, fields=fields), self.report(GOOGLE | row, **fields):
+                self.assertEqual(self.call(SLOTSHARE, "status", "--check")[0], status)
+                self.assertEqual([entry["kind"] for entry in self.status()["trouble"]], [kind] if kind else [])
+                self.assertEqual(f'slotshare_trouble_seconds{{kind="{kind}"' in self.call(SHMSTAT, "--prometheus")[1], bool(kind))
+
+    def test_a_quota_without_a_bridge(self):
+        self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "relay.example"]\nmessage_rate = 500/day\n'))
+        self.assertEqual(self.call(SLOTSHARE, "status", "--check")[0], 0, "no mail waits yet")
+        self.assertEqual(self.call(SLOTSHARE, "run", "--host", "relay.example", "true")[0], 75)
+        self.assertEqual([(entry["kind"], entry["level"]) for entry in self.status()["trouble"]], [("bridge-dead", "critical")])
+
+
+if __name__ == "__main__":
+    unittest.main()

@@ -1,0 +1,90 @@
+# SPDX-License-Identifier: MIT
+"""What the watcher reports of Postfix's queue, as `slotshare status` shows it."""
+import glob
+import json
+import os
+import signal
+import time
+import unittest
+
+import test_watcher
+from support import PATIENCE, SHMSTAT, SLOTSHARE, eventually, gone, own_network, poll
+from test_watcher import COUNTER, MX, ONE, refusal
+
+
+class ReportTest(test_watcher.WatcherCase):
+    job, connect, connected = (getattr(test_watcher.WatcherTest, name) for name in ("job", "connect", "connected"))
+    cookie, leave = staticmethod(test_watcher.WatcherTest.cookie), staticmethod(test_watcher.WatcherTest.leave)
+
+    def queue(self, *messages):
+        """messages: (queue, ID, age in seconds, reason, the domain of each recipient...)"""
+        lines = [{"queue_name": queue, "queue_id": name, "sender": "a@b", "arrival_time": int(time.time()) - age,
+                  "recipients": [{"address": f"x@{domain}", "delay_reason": reason} for domain in domains]}
+                 for queue, name, age, reason, *domains in messages]
+        os.rename(self.write("listing.new", "".join(f"{json.dumps(line)}\n" for line in lines)), self.path("listing"))
+
+    def status(self):
+        return json.loads(self.call(SLOTSHARE, "status", "--json")[1])
+
+    def rows(self, field):
+        return {row["name"]: row[field] for row in self.status()["mail"]["limits"]}
+
+    def test_mail_in_each_queue(self):
+        self.begin(ONE)
+        client, ours, _ = self.connected()
+        self.queue(("active", "A1", 5, "", "own.example"), ("active", "A2", 7200, "", "OWN.example", "own.example"),
+                   ("incoming", "A3", 1, "", "own.example"), ("deferred", "A4", 9, refusal(), "a.example"),
+                   ("active", "A5", 9, "", "a.example", "own.example"), ("active", "B1", 9, "", "new.example"),
+                   ("hold", "C1", 99999, "", "own.example"), ("deferred", "C2", 99999, "host mx said: 451 later", "own.example"))
+        eventually("five wait for the limit", lambda: self.rows("queued") == {COUNTER: 5})
+        self.assertEqual((self.rows("oldest_ms")[COUNTER] // 3600000, self.status()["mail"]["untried"]), (2, 1))
+        self.assertEqual((self.rows("connections"), self.rows("sent_per_minute")), ({COUNTER: 1}, {COUNTER: 0}))
+        self.assertEqual(self.ask(client, "send 1")[0], "y")
+        self.leave(client, "idle", ours)
+        eventually("one was sent", lambda: self.rows("sent_per_minute") == {COUNTER: 1})
+
+    def test_mail_for_a_relay(self):
+        self.begin(ONE)
+        self.connected()
+        self.queue(*[("active", f"A{n}", 5, "", f"{n}.example") for n in range(1, 10)])
+        eventually("all wait for its limit", lambda: self.rows("queued") == {COUNTER: 9})
+
+    def test_a_warning(self):
+        self.begin(f'[host "{MX}"]\nconnections = 0\n')
+        self.queue(("deferred", "A1", 400000, refusal(), "a.example"))
+        entry = eventually("status has it", lambda: [entry for entry in self.status()["trouble"] if entry["about"] == "expiry"])[0]
+        self.assertEqual((entry["kind"], entry["level"]), ("holder", "warning"))
+        self.assertIn("Postfix can bounce the first, A1", entry["cost"])
+
+    def test_a_watcher_that_hangs(self):
+        self.begin(ONE)
+        eventually("it reports", lambda: not self.status()["mail"]["uncounted_on"])
+        os.kill(self.watcher, signal.SIGSTOP)
+        with open(glob.glob(self.path("slotshare.report-*"))[0], "r+", encoding="utf-8") as file:  # instead of waiting for a minute
+            old = json.load(file) | {"time": 1}
+            file.seek(0)
+            json.dump(old, file)
+        (entry,) = self.status()["trouble"]
+        self.assertEqual((entry["level"], entry["command"]), ("critical", "shmstat --once"))
+        self.assertRegex(self.call(SHMSTAT, "--once")[1], rf"slotshare-watch +{self.watcher} ")
+        os.kill(self.watcher, signal.SIGKILL)
+        eventually("it has ended", lambda: gone(self.watcher))
+        self.start_watcher()
+        eventually("the next one reports", lambda: not self.status()["mail"]["uncounted_on"])
+        self.assertEqual(self.status()["trouble"], [])
+
+    def test_only_mail_that_waits_for_no_limit_is_stuck(self):
+        """The stand-in for postqueue retries nothing, which is a cause that the watcher does not know."""
+        self.begin(ONE + '[host "full"]\nconnections = 1\n[host "closed"]\nconnections = 0\n')
+        self.hold("--host", "full")
+        self.queue(*[("deferred", f"A{n}", 600, refusal(domain=host, host=host), host) for n, host in enumerate((MX, "full", "closed"))])
+        self.assertTrue(poll(lambda: self.call(SLOTSHARE, "status", "--check")[0] == 1, 60 + PATIENCE, 2))
+        self.assertEqual(self.rows("state"), {COUNTER: "stuck", "host:full": "queued", "host:closed": "closed"})
+        self.queue()
+        eventually("it is over", lambda: self.call(SLOTSHARE, "status", "--check")[0] == 0)
+
+
+if __name__ == "__main__":
+    if os.geteuid() == 0:
+        own_network()
+    unittest.main()

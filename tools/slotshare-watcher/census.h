@@ -1,0 +1,67 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * The census counts the mail that waits in Postfix's queue, and the mail that leaves, for the
+ * watcher's report (report.c). It only observes: no decision about mail depends on it.
+ *
+ * Mail is counted by *class*: all mail under the same set of limits. A message that the watcher has
+ * deferred names its route. One that waits in the active or incoming queue does not, and only
+ * Postfix knows where it will go. So it is counted in the class of the last delivery that had the
+ * same domains of sender and recipient.
+ */
+#include "tools/slotshare-watcher/watcher.h"
+
+enum { CENSUS_MINUTE_S = 60 };
+
+struct tally {
+    int64_t messages, recipients;
+    int64_t first_arrival; /**< seconds since 1970 */
+};
+
+struct mail_class {
+    LIST_ENTRY(mail_class) link;
+    struct route route; /**< one of those that have these limits */
+    uint64_t key;       /**< route.limits.key when the class was made */
+    struct tally queued, being_listed;
+    int64_t listed_messages; /**< in the last listing */
+    bool is_draining; /**< that had fewer than the one before, so `queued` follows what is sent */
+    unsigned sent[CENSUS_MINUTE_S]; /**< messages in each second up to sent_at, as a ring */
+    int64_t sent_at;                /**< of the last message; 0: none yet */
+    int64_t sending_since;          /**< the first message after a minute without any */
+    int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
+    int64_t used_at;
+};
+LIST_HEAD(mail_classes, mail_class);
+
+struct census {
+    struct mail_classes classes;
+    int64_t untried;   /**< messages of no known class */
+    int64_t listed_at; /**< when the last listing began; 0: it has failed, or there was none */
+};
+extern struct census census;
+
+/** Return the class of a route; NULL: it has no limits, or there is no memory. */
+struct mail_class *census_class_of(const struct route *route);
+
+/** Note that a message has left on this route. */
+void census_note_sent(const struct route *route);
+
+int64_t census_sent_in_last_minute(const struct mail_class *class);
+
+/** Return the longest pause between two listings that keeps the figures useful.
+ * @param took_ms  the time of the last listing */
+int64_t census_pause_ms(int64_t took_ms);
+
+/** Note each message of a listing, after it each of its deferrals by the watcher, and the end.
+ * @param route  needs no snapshot */
+void census_note_message(const struct listed_message *message);
+void census_note_deferral(const struct route *route, const struct deferral *deferral);
+void census_end_listing(bool succeeded, int64_t began_at);
+
+/* ---- report.c ---- */
+
+/** Write the report if that is due. */
+void report_update(void);
+
+/** Withdraw the report, because another watcher takes over. */
+void report_close(void);

@@ -1,0 +1,42 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/explain/relay.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#include "conf/base/name.h"
+#include "shm/util/json_fields.h"
+
+/* line: "name", "name:port", "[name]" or "[name]:port", or a list of these */
+static void parse_relayhost(char *line, struct relay *out) {
+    out->is_host = line[0] == '[';
+    char *name = line + out->is_host;
+    name[strcspn(name, out->is_host ? "]" : ":, \n")] = '\0';
+    if (name_normalize_domain(name, out->name, SLOTSHARE_DOMAIN_MAX) <= 0) {
+        out->name[0] = '\0';
+    }
+}
+
+void relay_of_postfix(const json_t *reports, struct relay *out) {
+    char line[1024];
+    *out = (struct relay){.is_certain = false};
+    if (!field_equals(json_array_get(reports, 0), "server", "Postfix")) {
+        return;
+    }
+    /* NOLINTNEXTLINE(cert-env33-c): a constant command */
+    FILE *values = popen("PATH=$PATH:/usr/sbin postconf -xh relayhost transport_maps "
+                         "sender_dependent_relayhost_maps sender_dependent_default_transport_maps "
+                         "2>/dev/null",
+                         "re");
+    if (values == NULL) {
+        return;
+    }
+    if (fgets(line, sizeof line, values) != NULL) {
+        parse_relayhost(line, out);
+    }
+    out->is_certain = out->name[0] != '\0' && json_array_size(reports) == 1;
+    while (fgets(line, sizeof line, values) != NULL) {
+        out->is_certain &= line[0] == '\n';
+    }
+    (void)pclose(values);
+}

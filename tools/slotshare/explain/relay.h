@@ -1,0 +1,17 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Find the relay through which Postfix sends its mail, because limits count the next hop. */
+#include <jansson.h>
+#include <stdbool.h>
+
+#include <slotshare/slotshare.h>
+
+struct relay {
+    char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< "": there is none */
+    bool is_host;                        /**< it is in brackets, so it has no MX hosts */
+    bool is_certain;                     /**< no table can choose another route */
+};
+
+/** Ask Postfix, if it is among the holders that report on this host (shm/monitor/mail/reports.h).
+ */
+void relay_of_postfix(const json_t *reports, struct relay *out);

@@ -1,0 +1,71 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/slotshare/status_brief.h"
+
+#include <inttypes.h>
+
+#include "shm/monitor/bypass/detect_bypass.h"
+#include "shm/monitor/format/mail.h"
+#include "shm/monitor/format/tables.h"
+#include "tools/slotshare/commands.h"
+#include "tools/slotshare/quota_breakdown.h"
+
+static bool members_have_same_limits(const json_t *status) {
+    size_t i;
+    json_t *member;
+    json_array_foreach(json_object_get(status, "members"), i, member) {
+        if (field_is_true(member, "member_now") && !field_is_true(member, "self") &&
+            !field_equals(member, "digest", field_text(status, "digest"))) {
+            return false;
+        }
+    }
+    return json_object_get(status, "pending") == NULL;
+}
+
+static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
+    const json_t *nodes = json_object_get(snapshot->status_file, "cluster");
+    const size_t all = json_array_size(nodes);
+    size_t up = 0;
+    size_t i;
+    json_t *node;
+    json_array_foreach(nodes, i, node) {
+        up += !field_equals(node, "state", "down");
+    }
+    if (!snapshot->segment.stat.clustered) {
+        fputs("Single host.", stdout);
+    } else if (all <= 1) {
+        printf("Member of a cluster%s.", all == 1 ? " of one host" : "");
+    } else {
+        printf("%zu of %zu hosts %s up%s.", up, all, up == 1 ? "is" : "are",
+               up == all && members_have_same_limits(status) ? ", with the same limits" : "");
+    }
+}
+
+/* Connections without a slot are in the list of problems instead. */
+static void print_counted_connections(const json_t *found) {
+    const int64_t open = field_number(found, "connections");
+    if (bypass_connection_count(found) == 0 && open > 0) {
+        printf(" Each open SMTP connection is counted (%" PRId64 " on this host).", open);
+    }
+}
+
+void status_print_brief(const json_t *status, const struct snapshot *snapshot,
+                        const struct problem_list *problems) {
+    const json_t *pending = json_object_get(status, "pending");
+    if (problem_worst_level(problems) == PROBLEM_NOTE) {
+        fputs("OK. ", stdout);
+    }
+    print_hosts(status, snapshot);
+    print_counted_connections(json_object_get(status, "without_slot"));
+    fputs("\n\n", stdout);
+    mail_table_print(stdout, snapshot->mail);
+    if (problems->count > 0) {
+        putchar('\n');
+        tables_show_problem(stdout, problems);
+    }
+    if (pending != NULL) {
+        print_wrapped(LABEL_WIDTH, "pending      %s", field_text(pending, "changes"));
+        print_what_change_waits_for(pending);
+    }
+    (void)print_changes("override     ", json_object_get(status, "changes"));
+    quota_print_list(json_object_get(status, "quotas"));
+}
