@@ -56,15 +56,17 @@ class MailServer:
             return probe.connect_ex(("127.0.0.1", 25)) == 0
 
     def submit(self, messages, port=25, login=""):
-        """messages: (identity, sender, recipients). login: for a server that takes XCLIENT. Return their ids in the queue."""
+        """messages: (identity, sender, recipients). login: by XCLIENT, or with any password. Return their ids in the queue."""
         with self.host.network():
             client = smtplib.SMTP("127.0.0.1", port, local_hostname="client.example", timeout=self.options.patience)
         ids = []
         with client:
             client.ehlo()
-            if login:
+            if login and client.has_extn("xclient"):
                 client.docmd("XCLIENT", f"LOGIN={login}")
                 client.ehlo()
+            elif login:
+                client.login(login, "any")
             for identity, sender, recipients in messages:
                 client.mail(sender)
                 for recipient in recipients:

@@ -3,7 +3,7 @@
 
 import json
 
-from sites import POSTFIX
+from sites import ALL, EXIM, HARAKA, POSTFIX
 from trial import mixed, site, to
 
 XCLIENT = {"smtpd_authorized_xclient_hosts": "127.0.0.1"}
@@ -23,7 +23,7 @@ def counted_senders(t):
     """Return how many messages each sender's counter has counted."""
     found = {}
     for server in t.servers:
-        for counter in json.loads(server.run("shmstat", "--json", "--idle"))["counters"]:
+        for counter in json.loads(server.host.run("shmstat", "--json", "--idle"))["counters"]:
             if ",sender:" in counter["name"] and counter["takes"]:
                 name = counter["name"].split(",")[1].removeprefix("sender:")
                 found[name] = found.get(name, 0) + counter["takes"]
@@ -39,7 +39,7 @@ def hacked_account(t):
     t.start(**XCLIENT)
     operator = t.servers[0]
     if t.with_slotshare:
-        operator.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
+        operator.host.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
         for server in t.servers:
             t.until("all hosts have the override", lambda server=server: "mallory" in server.run("slotshare", "override", "list"))
     flood = t.send(to("one.example", t.scaled(60), "mallory@sender.example"), login="Mallory")
@@ -52,9 +52,65 @@ def hacked_account(t):
         t.each("kill_slotshare")  # the next watcher knows the sender only from the queue
     t.until_arrived(t.send(to("one.example", 5, "alice@sender.example"), login="alice"), "later mail has arrived")
     if t.with_slotshare:
-        operator.run("slotshare", "override", "clear", "--sender", "mallory")
+        operator.host.run("slotshare", "override", "clear", "--sender", "mallory")
     t.finish()
     require_no_suspension(t)
+
+
+@site(*ALL)
+def stopped_sender(t):
+    """Mail of a stopped sender waits without going to the backup, while that of others passes. Each message counts once."""
+    t.receiver("mx1.one.example", "one.example", message_s=0)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.limit(scope=False, per="sender", messages=(8, 4))
+    t.start()
+    operator, name = t.servers[0], "from:mallory@sender.example"
+    if t.with_slotshare:
+        operator.host.run("slotshare", "override", "set", "0", "--sender", name, "--for", "1d")
+    flood = t.send([(f"mallory+{n}@sender.example", f"u{n}@one.example") for n in range(12)])
+    t.until_arrived(t.send(to("one.example", 3, "alice@sender.example")), "other mail has arrived")
+    t.require(t.missing(flood) == len(flood), "mail of the stopped sender has left")
+    if t.with_slotshare:
+        operator.host.run("slotshare", "override", "clear", "--sender", name)
+    t.finish()
+    if t.with_slotshare:
+        counted = counted_senders(t)
+        t.require(counted == {name: 12, "from:alice@sender.example": 3}, f"counted {counted}")
+
+
+EXIM_LOGIN = """\
+any_login:
+  driver = plaintext
+  public_name = PLAIN
+  server_condition = yes
+  server_set_id = $auth2
+"""
+
+
+@site(*EXIM)
+def names_of_exims_senders(t):
+    """The sender is the login, else the local user. Bounces have none."""
+    t.receiver("mx.one.example", "one.example", refuse=lambda to: "550 5.1.1 no such user" if "unknown" in to else None)
+    t.limit(scope=False, per="sender", messages=(1000, 2))
+    t.start(files={"conf.d/auth/10_any": EXIM_LOGIN})
+    t.send([("any@sender.example", "unknown@one.example")], login="Alice B@Sender.example")
+    t.servers[0].host.run("setpriv", "--reuid=33", "--regid=33", "--clear-groups", "exim4", "w@one.example", input="x\n")
+    t.finish()
+    if t.with_slotshare:
+        counted = {name.partition("~")[0]: count for name, count in counted_senders(t).items()}
+        t.require(counted == {"alice_b": 1, "uid:33": 1}, f"counted {counted}")
+
+
+@site(*HARAKA)
+def login_of_haraka(t):
+    """The login survives in the queue file."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(scope=False, per="sender", messages=(1000, 2))
+    t.start(code="exports.hook_ehlo = (next, connection) => { connection.notes.auth_user = 'Alice'; next(); };\n")
+    t.send(to("one.example", 2))
+    t.finish()
+    if t.with_slotshare:
+        t.require(counted_senders(t) == {"alice": 2}, f"counted {counted_senders(t)}")
 
 
 def behind_a_campaign(t, **limit):

@@ -37,6 +37,15 @@ class OnTest(Case):
                 command.load_limits(f"config={self.config('')},directory={self.folder}")
         self.assertFalse(os.path.exists(os.path.join(self.folder, "slotshare.seg")))
 
+    def test_a_content_filter_loses_the_login(self):
+        with unittest.mock.patch.dict(os.environ, PATH=f"{os.path.dirname(SLOTSHARE)}:{os.environ['PATH']}"):
+            command = importlib.machinery.SourceFileLoader("command", f"{SLOTSHARE}-postfix").load_module()
+            each = '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n'
+            for limits, line, is_named in ((each, "submission/inet/content_filter = amavis:[127.0.0.1]:10024", True),
+                                           (each, "content_filter =", False), (LIMIT, "content_filter = amavis", False)):
+                command.postconf = lambda *_, line=line: line
+                self.assertEqual("loses its login" in command.content_filter_advice(f"config={self.config(limits)}"), is_named)
+
     def test_the_check(self):
         """It names what could bounce. Other users than root cannot ask the watcher."""
         config = self.config('[host "a"]\ncluster_outbound_throttle_recipients = 30/60\n'

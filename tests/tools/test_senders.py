@@ -3,7 +3,10 @@
 """Limits for senders, as the commands show and change them on a single host."""
 import json
 import os
+import shutil
+import socket
 import subprocess
+import sys
 import unittest
 
 from support import BAD_CONFIG, BUILD, FULL, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually
@@ -13,7 +16,7 @@ ACME = '[limit "acme"]\nsenders = *@acme.example\nmessage_rate = 4/1h\n'
 DOMAINS = '[limit "domains"]\ncount_per = sender_domain\nrecipient_rate = 50/1h\n'
 
 
-class Senders(Case):
+class SendersCase(Case):
     def begin(self, limits, sizes=SIZES):
         """Start a bridge, which knows that nothing of a quota is used yet."""
         config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{sizes}{limits}")
@@ -30,6 +33,8 @@ class Senders(Case):
     def override(self, *words):
         return self.call(SLOTSHARE, "override", *words)
 
+
+class Commands(SendersCase):
     def test_each_sender_has_one_count_whatever_its_binding(self):
         self.begin(EACH + ACME)
         self.assertEqual([self.sends("bob", "--binding", "x"), self.sends("Bob", "--binding", "y"), self.sends("eve")], [3, 0, 3])
@@ -109,8 +114,62 @@ class Senders(Case):
     def test_check_says_it_in_words(self):
         out = self.call(SLOTSHARE, "check", self.config(EACH + ACME + DOMAINS))[1]
         for words in ("3 messages per hour, for each sender, not from the senders *@acme.example",
-                      "4 messages per hour, from the senders *@acme.example", "for each domain of senders"):
+                      "4 messages per hour, from the senders *@acme.example", "for each domain of senders",
+                      "Senders are not known for mail of KumoMTA"):
             self.assertIn(words, out)
+
+
+class Clients(SendersCase):
+    """Each client counts an unusual name as `slotshare run` does."""
+
+    NAME = "J\u00f6rg, \\x41\n@shop.example"
+
+    def setUp(self):
+        super().setUp()
+        self.begin(EACH)
+        self.assertEqual(self.send(self.NAME), 0)
+
+    def start_service(self):
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"), stderr=subprocess.DEVNULL)
+        client = socket.socket(socket.AF_UNIX)
+        self.addCleanup(client.close)
+        eventually("the service listens", lambda: client.connect_ex(self.path("socket")) == 0)
+        return client
+
+    def test_socket(self):
+        word = "".join(f"\\x{byte:02x}" for byte in self.NAME.encode())
+        with self.start_service().makefile("rw") as service:
+            def ask(line):
+                print(line, file=service, flush=True)
+                return service.readline().split()[0]
+            answers = [ask(f"take binding=b sender={word} domain=a.example send wait=30"), ask("send wait=30"),
+                       ask("send wait=30"), ask("send sender=other wait=30"), ask(f"look sender={word} domain=a.example"),
+                       ask("take sender= domain=a.example send")]
+        self.assertEqual(answers, ["ok", "ok", "full", "ok", "no", "ok"])
+        self.assertEqual(self.in_use("limit:each,sender:other,messages"), 1)
+
+    def test_python(self):
+        self.use_python()
+        self.assertEqual(self.call(sys.executable, "-B", "-c", """if True:
+            import sys, time, slotshare
+            segment, name = slotshare.Segment(), sys.argv[1]
+            slot = segment.acquire(binding="b", domain="a.example", recipients=1, wait=30, sender=name)
+            for sender in (None, "other"):
+                while 0 < slot.message(sender=sender) < 30:
+                    time.sleep(0.05)
+            print(slot.message() > 30, segment.explain(domain="a.example", sender=name).would_admit)""", self.NAME),
+                         (0, "True 0\n", ""))
+        self.assertEqual(self.in_use("limit:each,sender:other,messages"), 1)
+
+    @unittest.skipUnless(shutil.which("node"), "node is not installed")
+    def test_node(self):
+        self.start_service()
+        self.assertEqual(self.call("node", "-e", """(async () => {
+            const slots = new (require(process.argv[1]).Slots)(process.argv[2]);
+            const { slot } = await slots.acquire({ domain: 'a.example', sender: process.argv[3], send: true, wait: 30 });
+            console.log(await slot.message(1, 30), await slot.message(1, 30) > 30000, await slot.message(1, 30, 'other'));
+            await slot.give();
+        })()""", os.environ["SLOTSHARE_SOURCE"], self.path("socket"), self.NAME), (0, "0 true 0\n", ""))
 
 
 if __name__ == "__main__":

@@ -501,6 +501,21 @@ class WatcherTest(WatcherCase):
                              *((f"S{n}", refusal("slow")) for n in range(200)), ("BULK", refusal("bulk"))])
         eventually("the youngest is retried", lambda: "BULK" in self.retried())
 
+    def test_senders_take_turns_in_the_deferred_queue(self):
+        self.begin(ONE + "[defaults]\nfirst = sender:nobody\n", deferred=[
+            *((f"A{n}", refusal().replace(">", " sender=a>")) for n in range(500)), ("B", refusal().replace(">", " sender=b>"))])
+        eventually("the youngest is retried", lambda: "B" in self.retried())
+        self.assertLess(self.retried().index("B"), 20)
+
+    def test_an_unknown_sender_is_a_problem_if_limits_need_it(self):
+        """Without a count of recipients, the shim has not understood the queue manager's request."""
+        self.begin(ONE + '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')
+        self.assertEqual(self.job(name="A1 0 0 1").recv(9), b"s")
+        self.assertIn("limits for senders do not apply", self.ask(self.dial(), "status"))
+        understood = self.job(name="A2 0 1 1", hosts="10:free.example")
+        self.assertEqual([understood.recv(9), understood.recv(9)], [b"s", b"y"])
+        self.assertEqual(self.ask(self.dial(), "status"), "y")
+
     def test_new_mail_stands_back_while_the_active_queue_is_full(self):
         """Even if a slot is free, because Postfix only clears a destination whose deliveries all fail."""
         self.begin(ONE, main_cf="qmgr_message_active_limit = 8\n", deferred=[

@@ -132,5 +132,9 @@ void print_limits_in_words(const struct conf *conf) {
             print_wrapped(4, "%s", text);
         }
     }
+    if (conf_names_senders(conf)) {
+        print_wrapped(4, "Senders are not known for mail of KumoMTA, the gate and the preloaded "
+                         "library, so that mail passes their limits.");
+    }
     free(order);
 }

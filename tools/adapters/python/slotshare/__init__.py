@@ -36,9 +36,11 @@ UNLIMITED = -1
 FOREVER = None
 TOO_MANY, TOO_FAST = 1, 2  # what Slot.report() returns, or 0
 CLOSE_S = 2.0  # how long Slot.close() waits for the receiver
+_IDENTITY_BYTES = 129  # SLOTSHARE_BINDING_MAX + 1
 
 Wait = Optional[float]
 Name = Optional[str]
+Names = Tuple[Name, Name, Name]  # binding, domain and host
 
 
 class _Connection(ctypes.Structure):
@@ -93,6 +95,8 @@ def _load() -> ctypes.CDLL:
         "release": (number, [pointer, _Slot]),
         "report": (number, [pointer, _Slot, text]),
         "message_for": (number, [pointer, _Slot, ctypes.c_uint, ctypes.POINTER(ctypes.c_uint64)]),
+        "with_sender": (number, [text, text, text]),
+        "count": (number, [pointer, connection, ctypes.c_uint, number, ctypes.POINTER(ctypes.c_uint64)]),
         "keep_fd": (number, [pointer]),
         "refused": (number, [pointer, ctypes.POINTER(Explanation)]),
         "explain_for": (number, [pointer, connection, ctypes.c_uint, ctypes.POINTER(Explanation)]),
@@ -129,11 +133,6 @@ class Error(Exception):
     def full(self) -> bool:
         """The same as `hold`."""
         return self.hold
-
-
-def _connection(binding: Name, domain: Name, host: Name) -> _Connection:
-    return _Connection(*(None if text is None else os.fsencode(text)
-                         for text in (binding, domain, host)))
 
 
 def _recipients(number: int) -> int:
@@ -249,8 +248,8 @@ def _signal_alarm(handle: _Handle) -> Iterator[Callable[[], int]]:
 class Slot:
     """The right to have one connection open. False after a refusal, and once it was given back."""
 
-    def __init__(self, segment: "Segment", slot: Optional[_Slot]) -> None:
-        self._segment, self._slot = segment, slot
+    def __init__(self, segment: "Segment", slot: Optional[_Slot], names: Names = (None, None, None)) -> None:
+        self._segment, self._slot, self._names = segment, slot, names
 
     def __bool__(self) -> bool:
         """Can you connect?"""
@@ -280,14 +279,18 @@ class Slot:
             connection.close()
             self.release()
 
-    def message(self, recipients: int = 1) -> float:
+    def message(self, recipients: int = 1, sender: Name = None) -> float:
         """Count a message, just before you send it. Return 0: send it. Otherwise a limit for messages or recipients has
         no room: return the seconds until you can try again (math.inf: limits must change first).
 
+        sender: of this message, if it is not that of acquire().
         Raise Error with TOO_MANY_RECIPIENTS if a limit never has room for so many."""
         retry_ms = ctypes.c_uint64()
-        result = self._segment._call(
-            "message_for", self._slot or _Slot(), _recipients(recipients), ctypes.byref(retry_ms))
+        if sender is not None and self:
+            result = self._segment._call("count", self._segment._connection(self._names, sender), _recipients(recipients),
+                                         1, ctypes.byref(retry_ms))
+        else:
+            result = self._segment._call("message_for", self._slot or _Slot(), _recipients(recipients), ctypes.byref(retry_ms))
         if result in NO_ROOM[1:]:
             return 1
         if self._segment._check(result) == OK:
@@ -332,6 +335,14 @@ class Segment:
         with self._handle.using() as pointer:
             return int(getattr(self._library, "slotshare_" + function)(pointer, *arguments))
 
+    def _connection(self, names: Names, sender: Name) -> _Connection:
+        binding, domain, host = (None if text is None else os.fsencode(text) for text in names)
+        if sender:
+            identity = ctypes.create_string_buffer(_IDENTITY_BYTES)
+            self._check(self._library.slotshare_with_sender(identity, binding, os.fsencode(sender).replace(b"\0", b" ")))
+            binding = identity.value
+        return _Connection(binding, domain, host)
+
     def _must_hold(self, result: int) -> bool:
         return bool(self._library.slotshare_must_hold(result))
 
@@ -348,13 +359,14 @@ class Segment:
         return result
 
     def acquire(self, binding: Name = None, domain: Name = None, host: Name = None, wait: Wait = 0,
-                recipients: Optional[int] = None) -> Slot:
+                recipients: Optional[int] = None, sender: Name = None) -> Slot:
         """Return a Slot. It is false if there was none within `wait` seconds (None: no end), or no room in the segment.
 
         With `recipients`, also count the first message, so do not call Slot.message() for it.
+        sender: the login or customer, for limits that depend on it.
         Raise Error if the limits cannot be asked (see Error.hold), and as Slot.message() does.
         """
-        connection, slot = _connection(binding, domain, host), _Slot()
+        connection, slot = self._connection((binding, domain, host), sender), _Slot()
 
         def take(milliseconds: int, until: int = -1) -> int:
             if recipients is None:
@@ -368,7 +380,7 @@ class Segment:
             result = take(0)
         if result not in NO_ROOM:
             self._check(result)
-        return Slot(self, slot if result == OK else None)
+        return Slot(self, slot if result == OK else None, (binding, domain, host))
 
     def _wait(self, take: Callable[[int, int], int], wait: Wait) -> int:
         """Wait for a slot, and interrupt that for close() and for signal handlers."""
@@ -383,11 +395,11 @@ class Segment:
             return result
 
     def explain(self, binding: Name = None, domain: Name = None, host: Name = None,
-                recipients: int = 1) -> Explanation:
+                recipients: int = 1, sender: Name = None) -> Explanation:
         """Return an Explanation of the limits of a connection. Takes nothing."""
         explanation = Explanation()
         self._check(self._call(
-            "explain_for", ctypes.byref(_connection(binding, domain, host)), _recipients(recipients),
+            "explain_for", ctypes.byref(self._connection((binding, domain, host), sender)), _recipients(recipients),
             ctypes.byref(explanation)))
         return explanation
 
@@ -432,9 +444,9 @@ class Queue:
             self.close()
 
     async def acquire(self, binding: Name = None, domain: Name = None, host: Name = None,
-                      wait: Wait = None, recipients: Optional[int] = None) -> Slot:
+                      wait: Wait = None, recipients: Optional[int] = None, sender: Name = None) -> Slot:
         """Return a Slot as Segment.acquire(). A task that is cancelled holds nothing."""
-        slot = self._segment.acquire(binding, domain, host, recipients=recipients)
+        slot = self._segment.acquire(binding, domain, host, recipients=recipients, sender=sender)
         if slot or _milliseconds(wait) == 0:
             return slot
         self._last += 1
@@ -442,11 +454,13 @@ class Queue:
         future: "asyncio.Future[Slot]" = self._loop.create_future()
         self._waiting[cookie] = future
         try:
-            connection, milliseconds = _connection(binding, domain, host), _milliseconds(wait)
+            connection, milliseconds = self._segment._connection((binding, domain, host), sender), _milliseconds(wait)
             self._segment._check(
                 self._library.slotshare_queue_add(self._queue, connection, cookie, milliseconds) if recipients is None
                 else self._library.slotshare_queue_add_for(self._queue, connection, recipients, cookie, milliseconds))
-            return await future
+            slot = await future
+            slot._names = (binding, domain, host)
+            return slot
         except asyncio.CancelledError:
             if future.done() and not future.cancelled() and not future.exception():
                 future.result().release()

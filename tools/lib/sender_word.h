@@ -1,0 +1,15 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** A sender as one word of a line, in which \xNN stands for any byte, as Exim's hexquote writes it.
+ */
+#include <slotshare/slotshare.h>
+
+/**
+ * Join a binding and such a word.
+ * @param word  NULL: there is no sender
+ * @param room  for the result
+ * @return the identity for struct slotshare_connection; `binding` if there is no sender, or if the
+ *         binding is too long to carry one
+ */
+const char *sender_word_join(const char *binding, const char *word,
+                             char room[SLOTSHARE_BINDING_MAX + 1]);
