@@ -111,7 +111,7 @@ class Images(unittest.TestCase):
                      "start": recipe(os.path.basename(script)).replace(CONFIG, f"{folder}/slotshare.ini"),
                      "slotshare": f'[ "$1" != check ] || exec {BIN}/slotshare "$@"\necho slotshare "$@"',
                      "sleep": "kill $PPID",  # ends the loop after its first round
-                     **{name: f'echo {name} "$@"' for name in ("postfix", "flock", "install", "chown")}}
+                     **{name: f'echo {name} "$@"' for name in ("postfix", "setpriv", "install", "chown")}}
             for name, text in files.items():
                 with open(os.path.join(folder, name), "w", encoding="utf-8") as file:
                     file.write(text if name.endswith(".ini") else f"#!/bin/sh\n{text}\n")

@@ -39,10 +39,7 @@ static bool another_watcher_listens(void) {
 
 static void daemonize(const char *commands) {
     char path[PATH_MAX];
-    const int null = open("/dev/null", O_RDWR);
-    for (int fd = STDIN_FILENO; fd <= STDERR_FILENO; fd++) {
-        (void)dup2(null, fd);
-    }
+    redirect_stdio_to_null();
     (void)snprintf(path, sizeof path, "%s:/usr/local/sbin:/usr/bin",
                    commands != NULL ? commands : "/usr/sbin");
     (void)setenv("PATH", path, 1);
@@ -71,7 +68,7 @@ static int run_as_service(int caller) {
         return EX_OK;
     }
     if (!settings_load()) {
-        return log_fatal_error("postconf has failed");
+        return log_failure("postconf has failed", child_last_error());
     }
     const int listener = server_listen();
     if (listener < 0) {

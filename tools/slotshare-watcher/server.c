@@ -201,12 +201,15 @@ void log_outside_watcher(int priority, const char *text) {
     }
 }
 
-int log_fatal_error(const char *what) {
+int log_failure(const char *what, const char *reason) {
     char text[512];
-    (void)snprintf(text, sizeof text, "fatal: %s: %s; run 'slotshare postfix on'", what,
-                   strerror(errno));
+    (void)snprintf(text, sizeof text, "fatal: %s: %s; run 'slotshare postfix on'", what, reason);
     log_outside_watcher(LOG_ERR, text);
     return EX_UNAVAILABLE;
+}
+
+int log_fatal_error(const char *what) {
+    return log_failure(what, strerror(errno));
 }
 
 /* Only Postfix's group can enter the directory, so the socket itself is open to all. */

@@ -184,7 +184,7 @@ int starter_run(char *program, int inherited) {
         return errno == EWOULDBLOCK ? EX_OK : log_fatal_error("cannot lock " WATCHER_DIRECTORY);
     }
     if (!settings_load()) {
-        return log_fatal_error("postconf has failed");
+        return log_failure("postconf has failed", child_last_error());
     }
     if (access(WATCHER_OFF, F_OK) == 0 && !settings->loads_shim) {
         return EX_OK;
