@@ -220,8 +220,8 @@ static bool check_cluster_can_take(const struct daemon *daemon,
         return false;
     }
     daemon_each_member(daemon, member) {
-        if (member_is_older_release(member)) {
-            admin_refuse(reply, "%s has a version before 0.3.0: upgrade it first", member->name);
+        if (member_is_before_release(member, 4000)) {
+            admin_refuse(reply, "%s has a version before 0.4.0: upgrade it first", member->name);
             return false;
         }
     }
