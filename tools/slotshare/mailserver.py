@@ -161,6 +161,14 @@ def load_limits(config: str, *segment: str) -> None:
             raise Failure(status, text)
 
 
+def print_warnings(config: str) -> None:
+    """Pass on the warnings of `slotshare check`, such as of a limit that can never match."""
+    if config:
+        status, warnings = call("sh", "-c", 'slotshare check "$0" 2>&1 >/dev/null', config)
+        if status == 0 and warnings:
+            print(warnings, file=sys.stderr)
+
+
 def start_bridge(config: str) -> None:
     """Start the bridge if the file needs one, and its unit is enabled. A cluster can take long to form, so do not wait."""
     if config and has_systemd() and call("slotshare", "check", "--bridge", config)[0] == 0 and \
