@@ -41,7 +41,7 @@ function mailSentence(mail) { // eslint-disable-line no-unused-vars -- cluster.j
   if (!row) return "";
   const one = row.queued === 1;
   const what = `${counted(row.queued, "message")} ${nameOf(row.name).mail}`;
-  if (row.state === "stuck") return `${what} ${one ? "is" : "are"} stuck`;
+  if (row.state === "stuck") return `Mail ${nameOf(row.name).mail} is stuck`;
   const end = row.opens_at ? ` until ${when(row.opens_at)}` : row.empty_in_ms ? ` for about ${roughly(row.empty_in_ms)}` : "";
   return `${what} ${one ? "waits" : "wait"}${end}${others.length > 0 ? ` (${counted(others.length, "more limit")} below)` : ""}`;
 }
@@ -79,7 +79,7 @@ function showMail(mail, past) { // eslint-disable-line no-unused-vars -- cluster
     rows.length + uncounted.length + mail.untried === 0 && note("No mail waits for a limit."),
     mail.left_out && note("Further limits have shorter queues."),
     mail.untried > 0 && note(`Not tried yet, so under no known limit: ${counted(mail.untried, "message")}.`),
-    uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no Postfix reports its queue there.`));
+    uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no report of a Postfix queue has come from there.`));
   const drawn = past.limits.filter(limit => limit.queued.length > 1);
   byId("flow").hidden = drawn.length === 0;
   show("flows", drawn.map(limit => [

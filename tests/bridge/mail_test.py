@@ -32,7 +32,7 @@ class InACluster(page_test.Case):
                                   "Full today", "Limits")
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
             with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):
-                self.see("h1", "^2,105 messages under limit “google” are stuck")
+                self.see("h1", "^Mail under limit “google” is stuck")
                 self.see("#tasks", "mta2: Postfix needs attention.*<img src=x.*mta2: mail under limit:google is stuck")
                 self.assertEqual(first.ask("status", "--check")[0], 1)
                 self.assertIn('kind="stuck",level="warning",member="mta2"', cluster.get("/metrics")[2])

@@ -95,6 +95,11 @@ class MailTableTest(Case):
                 self.assertEqual([entry["kind"] for entry in self.status()["trouble"]], [kind] if kind else [])
                 self.assertEqual(f'slotshare_trouble_seconds{{kind="{kind}"' in self.call(SHMSTAT, "--prometheus")[1], bool(kind))
 
+    def test_explain_does_not_say_that_stuck_mail_flows(self):
+        for stuck_s, answer in (0, "mail flows"), (70, "mail is STUCK"):
+            with self.report(GOOGLE | {"name": COUNTER, "stuck_s": stuck_s}):
+                self.assertIn(f"{HOST}: {answer}", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
+
     def test_a_quota_without_a_bridge(self):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "relay.example"]\nmessage_rate = 500/day\n'))
         self.assertEqual(self.call(SLOTSHARE, "status", "--check")[0], 0, "no mail waits yet")

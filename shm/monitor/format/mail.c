@@ -139,7 +139,7 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
         const char *name = json_string_length(host) > 0 ? json_string_value(host) : "this host";
         fprintf(sentence, "%s %s", i > 0 ? "," : "", name);
     }
-    fputs(": no Postfix reports its queue there.", sentence);
+    fputs(": no report of a Postfix queue has come from there.", sentence);
     (void)fclose(sentence);
     const int columns = terminal_width(out);
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, 0, 0);
