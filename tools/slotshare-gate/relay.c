@@ -123,7 +123,14 @@ static void refuse_waiting_connection(struct flow *flow, const char *reason) {
     refuse_connection(flow, "4.3.2", reason);
 }
 
+static void reset_server_on_close(const struct flow *flow) {
+    (void)setsockopt(flow->relayed->server.fd, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0},
+                     sizeof(struct linger));
+}
+
+/* The slot is released at once, and only a reset ends the connection at the receiver as soon. */
 static void cut_connection(struct flow *flow, const char *reason) {
+    reset_server_on_close(flow);
     refuse_connection(flow, "4.4.2", reason);
 }
 
@@ -478,8 +485,7 @@ static void check_open_connection(struct flow *flow, int64_t now) {
     struct relayed *relayed = flow->relayed;
     (void)counting_refresh_limits(flow);
     if (relayed->client.is_reset) {
-        (void)setsockopt(relayed->server.fd, SOL_SOCKET, SO_LINGER, &(struct linger){1, 0},
-                         sizeof(struct linger));
+        reset_server_on_close(flow);
         flow_end(flow);
     } else if (is_stopping && flow_is_idle(flow, now)) {
         (void)close_idle_connection(flow, GATE_ENDS);
