@@ -1,42 +1,28 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare/postfix_health.h"
 
-#include <fcntl.h>
 #include <limits.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/wait.h>
 #include <unistd.h>
 
 #include "shm/monitor/bridge_reply.h"
-
-_Noreturn static void exec_postfix_command(int out) {
-    char self[PATH_MAX] = "";
-    const int nothing = open("/dev/null", O_RDWR | O_CLOEXEC);
-    (void)dup2(out, STDOUT_FILENO);
-    (void)dup2(nothing, STDERR_FILENO);
-    if (readlink("/proc/self/exe", self, sizeof self - 1) > 0) {
-        (void)execl(self, "slotshare", "postfix", "__problems", (char *)NULL);
-    }
-    _exit(EXIT_FAILURE);
-}
+#include "tools/slotshare/subprocess.h"
 
 /* @return NULL: the command has failed */
 static json_t *ask_postfix_command(void) {
-    int ends[2];
-    if (pipe2(ends, O_CLOEXEC) != 0) {
+    char self[PATH_MAX] = "";
+    pid_t child;
+    if (readlink("/proc/self/exe", self, sizeof self - 1) <= 0) {
         return NULL;
     }
-    const pid_t child = fork();
-    if (child == 0) {
-        exec_postfix_command(ends[1]);
+    FILE *output =
+        subprocess_open((const char *const[]){self, "postfix", "__problems", NULL}, &child);
+    if (output == NULL) {
+        return NULL;
     }
-    (void)close(ends[1]);
-    json_t *answer = json_loadfd(ends[0], 0, NULL);
-    (void)close(ends[0]);
-    if (child > 0) {
-        (void)waitpid(child, NULL, 0);
-    }
+    json_t *answer = json_loadf(output, 0, NULL);
+    subprocess_close(output, child);
     return answer;
 }
 

@@ -11,6 +11,8 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "tools/slotshare/subprocess.h"
+
 enum { PATIENCE_S = 3, AGE_MAX = 1000000 };
 
 static bool is_for_domain(const char *address, const char *domain) {
@@ -76,18 +78,6 @@ struct lister {
     void (*parse)(FILE *list, const char *domain, struct backlog *out);
 };
 
-_Noreturn static void exec_queue_lister(const struct lister *lister, int out) {
-    char path[64];
-    const int nothing = open("/dev/null", O_RDWR | O_CLOEXEC);
-    (void)dup2(nothing, STDIN_FILENO);
-    (void)dup2(out, STDOUT_FILENO);
-    (void)dup2(nothing, STDERR_FILENO);
-    (void)snprintf(path, sizeof path, "/usr/sbin/%s", lister->program);
-    (void)execlp(lister->program, lister->program, lister->option, (char *)NULL);
-    (void)execl(path, lister->program, lister->option, (char *)NULL);
-    _exit(EXIT_FAILURE);
-}
-
 static volatile sig_atomic_t timed_out;
 static volatile sig_atomic_t reading = -1;
 
@@ -100,22 +90,14 @@ static void on_alarm(int signal) {
 
 static void run_queue_listing(const struct lister *lister, const char *domain,
                               struct backlog *out) {
-    int ends[2];
+    pid_t child;
     int status = EXIT_FAILURE;
-    if (pipe2(ends, O_CLOEXEC) != 0) {
-        return;
-    }
-    const pid_t child = fork();
-    if (child == 0) {
-        exec_queue_lister(lister, ends[1]);
-    }
-    (void)close(ends[1]);
-    FILE *list = child > 0 ? fdopen(ends[0], "r") : NULL;
+    FILE *list =
+        subprocess_open((const char *const[]){lister->program, lister->option, NULL}, &child);
     if (list == NULL) {
-        (void)close(ends[0]);
         return;
     }
-    reading = ends[0];
+    reading = fileno(list);
     timed_out = 0;
     (void)sigaction(SIGALRM, &(struct sigaction){.sa_handler = on_alarm}, NULL);
     (void)alarm(PATIENCE_S);

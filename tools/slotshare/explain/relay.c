@@ -6,6 +6,7 @@
 
 #include "conf/base/name.h"
 #include "shm/util/json_fields.h"
+#include "tools/slotshare/subprocess.h"
 
 /* line: "name", "name:port", "[name]" or "[name]:port", or a list of these */
 static void parse_relayhost(char *line, struct relay *out) {
@@ -23,11 +24,12 @@ void relay_of_postfix(const json_t *reports, struct relay *out) {
     if (!field_equals(json_array_get(reports, 0), "server", "Postfix")) {
         return;
     }
-    /* NOLINTNEXTLINE(cert-env33-c): a constant command */
-    FILE *values = popen("PATH=$PATH:/usr/sbin postconf -xh relayhost transport_maps "
-                         "sender_dependent_relayhost_maps sender_dependent_default_transport_maps "
-                         "2>/dev/null",
-                         "re");
+    pid_t child;
+    FILE *values =
+        subprocess_open((const char *const[]){"postconf", "-xh", "relayhost", "transport_maps",
+                                              "sender_dependent_relayhost_maps",
+                                              "sender_dependent_default_transport_maps", NULL},
+                        &child);
     if (values == NULL) {
         return;
     }
@@ -38,5 +40,5 @@ void relay_of_postfix(const json_t *reports, struct relay *out) {
     while (fgets(line, sizeof line, values) != NULL) {
         out->is_certain &= line[0] == '\n';
     }
-    (void)pclose(values);
+    subprocess_close(values, child);
 }

@@ -1,0 +1,14 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Read the output of another program. No shell is involved, because no program of ours may be able
+ * to start one. */
+#include <stdio.h>
+#include <sys/types.h>
+
+/** Start a program from PATH or /usr/sbin, without input, and discard its errors.
+ * @param child  set to its process, which the caller waits for
+ * @return its output; NULL: there is no process */
+FILE *subprocess_open(const char *const *arguments, pid_t *child);
+
+/** Close its output, and wait for its end. */
+void subprocess_close(FILE *output, pid_t child);
