@@ -145,8 +145,8 @@ static int explain_limit(struct question *question, const struct ruleset_match *
         cap = readonly_cap(view, counter, match->counter, &setup);
         if (counter_is_rate(segment, counter)) {
             uint32_t in_use;
-            out->retry_ms =
-                rate_peek_wait_ms(segment, index, decisive->count, clock_boot(), &in_use);
+            out->retry_ms = rate_preview_wait_ms(segment, index, cap, match->seconds,
+                                                 decisive->count, clock_boot(), &in_use);
             out->in_use = (int)in_use;
             if (out->retry_ms == RATE_STORING_MS && decisive->count > 1 &&
                 rate_waiting_message_size(counter) < decisive->count) {
