@@ -43,6 +43,13 @@ class ReportTest(test_watcher.WatcherCase):
         self.leave(client, "idle", ours)
         eventually("one was sent", lambda: self.rows("sent_per_minute") == {COUNTER: 1})
 
+    def test_mail_that_waits_for_its_sender(self):
+        """It is not judged by the limits of another sender, whose mail for the same receiver came first."""
+        self.begin('[limit "slow"]\nsenders = mallory\nmessage_rate = 1/60\n' + ONE)
+        self.queue(*[("deferred", f"A{n}", 5, refusal().replace(">", f" sender={sender}>"), "a.example")
+                     for n, sender in enumerate(("alice", "mallory", "mallory"))])
+        eventually("both limits have their mail", lambda: sorted(self.rows("queued").values()) == [2, 3])
+
     def test_mail_for_a_relay(self):
         self.begin(ONE)
         self.connected()

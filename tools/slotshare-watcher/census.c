@@ -48,6 +48,11 @@ static int compare_keys(const void *one, const void *other) {
     return (a > b) - (a < b);
 }
 
+/* The key of the limits omits those for senders, but these decide whether mail waits, too. */
+static uint64_t class_key(const struct route *route) {
+    return route->limits.key + route->limits.message_key;
+}
+
 static struct mail_class *find_class(uint64_t key) {
     char **found = tfind(&key, &by_key, compare_keys);
     return found != NULL ? (void *)(*found - offsetof(struct mail_class, key)) : NULL;
@@ -59,7 +64,7 @@ static struct mail_class *make_class(const struct route *route) {
         return NULL;
     }
     class->route = *route;
-    class->key = route->limits.key;
+    class->key = class_key(route);
     class->explained_at = now;
     if (tsearch(&class->key, &by_key, compare_keys) == NULL) {
         free(class);
@@ -71,8 +76,8 @@ static struct mail_class *make_class(const struct route *route) {
 }
 
 struct mail_class *census_class_of(const struct route *route) {
-    struct mail_class *class = find_class(route->limits.key);
-    if (class == NULL && route->limits.key != 0) {
+    struct mail_class *class = find_class(class_key(route));
+    if (class == NULL && class_key(route) != 0) {
         class = make_class(route);
     }
     if (class != NULL) {
@@ -107,7 +112,7 @@ static void learn(const char *sender, const char *domain, const struct route *ro
     }
     (void)census_class_of(route);
     (void)json_object_set_new_nocheck(learned, pair_of(sender, domain).text,
-                                      json_integer((json_int_t)route->limits.key));
+                                      json_integer((json_int_t)class_key(route)));
 }
 
 /* A next hop that is not the domain of a recipient is a relay. Postfix tries each next hop soon, so

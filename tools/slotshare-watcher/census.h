@@ -21,7 +21,7 @@ struct tally {
 struct mail_class {
     LIST_ENTRY(mail_class) link;
     struct route route; /**< one of those that have these limits */
-    uint64_t key;       /**< route.limits.key when the class was made */
+    uint64_t key;       /**< identifies the limits of that route when the class was made */
     struct tally queued, being_listed;
     int64_t listed_messages; /**< in the last listing */
     bool is_draining; /**< that had fewer than the one before, so `queued` follows what is sent */

@@ -85,12 +85,13 @@ json_t *problems_to_json(void) {
         [PROBLEM_PRESENCE] = {"presence", false},
         [PROBLEM_SEGMENT] = {"segment", false},
         [PROBLEM_LISTING] = {"listing", false},
-        [PROBLEM_RETRY] = {"retry", false},
+        [PROBLEM_RETRY] = {"retry", true},
         [PROBLEM_KEEPER] = {"keeper", false},
         [PROBLEM_RESOURCES] = {"resources", true},
         [PROBLEM_PROTOCOL] = {"protocol", true},
         [PROBLEM_QUEUE_FILE] = {"queue-file", true},
         [PROBLEM_TLS] = {"tls", true},
+        [PROBLEM_SENDERS] = {"senders", true},
         [PROBLEM_EXPIRY] = {"expiry", false},
         [PROBLEM_LAST_ATTEMPT] = {"last-attempt", false},
     };
@@ -98,9 +99,8 @@ json_t *problems_to_json(void) {
     for (enum problem i = 0; i < PROBLEM_CHECKED; i++) {
         const bool is_over = kinds[i].is_event && now - problems[i].set_at > REPEAT_MS;
         if (problems[i].text[0] != '\0' && !is_over) {
-            const char *about = kinds[i].about != NULL ? kinds[i].about : "other";
-            (void)json_array_append_new(
-                out, json_pack("{s:s, s:o}", "about", about, "text", text_json(problems[i].text)));
+            (void)json_array_append_new(out, json_pack("{s:s, s:o}", "about", kinds[i].about,
+                                                       "text", text_json(problems[i].text)));
         }
     }
     return out;
