@@ -19,7 +19,9 @@ def start(t, closed=False, **settings):
 
 
 def deliver(t, what):
+    """Also wait for the end of each delivery, because a reload leaves the files of unfinished ones until the next queue run."""
     t.until_arrived(t.send(to("one.example", 8)), f"mail arrives {what}")
+    t.finish()
 
 
 def write_template(server, files=FILES):
@@ -61,7 +63,6 @@ def template_and_reload(t):
     for server in t.servers:
         server.host.kill(lambda name: name == "slotshare-watch")
     deliver(t, "after the kill")
-    t.finish()
     for server in t.servers * t.with_slotshare:
         server.run("slotshare", "postfix", "on")
         t.require("wait=77" in server.run("postconf", "slotshare_environment"), "on has forgotten the settings")
@@ -77,7 +78,6 @@ def chown_and_boot(t):
     start(t)
     chown()
     deliver(t, "after chown")
-    t.finish()
     stop(t)
     chown()
     for server in t.servers * (len(t.servers) == 1):  # a member's bridge would have to start again, too
@@ -85,7 +85,6 @@ def chown_and_boot(t):
     t.each("start")
     t.until_ready()
     deliver(t, "after the boot")
-    t.finish()
 
 
 @site(*POSTFIX)
@@ -111,7 +110,6 @@ def started_without_the_lines(t):
     t.each("restart")
     t.until_ready()
     deliver(t, "with the printed lines")
-    t.finish()
 
 
 @site(*POSTFIX)
@@ -138,7 +136,6 @@ def postqueue_refuses(t):
         until_said(t, server, "is not allowed to view the mail queue), so", "is not allowed to view the mail queue")
         t.require("is not allowed to view" in server.run("slotshare", "postfix", "check", check=False), "check hides the error")
     deliver(t, "nevertheless")
-    t.finish()
 
 
 @site(*POSTFIX)
@@ -153,7 +150,6 @@ def directory_of_postfix(t):
     t.each("run", "setpriv", "--bounding-set=-fowner,-fsetid,-kill", "postfix", "start")  # as the unit of Debian 13
     t.until_ready()
     deliver(t, "with that directory")
-    t.finish()
 
 
 @site(*POSTFIX)
@@ -170,4 +166,3 @@ def watcher_cannot_run(t):
         server.restart()
     t.until_ready()
     deliver(t, "when the user is back")
-    t.finish()
