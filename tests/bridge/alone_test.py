@@ -4,6 +4,7 @@
 import json
 import os
 import signal
+import socket
 import subprocess
 import unittest
 import urllib.request
@@ -140,6 +141,11 @@ class Alone(unittest.TestCase):
         def get(path):
             with urllib.request.urlopen(f"http://127.0.0.1:{port}{path}", timeout=60) as answer:
                 return answer.read().decode()
+
+        def listens():
+            with socket.socket() as probe:
+                return probe.connect_ex(("127.0.0.1", port)) == 0
+        wait_for("the page", listens)
         wait_for("the counter on the page", lambda: f"host:{HOST}" in get("/status.json"))
         self.assertIn("slotshare_counter_in_use", get("/metrics"))
         self.assertEqual(json.loads(get("/nodes.json"))["nodes"], [])
