@@ -181,7 +181,7 @@ class Members(Stating):
             status = first.ask("quota", "set-used", COUNTER, "500")[0]
             stopped.process.send_signal(signal.SIGCONT)
             if status != 78:  # on a busy machine, the session may have ended before
-                self.assertEqual(status, 75)
+                self.assertIn(status, (75, 0))  # or the contact, so that the others take the whole number
                 self.assertGreaterEqual(in_use(first) + in_use(second), 500)
             self.state(second, 500)
             self.sends_the_rest(second, 100)
