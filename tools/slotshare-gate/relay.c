@@ -386,11 +386,13 @@ static void advance_connection(struct flow *flow) {
     struct side *client = &flow->relayed->client;
     for (enum flow_stage stage = FLOW_GONE; stage != flow->stage;) {
         stage = flow->stage;
-        if (stage <= FLOW_CONNECTING && client->hung_up &&
+        /* A connection that has reached the receiver keeps its slot until that has closed it. */
+        if (stage == FLOW_CONNECTING && !(client->hung_up && is_parked(flow))) {
+            finish_connect(flow);
+        }
+        if (flow->stage <= FLOW_CONNECTING && client->hung_up &&
             (is_parked(flow) || peek_socket_data(client) <= 0)) {
             end_connection(flow); /* the program has given up */
-        } else if (stage == FLOW_CONNECTING) {
-            finish_connect(flow);
         } else if (stage == FLOW_RESUMING || stage == FLOW_OPEN || stage == FLOW_LEAVING) {
             forward_from_server(flow);
         } else if (stage == FLOW_PARKED) {
