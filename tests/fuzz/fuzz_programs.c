@@ -7,6 +7,7 @@
 #include <unistd.h>
 
 #include "bridge/daemon/daemon.h"
+#include "bridge/daemon/single_host.h"
 #include "bridge/log/ring.h"
 #include "shm/monitor/snapshot.h"
 #include "tests/fuzz/input.h"
@@ -65,6 +66,11 @@ enum daemon_end daemon_run(struct daemon *daemon, struct watchdog *dog) {
 
 void daemon_close(struct daemon *daemon) {
     must(daemon != NULL, "a bridge that was not opened is closed");
+}
+
+int daemon_make_single_host(const char *path, const char *usage) {
+    must(path != NULL && usage != NULL, "a conversion without its files");
+    return 1;
 }
 
 /* There is no segment. */
