@@ -2,7 +2,7 @@
 /* No wake-up is lost (wait.h). */
 #include "tests/model/world.h"
 
-#include "shm/api/demand.h"
+#include "shm/api/slots/demand.h"
 
 static void wait_for_slot(uint32_t me) {
     slotshare_slot slot;

@@ -1,5 +1,5 @@
 # slotshare-watcher: holds the slots of Postfix's connections. Only Postfix starts it.
-file(GLOB sources CONFIGURE_DEPENDS *.c)
+file(GLOB_RECURSE sources CONFIGURE_DEPENDS *.c)
 add_executable(slotshare_watcher ${sources})
 target_link_libraries(slotshare_watcher PRIVATE slotshare_tools)
 # The folder does not depend on the system, because `slotshare postfix` finds it beside its own.

@@ -19,7 +19,7 @@
 
 #include "shm/system/fd_passing.h"
 #include "tools/lib/service.h"
-#include "tools/slotshare-watcher/census.h"
+#include "tools/slotshare-watcher/queue/census.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 enum { URGENT_MS = 10, BUSY_MS = 50, QUIET_MS = 1000 };

@@ -1,0 +1,187 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/changes/override_counter.h"
+
+#include <stdio.h>
+#include <time.h>
+
+#include "conf/base/name.h"
+#include "shm/api/changes/report_reply.h"
+#include "shm/api/slots/find_counters.h"
+
+enum { TRIES = 3 }; /* another process can change the same throttle just before */
+
+static bool is_nonempty(const char *name) {
+    return name != NULL && *name != '\0';
+}
+
+bool override_names_one_counter(const struct slotshare_section *names) {
+    return is_nonempty(names->limit) &&
+           (is_nonempty(names->binding) || is_nonempty(names->domain) || is_nonempty(names->host));
+}
+
+/* The counters that an operator names. */
+struct named {
+    char counter[2][2 * SLOTSHARE_COUNTER_MAX]; /* of a limit of the cluster, and of this node */
+    uint8_t parts;                              /* enum conf_part bits */
+};
+
+/* A receiver chooses its names, so a counter can have one that no section can. */
+static int build_counter_names(const struct slotshare_section *names, struct named *out,
+                               const struct error_text *error) {
+    char limit[SLOTSHARE_BINDING_MAX + 1], binding[SLOTSHARE_BINDING_MAX + 1];
+    char name[SLOTSHARE_DOMAIN_MAX + 1];
+    const bool host = is_nonempty(names->host);
+    const bool rate = names->rate != NULL;
+    const enum conf_option option[2] = {
+        rate ? find_rate_option_by_unit(names->rate, false) : CONF_OPEN,
+        rate ? find_rate_option_by_unit(names->rate, true) : CONF_NODE_OPEN};
+    if (name_normalize_binding(names->limit, limit, SLOTSHARE_BINDING_MAX) < 0 ||
+        name_normalize_identity(names->binding, binding, SLOTSHARE_BINDING_MAX) < 0 ||
+        name_normalize_domain(host ? names->host : names->domain, name, SLOTSHARE_DOMAIN_MAX) < 0) {
+        error_set(error, "a name is too long, or not valid");
+        return SLOTSHARE_ENAME;
+    }
+    if (option[0] == CONF_OPTIONS || (host && is_nonempty(names->domain))) {
+        error_set(error, option[0] == CONF_OPTIONS
+                             ? "a rate is one of connections, messages or recipients"
+                             : "a limit applies to a host or a domain, not to both");
+        return SLOTSHARE_EINVAL;
+    }
+    const uint8_t from = binding[0] == ',' ? CONF_PART_SENDER : CONF_PART_BINDING;
+    out->parts = (uint8_t)((is_nonempty(names->binding) ? from : 0) |
+                           (is_nonempty(names->domain) ? CONF_PART_DOMAIN : 0) |
+                           (host ? CONF_PART_HOST : 0));
+    for (int i = 0; i < 2; i++) {
+        char tail[SLOTSHARE_COUNTER_MAX + 1];
+        const bool has = limit[0] != '\0';
+        counter_name_of_section(host ? SLOTSHARE_SCOPE_HOST : SLOTSHARE_SCOPE_DOMAIN, binding, name,
+                                option[i], tail);
+        (void)snprintf(out->counter[i], sizeof out->counter[i], "%s%s%s%s", has ? "limit:" : "",
+                       limit, has && out->parts != 0 ? "," : "", tail);
+    }
+    return SLOTSHARE_OK;
+}
+
+/* Return the limit of a counter; if its hours have closed it, the one that it has when they open.
+ */
+static int32_t limit_while_open(const struct ruleset *rules, const struct ruleset_match *match) {
+    struct conf *conf = NULL;
+    int32_t most = match->limit;
+    if (!match->has_hours || match->overridden || ruleset_decompile(rules, &conf) != 0) {
+        return most;
+    }
+    for (size_t i = 0; i < conf->limits; i++) {
+        if (conf->limit[i].line == match->line && conf->limit[i].option == match->option) {
+            most = conf_limit_while_open(conf, &conf->limit[i]);
+        }
+    }
+    conf_free(conf);
+    return most;
+}
+
+/* Return why an operator cannot lower a counter to this limit; NULL: the operator can. */
+static const char *why_override_is_invalid(const struct ruleset *rules,
+                                           const struct ruleset_match *match, uint8_t parts,
+                                           int32_t limit) {
+    if ((match->parts & ~CONF_PART_SENDER_DOMAIN) != parts) {
+        return "name just the parts that count_per of this [limit] has";
+    }
+    /* as unsigned, "unlimited" is the highest limit */
+    return limit < 0 || (uint32_t)limit > (uint32_t)limit_while_open(rules, match)
+               ? "one counter can only be lowered. To allow more, override the whole [limit], or "
+                 "give these names a [limit] of their own"
+               : NULL;
+}
+
+int override_counter_set(slotshare *handle, const struct slotshare_section *names,
+                         const struct conf_override *wanted, const struct error_text *error) {
+    struct named named;
+    struct ruleset_match match;
+    struct thread *self;
+    int result = handle != NULL ? build_counter_names(names, &named, error) : SLOTSHARE_EINVAL;
+    if (result != SLOTSHARE_OK ||
+        (result = handle_get_thread_state(handle, &self)) != SLOTSHARE_OK) {
+        return result;
+    }
+    const struct segment *segment = &handle->segment;
+    const struct ruleset rules = segment_rules(segment, NULL);
+    const char *problem =
+        ruleset_resolve_counter(&rules, named.counter[0], &match) == SLOTSHARE_OK ||
+                ruleset_resolve_counter(&rules, named.counter[1], &match) == SLOTSHARE_OK
+            ? why_override_is_invalid(&rules, &match, named.parts, wanted->limit)
+            : "the configuration has no such counter: the [limit] must count these names, and "
+              "have their parts in count_per";
+    if (problem != NULL) {
+        error_set(error, "%s: %s", named.counter[0], problem);
+        return SLOTSHARE_ECONFIG;
+    }
+    uint32_t index;
+    uint32_t generation;
+    result = find_or_create_counter(handle, self, &match, &index, &generation);
+    for (int i = 0; result == SLOTSHARE_OK && i < TRIES; i++) {
+        struct conf_override next;
+        (void)throttle_read(segment, index, &next);
+        next =
+            (struct conf_override){.limit = wanted->limit,
+                                   .ms = wanted->ms,
+                                   .until = wanted->until,
+                                   .lowered = {.before = match.limit, .at = (uint64_t)time(NULL)},
+                                   .last = next.last,
+                                   .note = handle->note};
+        (void)snprintf(next.lowered.node, sizeof next.lowered.node, "%.*s", SLOTSHARE_BINDING_MAX,
+                       ruleset_summary(&rules).node);
+        if (back_off_apply(segment, index, &next, false)) {
+            return SLOTSHARE_OK;
+        }
+    }
+    error_set(error,
+              "%d other counters have overrides, which is the maximum: clear one of those that "
+              "'slotshare override list' shows",
+              THROTTLES_MAX);
+    return result == SLOTSHARE_OK ? SLOTSHARE_ECONFIG : result;
+}
+
+/* Return whether a counter has these names, or is one of the [limit] that they name alone. */
+static bool counter_matches_names(const struct named *named, const char *counter) {
+    struct name_parts parts;
+    struct name_parts whole;
+    bool same = false;
+    for (int i = 0; i < 2; i++) {
+        same =
+            same || strcmp(counter, named->counter[i]) == 0 ||
+            (named->parts == 0 && name_split_counter(counter, &parts) &&
+             name_split_counter(named->counter[i], &whole) && parts.option == whole.option &&
+             parts.limit != NULL && whole.limit != NULL && strcmp(parts.limit, whole.limit) == 0);
+    }
+    return same;
+}
+
+int override_counter_clear(slotshare *handle, const struct slotshare_section *names,
+                           uint32_t *ended, const struct error_text *error) {
+    struct named named;
+    struct throttle_entry found;
+    const int result = handle == NULL  ? SLOTSHARE_EINVAL
+                       : names != NULL ? build_counter_names(names, &named, error)
+                                       : SLOTSHARE_OK;
+    *ended = 0;
+    if (result != SLOTSHARE_OK || handle->segment.read_only) {
+        return result != SLOTSHARE_OK ? result : SLOTSHARE_EREADONLY;
+    }
+    for (uint32_t next = 0; throttle_next(&handle->segment, &next, &found);) {
+        const uint64_t now = clock_boot();
+        const struct conf_override end = {
+            .over = true,
+            .until = found.override.ms > now ? (found.override.ms - now) / 1000 : 0,
+            .last = found.override.last};
+        if (!found.override.over &&
+            (names == NULL || counter_matches_names(&named, found.override.counter)) &&
+            back_off_apply(&handle->segment, found.index, &end, false)) {
+            ++*ended;
+        }
+    }
+    if (*ended == 0 && names != NULL && override_names_one_counter(names)) {
+        error_set(error, "there is no override of %s", named.counter[0]);
+        return SLOTSHARE_ECONFIG;
+    }
+    return SLOTSHARE_OK;
+}

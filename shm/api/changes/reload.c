@@ -1,0 +1,519 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Publish a new rule set in a segment. On a single host, this file also carries out reloads,
+ * overrides and drains, which in a cluster are the bridge's job. See reload.h.
+ */
+#include "shm/api/changes/reload.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+
+#include "conf/check/truncation.h"
+#include "conf/ruleset/ruleset.h"
+#include "conf/time/wall_clock.h"
+#include "shm/api/changes/override_counter.h"
+#include "shm/api/changes/report_reply.h"
+#include "shm/api/config_source.h"
+#include "shm/api/handle.h"
+#include "shm/limits/caps.h"
+#include "shm/segment/liveness.h"
+#include "shm/segment/lock.h"
+#include "shm/table/hot.h"
+#include "shm/wait/wait.h"
+
+/* ---- publishing ------------------------------------------------------------------------------ */
+
+int reload_compile_rules(const struct segment *segment, const struct conf *conf, void **rules,
+                         size_t *size, const struct error_text *error) {
+    if (ruleset_compile(conf, rules, size) != 0) {
+        error_set(error, "%s: no memory to compile the limits", conf->file);
+        errno = ENOMEM;
+        return SLOTSHARE_ESYSTEM;
+    }
+    const uint32_t room = segment->rules_bytes - THROTTLES_BYTES;
+    if (*size > room) {
+        error_set(error,
+                  "%s: %zu bytes of limits do not fit the %u that the segment has room for: end "
+                  "the workers, then start them again",
+                  conf->file, *size, room);
+        return SLOTSHARE_ECONFIG;
+    }
+    return SLOTSHARE_OK;
+}
+
+int reload_publish_pending_rules(const struct segment *segment, uint32_t me,
+                                 const struct conf *conf, const struct error_text *error) {
+    void *rules = NULL;
+    size_t size = 0;
+    const int result = reload_compile_rules(segment, conf, &rules, &size, error);
+    if (result == SLOTSHARE_OK) {
+        caps_withdraw_pending(segment);
+        caps_publish_pending(segment, me, rules, size);
+    }
+    free(rules);
+    return result;
+}
+
+/* ---- changes of a single host ---------------------------------------------------------------- */
+
+/* A change of the configuration in force. */
+struct change {
+    slotshare *handle;
+    /* @return SLOTSHARE_OK: put `conf` in force; NULL: only what has ended is removed */
+    int (*edit)(struct change *change);
+    const struct error_text *error;
+    struct conf *conf; /* free it with conf_free() */
+
+    /* for some edits: */
+    struct conf_override override; /* to set or clear; without a scope: all */
+    bool drained;
+    struct conf *file;                   /* to put in force instead; free it with conf_free() */
+    bool ends_ceiling;                   /* of reload_set_ceiling_rules() */
+    bool no_limits;                      /* it may have none */
+    const struct error_text *difference; /* what it changes */
+    unsigned differences;
+};
+
+static const struct error_text nowhere = {.text = NULL, .size = 0};
+
+/* Return `clock_offset` of wall_clock.h for this host. */
+static int64_t host_clock_offset(const struct segment *segment) {
+    /* relaxed: a number for itself */
+    const int64_t clock_offset =
+        atomic_load_explicit(&segment->header->clock_offset, memory_order_relaxed);
+    return clock_offset != 0 ? clock_offset
+                             : wall_clock_offset(clock_boot()); /* 0: of an earlier version */
+}
+
+/* Follow the wall clock. Only the process that changes limits does this, so relaxed is enough. */
+static void track_wall_clock(const struct segment *segment) {
+    struct header *header = segment->header;
+    const uint64_t now = clock_boot();
+    const uint64_t jumped = atomic_load_explicit(&header->jumped, memory_order_relaxed);
+    const int64_t clock = wall_clock_offset(now);
+    const bool counts = wall_clocks_agree(clock, host_clock_offset(segment)) ||
+                        (jumped != 0 && now >= jumped + UINT64_C(1000) * WALL_DAY_S);
+    if (counts) {
+        atomic_store_explicit(&header->clock_offset, clock, memory_order_relaxed);
+    }
+    if (counts || jumped == 0) {
+        atomic_store_explicit(&header->jumped, counts ? 0 : now, memory_order_relaxed);
+    }
+}
+
+/* Remove the overrides that have ended. */
+static void drop_expired_overrides(struct conf_changes *changes) {
+    const uint64_t now = clock_boot();
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < changes->overrides; i++) {
+        struct conf_override *override = &changes->override[i];
+        if (override->ms > now && !override->over) {
+            changes->override[kept++] = *override;
+        }
+    }
+    changes->overrides = kept;
+}
+
+/* Edit the configuration in force. */
+static int edit_active_config(struct change *change) {
+    const struct segment *segment = &change->handle->segment;
+    const struct ruleset rules = segment_rules(segment, NULL);
+    errno = 0;
+    if (ruleset_decompile(&rules, &change->conf) != 0) {
+        error_set(change->error, "%s: no memory, or the limits in it are damaged", segment->path);
+        return errno == ENOMEM ? SLOTSHARE_ESYSTEM : SLOTSHARE_EDAMAGED;
+    }
+    drop_expired_overrides(&change->conf->changes);
+    conf_changes_set_time(&change->conf->changes,
+                          wall_time(host_clock_offset(segment), clock_boot()));
+    int result = change->edit != NULL ? change->edit(change) : SLOTSHARE_OK;
+    if (result == SLOTSHARE_OK && conf_changes_apply(change->conf) != 0) {
+        error_set(change->error, "%s: no memory for the overrides that are in force",
+                  change->conf->file);
+        errno = ENOMEM;
+        result = SLOTSHARE_ESYSTEM;
+    }
+    return result;
+}
+
+/* Compile the limits after a change, which is not made. *rules: free it with free() */
+static int compile_previewed_change(struct change *change, void **rules, size_t *size) {
+    int result = edit_active_config(change);
+    if (result == SLOTSHARE_OK) {
+        result = reload_compile_rules(&change->handle->segment, change->conf, rules, size,
+                                      change->error);
+    }
+    conf_free(change->conf);
+    return result;
+}
+
+static void set_session_end(const struct segment *segment, uint64_t end) {
+    /* release: a reader also sees the caps that were stored before */
+    atomic_store_explicit(&segment->header->session_end, end, memory_order_release);
+}
+
+static int activate_rule_set(const struct segment *segment, uint32_t me, const struct conf *conf,
+                             const struct error_text *error) {
+    const uint64_t before =
+        atomic_load_explicit(&segment->header->session_end, memory_order_acquire);
+    const uint64_t end = conf_changes_next_expiry(conf, host_clock_offset(segment));
+    /* First, because a process that dies before the last line then leaves a session that is too
+     * short. The next refusal corrects that. */
+    if (end < before) {
+        set_session_end(segment, end);
+    }
+    const int result = reload_publish_pending_rules(segment, me, conf, error);
+    if (result == SLOTSHARE_OK) {
+        caps_commit(segment);
+    }
+    set_session_end(segment, result == SLOTSHARE_OK ? end : before);
+    return result;
+}
+
+/* Claim the right to change limits, and lock the mutex. One thread of all processes has both.
+ * @return false: the time is over */
+static bool lock_limits_for_change(slotshare *handle, int timeout_ms) {
+    const struct timespec pause = {.tv_nsec = 1000000};
+    struct segment *segment = &handle->segment;
+    for (int waited = 0; waited <= timeout_ms; waited++) {
+        if (pthread_mutex_trylock(&handle->mutex) == 0) {
+            if (liveness_try_lock(segment, segment_liveness_probe_fd(segment),
+                                  &segment->header->changing, handle->leader)) {
+                return true;
+            }
+            pthread_mutex_unlock(&handle->mutex);
+        }
+        (void)nanosleep(&pause, NULL);
+    }
+    return false;
+}
+
+/* relaxed: only the process that changes limits writes it */
+static bool segment_has_ceiling_rules(const struct segment *segment) {
+    return atomic_load_explicit(&segment->header->ceiling, memory_order_relaxed) % 2 != 0;
+}
+
+/* Change the limits of a single host. @return SLOTSHARE_OK; what change->edit returns; an error */
+static int change_single_host_limits(struct change *change, int timeout_ms) {
+    slotshare *handle = change->handle;
+    const struct segment *segment = &handle->segment;
+    struct thread *self;
+    int result = handle_get_thread_state(handle, &self);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    if (!lock_limits_for_change(handle, timeout_ms)) {
+        errno = ETIMEDOUT;
+        return segment_describe_errno(segment->lock_path, "change limits", change->error);
+    }
+    caps_commit(segment); /* of a process that died before the end */
+    track_wall_clock(segment);
+    result = edit_active_config(change);
+    if (result == SLOTSHARE_OK) {
+        result = activate_rule_set(segment, self->owner, change->conf, change->error);
+    }
+    if (result == SLOTSHARE_OK && change->ends_ceiling && segment_has_ceiling_rules(segment)) {
+        caps_set_ceiling_rules(segment, self->owner, NULL, 0);
+    }
+    conf_free(change->conf);
+    liveness_unlock(&segment->header->changing);
+    pthread_mutex_unlock(&handle->mutex);
+    if (result == SLOTSHARE_OK) {
+        struct throttle_entry found;
+        for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+            (void)back_off_correct_throttle(segment, &found);
+        }
+        wait_wake_all_of_segment(segment);
+    }
+    return result;
+}
+
+int reload_set_ceiling_rules(slotshare *handle, uint32_t me, const void *rules, size_t size,
+                             const struct error_text *error) {
+    enum { WAIT_MS = 1000 };
+    struct segment *segment = &handle->segment;
+    if (!lock_limits_for_change(handle, WAIT_MS)) {
+        errno = ETIMEDOUT;
+        return segment_describe_errno(segment->lock_path, "change limits", error);
+    }
+    if (size > 0 || segment_has_ceiling_rules(segment)) {
+        caps_set_ceiling_rules(segment, me, rules, size);
+    }
+    liveness_unlock(&segment->header->changing);
+    pthread_mutex_unlock(&handle->mutex);
+    return SLOTSHARE_OK;
+}
+
+/* ---- changes that no operator has asked for -------------------------------------------------- */
+
+enum {
+    SOON_MS = 100, /* a change takes a millisecond, but its process may be stopped */
+    UNCHANGED = 1, /* nothing to publish */
+};
+
+/* Another process may have done it just before. */
+static int expire_overrides(struct change *change) {
+    return segment_has_expired_override(&change->handle->segment) ? SLOTSHARE_OK : UNCHANGED;
+}
+
+COLD bool reload_remove_expired_overrides(slotshare *handle) {
+    struct change change = {.handle = handle, .edit = expire_overrides, .error = &nowhere};
+    return change_single_host_limits(&change, SOON_MS) == SLOTSHARE_OK ||
+           !segment_has_expired_override(&handle->segment);
+}
+
+void *reload_preview_without_expired(slotshare *handle, size_t *size) {
+    struct change change = {.handle = handle, .error = &nowhere};
+    void *rules = NULL;
+    if (compile_previewed_change(&change, &rules, size) != SLOTSHARE_OK) {
+        free(rules);
+        rules = NULL;
+    }
+    return rules;
+}
+
+/* ---- operators' changes ---------------------------------------------------------------------- */
+
+enum { SECONDS_MAX = 366 * 24 * 3600 };
+
+static int set_override(struct change *change) {
+    struct conf_changes *changes = &change->conf->changes;
+    struct conf_override *override = &change->override;
+    const char *problem = conf_check_override(change->conf, override);
+    if (problem != NULL) {
+        error_set(change->error, "%s", problem);
+        return SLOTSHARE_ECONFIG;
+    }
+    override->note = change->handle->note;
+    if (conf_override_put(changes, override) == NULL) {
+        error_set(change->error, "no memory");
+        errno = ENOMEM;
+        return SLOTSHARE_ESYSTEM;
+    }
+    changes->version++;
+    return SLOTSHARE_OK;
+}
+
+static int clear_override(struct change *change) {
+    struct conf_changes *changes = &change->conf->changes;
+    struct conf_override *found = conf_override_find(changes, &change->override);
+    if (change->override.scope == 0) {
+        changes->overrides = 0;
+    } else if (found != NULL) {
+        conf_override_remove(changes, found);
+    } else {
+        char section[CONF_SECTION_TEXT];
+        error_set(change->error, "there is no override of %s",
+                  conf_override_format_target(&change->override, section));
+        return SLOTSHARE_ECONFIG;
+    }
+    changes->version++;
+    return SLOTSHARE_OK;
+}
+
+static int set_drained(struct change *change) {
+    const struct conf *conf = change->conf;
+    struct conf_changes *changes = &change->conf->changes;
+    changes->nodes = change->drained ? 1 : 0;
+    changes->node[0] = (struct conf_node){.drained = true, .note = change->handle->note};
+    memcpy(changes->node[0].name, conf->node, sizeof conf->node);
+    memcpy(changes->node[0].last.author, conf->node, sizeof conf->node);
+    changes->version++;
+    return SLOTSHARE_OK;
+}
+
+static int apply_operator_change(struct change *change) {
+    if (change->handle == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment_is_clustered(&change->handle->segment)) {
+        error_set(change->error,
+                  "in a cluster the bridge does that: see slotshare(1), override and drain");
+        return SLOTSHARE_ECONFIG;
+    }
+    return change_single_host_limits(change, LOCK_WAIT_MS);
+}
+
+/* Set the override of a section on a single host. */
+static int change_section_override(struct change *change, const struct slotshare_section *section) {
+    const char *problem = "";
+    const int result = conf_override_set_section(&change->override, section, &problem);
+    error_set(change->error, "%s", problem);
+    return result == SLOTSHARE_OK ? apply_operator_change(change) : result;
+}
+
+int slotshare_override_set(slotshare *handle, const struct slotshare_section *section, int limit,
+                           unsigned seconds, char *text, size_t size) {
+    const struct error_text error = {.text = text, .size = size};
+    struct change change = {.handle = handle, .edit = set_override, .error = &error};
+    if (section == NULL || limit < SLOTSHARE_UNLIMITED || limit > CONF_LIMIT_MAX || seconds == 0 ||
+        seconds > SECONDS_MAX) {
+        return SLOTSHARE_EINVAL;
+    }
+    change.override.limit = limit;
+    change.override.until = (uint64_t)time(NULL) + seconds;
+    change.override.ms = clock_boot() + UINT64_C(1000) * seconds;
+    return override_names_one_counter(section)
+               ? override_counter_set(handle, section, &change.override, &error)
+               : change_section_override(&change, section);
+}
+
+int slotshare_override_clear(slotshare *handle, const struct slotshare_section *section, char *text,
+                             size_t size) {
+    const struct error_text error = {.text = text, .size = size};
+    struct change change = {.handle = handle, .edit = clear_override, .error = &error};
+    const bool counter = section != NULL && override_names_one_counter(section);
+    uint32_t ended = 0;
+    if (handle == NULL || counter) {
+        return override_counter_clear(handle, section, &ended, &error);
+    }
+    const int result = section != NULL ? change_section_override(&change, section)
+                                       : apply_operator_change(&change);
+    /* The names of a section mean its counters only if the section has no override itself. */
+    const bool of_counters = section == NULL
+                                 ? result == SLOTSHARE_OK
+                                 : result == SLOTSHARE_ECONFIG || result == SLOTSHARE_ENAME;
+    if (of_counters && (result == SLOTSHARE_ENAME || !segment_is_clustered(&handle->segment))) {
+        (void)override_counter_clear(handle, section, &ended, &nowhere);
+    }
+    return ended > 0 ? SLOTSHARE_OK : result;
+}
+
+int slotshare_drain(slotshare *handle, int drain, char *text, size_t size) {
+    const struct error_text error = {.text = text, .size = size};
+    struct change change = {
+        .handle = handle, .edit = set_drained, .error = &error, .drained = drain != 0};
+    return apply_operator_change(&change);
+}
+
+int slotshare_sign(slotshare *handle, const char *user, const char *reason) {
+    if (handle == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    pthread_mutex_lock(&handle->mutex);
+    conf_set_user_and_reason(&handle->note, user, reason);
+    pthread_mutex_unlock(&handle->mutex);
+    return SLOTSHARE_OK;
+}
+
+/* Add the throttles in force. If possible, name each by a section. @return false: out of memory */
+static bool add_throttles_to_listing(const struct segment *segment, struct conf_changes *changes) {
+    struct throttle_entry found;
+    struct counter_setup setup;
+    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+        if (!caps_get_counter_setup(segment, found.override.counter, &setup) ||
+            setup.lowered == 0) {
+            continue;
+        }
+        struct conf_override section = found.override;
+        section.counter[0] = '\0';
+        const bool named = conf_override_is_of_section(&found.override) &&
+                           conf_override_find(changes, &section) == NULL;
+        if (conf_override_put(changes, named ? &section : &found.override) == NULL) {
+            return false;
+        }
+        changes->version += changes->version == 0 ? 1 : 0;
+    }
+    return true;
+}
+
+int slotshare_changes(slotshare *handle, char *out, size_t size) {
+    struct conf_changes changes;
+    if (handle == NULL || out == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    struct ruleset rules = segment_rules(&handle->segment, NULL);
+    const char *stored = ruleset_summary(&rules).changes;
+    if (conf_changes_parse(stored, strnlen(stored, CONF_CHANGES_TEXT), &changes) != 0) {
+        return SLOTSHARE_EDAMAGED;
+    }
+    if (!segment_is_clustered(&handle->segment)) {
+        drop_expired_overrides(&changes);
+    }
+    char *text = add_throttles_to_listing(&handle->segment, &changes)
+                     ? conf_changes_text(&changes, false)
+                     : NULL;
+    conf_changes_free(&changes);
+    if (text == NULL) {
+        return SLOTSHARE_ESYSTEM;
+    }
+    const size_t length = strlen(text);
+    if (length < size) {
+        memcpy(out, text, length + 1);
+    }
+    free(text);
+    return length < size ? SLOTSHARE_OK : SLOTSHARE_EINVAL;
+}
+
+/* ---- another file ---------------------------------------------------------------------------- */
+
+/* Replace the configuration in force by that of a file, unless the file may be truncated. Overrides
+ * and a drained node remain. */
+static int replace_config(struct change *change) {
+    struct conf *now = change->conf;
+    struct conf *file = change->file;
+    if (!change->no_limits && conf_loses_limits(now, file)) {
+        error_set(change->error, "%s: " CONF_LOSES_LIMITS, file->file);
+        return SLOTSHARE_ECONFIG;
+    }
+    if (change->difference->text != NULL) {
+        change->differences = conf_describe_differences(now, file, change->difference->text,
+                                                        change->difference->size);
+    }
+    const struct conf_changes changes = now->changes;
+    now->changes = file->changes;
+    file->changes = changes;
+    change->conf = file;
+    change->file = now;
+    return SLOTSHARE_OK;
+}
+
+static int reload_from_file(slotshare *handle, const char *config, unsigned flags,
+                            const struct error_text *difference, const struct error_text *error) {
+    struct change change = {.handle = handle,
+                            .edit = replace_config,
+                            .ends_ceiling = true,
+                            .error = error,
+                            .no_limits = (flags & SLOTSHARE_RELOAD_NO_LIMITS) != 0,
+                            .difference = difference};
+    void *rules = NULL;
+    size_t size;
+    int result = config_source_load(config, &change.file, error);
+    if (result == SLOTSHARE_OK && segment_is_clustered(&handle->segment)) {
+        error_set(error,
+                  "%s: a [cluster] section cannot come or go while workers run: end them, then "
+                  "start them again",
+                  config);
+        result = SLOTSHARE_ECONFIG;
+    }
+    if (result == SLOTSHARE_OK) {
+        result = (flags & SLOTSHARE_RELOAD_DRY_RUN) != 0
+                     ? compile_previewed_change(&change, &rules, &size)
+                     : change_single_host_limits(&change, LOCK_WAIT_MS);
+    }
+    free(rules);
+    conf_free(change.file);
+    return result == SLOTSHARE_OK && (flags & SLOTSHARE_RELOAD_COUNT) != 0 ? (int)change.differences
+                                                                           : result;
+}
+
+int slotshare_reload(slotshare *handle, const char *config, char *text, size_t text_size) {
+    const struct error_text error = {.text = text, .size = text_size};
+    return handle != NULL && config != NULL ? reload_from_file(handle, config, 0, &nowhere, &error)
+                                            : SLOTSHARE_EINVAL;
+}
+
+int slotshare_reload_with(slotshare *handle, const char *config, unsigned flags, char *text,
+                          size_t text_size) {
+    char unread[16];
+    const bool wanted = text != NULL && text_size > 0;
+    const struct error_text out = {.text = wanted ? text : unread,
+                                   .size = wanted ? text_size : sizeof unread};
+    const unsigned known =
+        SLOTSHARE_RELOAD_DRY_RUN | SLOTSHARE_RELOAD_NO_LIMITS | SLOTSHARE_RELOAD_COUNT;
+    return handle != NULL && config != NULL && (flags & ~known) == 0
+               ? reload_from_file(handle, config, flags, &out, &out)
+               : SLOTSHARE_EINVAL;
+}

@@ -1,0 +1,76 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/changes/report_blocked.h"
+
+#include <slotshare/stat.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "conf/backoff/policy.h"
+#include "conf/base/hash.h"
+#include "conf/base/name.h"
+#include "shm/api/handle.h"
+#include "shm/segment/atomic_copy.h"
+
+enum { FORGET_MS = 24 * 60 * 60 * 1000 };
+
+void record_blocking_receiver(const struct segment *segment,
+                              const struct slotshare_connection *connection, const char *reply) {
+    struct blocked_words *rows = segment_blocking_receivers(segment);
+    struct blocked_words *place = NULL;
+    struct blocked row = {0};
+    _Static_assert(sizeof row.name == NAME_RECEIVER_SIZE, "a row has the whole name");
+    char name[NAME_RECEIVER_SIZE] = "";
+    name_of_receiver(connection->host, connection->domain, name);
+    const uint64_t key = hash_name(name, strlen(name)) | 1;
+    const uint64_t now = clock_boot();
+    for (int i = 0; i < BLOCKED && row.key != key; i++) {
+        struct blocked other;
+        atomic_copy_load(&other, rows[i].word, sizeof other);
+        if (place == NULL || other.key == key || other.last < row.last) {
+            place = &rows[i];
+            row = other;
+        }
+    }
+    if (row.key != key || now - row.last > FORGET_MS) {
+        row = (struct blocked){.key = key, .since = now};
+        memcpy(row.name, name, sizeof name);
+    }
+    back_off_sanitize_reply(row.reply, reply);
+    /* The name of a blocklist is often late in the reply, so continue it after the name's NUL. */
+    char rest[sizeof row.reply] = "";
+    const size_t used = strnlen(row.name, sizeof row.name - 1) + 1;
+    if (strlen(reply) > CONF_REPLY_MAX) {
+        back_off_sanitize_reply(rest, reply + strlen(row.reply));
+    }
+    (void)snprintf(row.name + used, sizeof row.name - used, "%s", rest);
+    row.last = now;
+    row.replies++;
+    atomic_copy_store(place->word, &row, sizeof row);
+}
+
+int slotshare_stat_blocked(slotshare *handle, slotshare_blocked_visitor visit, void *arg) {
+    if (handle == NULL || visit == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    const uint64_t now = clock_boot();
+    for (int i = 0; i < BLOCKED; i++) {
+        struct blocked row;
+        atomic_copy_load(&row, segment_blocking_receivers(&handle->segment)[i].word, sizeof row);
+        if (row.key == 0 || row.last > now || row.since > row.last || now - row.last > FORGET_MS) {
+            continue;
+        }
+        struct slotshare_blocked_stat stat = {
+            .age_ms = now - row.since, .last_ms = now - row.last, .replies = row.replies};
+        /* Limit each length, because another process may be writing the row. */
+        const size_t length = strnlen(row.name, sizeof row.name - 1);
+        memcpy(stat.receiver, row.name, length);
+        (void)snprintf(stat.reply, sizeof stat.reply, "%.*s%.*s", CONF_REPLY_MAX, row.reply,
+                       (int)(sizeof row.name - length - 1), row.name + length + 1);
+        text_sanitize_ascii(stat.receiver);
+        text_sanitize_ascii(stat.reply);
+        if (visit(&stat, arg)) {
+            break;
+        }
+    }
+    return SLOTSHARE_OK;
+}

@@ -1,0 +1,351 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/changes/report_reply.h"
+
+#include <stdio.h>
+#include <time.h>
+
+#include "conf/backoff/classify_reply.h"
+#include "conf/base/name.h"
+#include "shm/api/changes/report_blocked.h"
+#include "shm/api/handle.h"
+#include "shm/api/views/readonly_view.h"
+#include "shm/limits/caps.h"
+#include "shm/limits/recount.h"
+#include "shm/segment/atomic_copy.h"
+#include "shm/table/counter.h"
+#include "shm/wait/wait.h"
+
+enum {
+    REFUSED = 3,
+    FEW = 5, /* connections, of which REFUSED_OF_FEW are enough */
+    REFUSED_OF_FEW = 2,
+    WITHIN_MS = 300000,
+    SUM_MS = 2500,    /* after which this node knows what the others have open */
+    PAUSE_MS = 60000, /* at most */
+    QUICK = 4,
+    SLOWEST = 12,
+};
+
+/* ---- deciding ---- */
+
+/* Return how many connections the counter has on all hosts, as far as this one knows. */
+static uint32_t count_open_connections(const struct segment *segment, uint32_t index) {
+    const struct counter *counter = &segment->counters[index];
+    return (uint32_t)readonly_cluster_in_use(counter, counter_in_use(segment, counter));
+}
+
+/* Return whether enough connections of this counter were refused since then.
+ * @param open  of the counter now; it becomes the most that were open */
+static bool has_enough_refusals_to_throttle(const struct segment *segment, uint64_t counter,
+                                            uint64_t since, uint32_t *open) {
+    uint64_t tag[REFUSED];
+    uint32_t tags = 0;
+    for (uint32_t i = 0; i < REPORTS; i++) {
+        struct report note;
+        if (atomic_copy_load_row(&note, segment->reports[i].word, sizeof note) == 0 ||
+            note.counter != counter || note.at < since) {
+            continue;
+        }
+        *open = note.in_use > *open ? note.in_use : *open;
+        bool known = false;
+        for (uint32_t t = 0; t < tags; t++) {
+            known = known || tag[t] == note.tag;
+        }
+        if (!known && tags < REFUSED) {
+            tag[tags++] = note.tag;
+        }
+    }
+    /* A sender with few connections does not try often enough to get more refusals in time. */
+    return tags >= (*open <= FEW ? REFUSED_OF_FEW : REFUSED);
+}
+
+/* Return since when replies count after this throttle. */
+static uint64_t end_of_throttle_hold_down(const struct conf_override *found, bool observed) {
+    const uint64_t step =
+        found->over ? throttle_tombstone_ms(found) : back_off_recovery_step_ms(found);
+    const uint64_t began = found->ms > step ? found->ms - step : 0;
+    if (found->over || back_off_is_probing_higher_limit(found)) {
+        return began + (observed ? PAUSE_MS : 0);
+    }
+    const uint32_t times = found->lowered.times < SLOWEST ? found->lowered.times : SLOWEST;
+    return began +
+           ((step / 8 < PAUSE_MS ? step / 8 : PAUSE_MS) << (times > QUICK ? times - QUICK : 0));
+}
+
+/* Return whether the reply in a row of the ring can still lead to a throttle. */
+static bool reply_can_still_throttle(const struct segment *segment, uint32_t row, uint64_t now) {
+    struct report note;
+    struct conf_override throttle;
+    if (atomic_copy_load_row(&note, segment->reports[row].word, sizeof note) == 0 ||
+        note.at + WITHIN_MS < now) {
+        return false;
+    }
+    const uint32_t index = (uint32_t)note.counter - 1;
+    return counter_at(segment, index) != NULL &&
+           counter_unique_id(segment, index) == note.counter &&
+           (!throttle_read(segment, index, &throttle) ||
+            note.at > end_of_throttle_hold_down(&throttle, false));
+}
+
+uint32_t back_off_count_live_reports(const struct segment *segment) {
+    const uint64_t now = clock_boot();
+    uint32_t count = 0;
+    for (uint32_t row = 0; row < REPORTS; row++) {
+        count += reply_can_still_throttle(segment, row, now);
+    }
+    return count;
+}
+
+/* Take the number of a new report. Its row is the next one that is not live, or else the next. */
+static uint64_t claim_row_in_reply_ring(const struct segment *segment, uint64_t now) {
+    uint64_t number = 0;
+    for (uint32_t i = 0; i <= REPORTS; i++) {
+        /* relaxed: any number that no other report has. Two processes write the same row only if
+         * REPORTS numbers came in between. At worst, a connection counts for another counter. */
+        number = atomic_fetch_add_explicit(&segment->header->reports, 1, memory_order_relaxed) + 1;
+        if (!reply_can_still_throttle(segment, (uint32_t)(number % REPORTS), now)) {
+            break;
+        }
+    }
+    return number;
+}
+
+bool back_off_apply(const struct segment *segment, uint32_t index,
+                    const struct conf_override *throttle, bool received) {
+    const bool stored = throttle_store(segment, index, throttle, received);
+    if (stored) {
+        caps_apply_throttle(segment, index);
+        doorbell_ring(segment->header);
+    }
+    return stored;
+}
+
+/* Store a reply to a counter, and throttle that counter if there are enough. Of a limit that is
+ * only observed, store a throttle that is over, for the log. @param node  that got the reply */
+static void record_reply_and_throttle(const struct segment *segment,
+                                      const struct ruleset_match *match, uint32_t index,
+                                      const char *node, struct report *note) {
+    struct conf_override next;
+    const bool known = throttle_read(segment, index, &next);
+    const bool again = known && !next.over;
+    const uint64_t now = clock_boot();
+    const uint64_t pause_end = known ? end_of_throttle_hold_down(&next, match->observed) : 0;
+    /* A closed limit says nothing about what was open before it closed. */
+    if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
+        (again && !conf_is_back_off(&next)) || note->at < pause_end) {
+        caps_apply_throttle(segment, index); /* if its process has died before it did so */
+        return;
+    }
+    uint32_t open = count_open_connections(segment, index);
+    open = note->in_use = note->in_use > open ? note->in_use : open;
+    note->counter = counter_unique_id(segment, index);
+    const uint64_t number = claim_row_in_reply_ring(segment, now);
+    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
+    doorbell_ring(segment->header);
+    if (!has_enough_refusals_to_throttle(segment, note->counter,
+                                         now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end,
+                                         &open)) {
+        return;
+    }
+    if (!again) {
+        next = (struct conf_override){.limit = match->limit, .last = next.last};
+    }
+    next.limit =
+        cap_decode_limit(cap_min(cap_encode_limit(next.limit), cap_encode_limit(match->limit)));
+    next.lowered.before = next.limit;
+    next.lowered.by = match->back_off;
+    next.lowered.goal = match->limit;
+    /* A limit that was lowered before follows from what was open then. */
+    back_off_decrease(&next, again ? UINT32_MAX : cap_min(open, CONF_LIMIT_MAX));
+    next.over = match->observed;
+    next.lowered.at = (uint64_t)time(NULL);
+    next.ms = now + back_off_recovery_step_ms(&next);
+    next.until = next.lowered.at + back_off_recovery_step_ms(&next) / 1000;
+    (void)snprintf(next.lowered.node, sizeof next.lowered.node, "%.*s", SLOTSHARE_BINDING_MAX,
+                   node);
+    memcpy(next.lowered.reply, note->reply, sizeof note->reply);
+    (void)back_off_apply(segment, index, &next, false);
+}
+
+bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found) {
+    struct conf_override next = found->override;
+    struct ruleset_match match;
+    uint64_t rules;
+    if (next.over || !conf_is_back_off(&next)) {
+        return false;
+    }
+    if (caps_resolve_counter(segment, next.counter, &match, &rules) != SLOTSHARE_OK ||
+        match.overridden || match.observed || match.back_off.seconds == 0 ||
+        !back_off_applies_to_window(match.seconds, next.lowered.by)) {
+        next = (struct conf_override){.over = true, .last = next.last};
+        return back_off_apply(segment, found->index, &next, false);
+    }
+    const bool recent = next.lowered.times == 1 && next.lowered.bad == 0 &&
+                        next.ms + SUM_MS > clock_boot() + back_off_recovery_step_ms(&next);
+    if (!recent) {
+        return false;
+    }
+    const uint32_t open =
+        cap_min(count_open_connections(segment, found->index), cap_encode_limit(match.limit));
+    next.limit = (int32_t)((uint64_t)open * next.lowered.by.percent / 100);
+    return next.limit > found->override.limit &&
+           back_off_apply(segment, found->index, &next, false);
+}
+
+/* ---- reporting ---- */
+
+/* Find the limit that a reply fits best. A counter without a limit comes last, and only if no
+ * limit but a quota counts the connection. Of equal rate limits, that with the shortest window fits
+ * best.
+ * @param limited  set if one has a limit
+ * @return its rank; 0: none fits */
+static unsigned choose_limit_to_throttle(const struct ruleset *rules,
+                                         const struct ruleset_matches *matches, bool fast,
+                                         bool *limited, const struct ruleset_match **best) {
+    unsigned most = 0;
+    for (uint32_t i = 0; i < matches->count; i++) {
+        const struct ruleset_match *match = &matches->match[i];
+        const bool quota = match->back_off.seconds != 0 &&
+                           !back_off_applies_to_window(match->seconds, match->back_off);
+        *limited = *limited || (match->limit >= 0 && !quota);
+    }
+    for (uint32_t i = 0; i < matches->count; i++) {
+        const struct ruleset_match *match = &matches->match[i];
+        const bool may = match->limit >= 0 || (!*limited && match->option == CONF_OPEN);
+        const unsigned rank = may ? back_off_score_limit_to_throttle(rules, match, fast) : 0;
+        const bool shorter = rank == most && rank > 0 && match->seconds < (*best)->seconds;
+        *best = rank > most || shorter ? match : *best;
+        most = rank > most ? rank : most;
+    }
+    return most;
+}
+
+/* Throttle the counter that a reply is about. A rate limit of connections and one of messages can
+ * fit equally well. Then throttle both. @return SLOTSHARE_OK; as caps_resolve_connection() */
+static int throttle_for_reply(const struct segment *segment,
+                              const struct slotshare_connection *connection, bool fast,
+                              const struct report *note) {
+    struct ruleset_matches matches[2];
+    const struct ruleset_match *best[2] = {NULL, NULL};
+    unsigned rank[2];
+    bool limited = false;
+    struct ruleset rules;
+    for (int message = 1; message >= 0; message--) {
+        uint64_t generation;
+        const int result = caps_resolve_connection(segment, connection, message != 0,
+                                                   &matches[message], &generation);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        rules = segment_rules_of_generation(segment, generation);
+        rank[message] =
+            choose_limit_to_throttle(&rules, &matches[message], fast, &limited, &best[message]);
+    }
+    for (int i = 0; i < 2; i++) {
+        struct report copy = *note;
+        uint32_t index;
+        uint32_t generation;
+        if (best[i] != NULL && rank[i] >= rank[1 - i] &&
+            counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) ==
+                SLOTSHARE_OK) {
+            record_reply_and_throttle(segment, best[i], index, ruleset_summary(&rules).node, &copy);
+        }
+    }
+    return SLOTSHARE_OK;
+}
+
+/* tag: differs between connections. @return as slotshare_report_closed() */
+static int report_reply(slotshare *handle, const struct slotshare_connection *connection,
+                        uint64_t tag, const char *reply) {
+    if (connection == NULL || reply == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (handle->segment.read_only) {
+        return SLOTSHARE_EREADONLY;
+    }
+    const struct segment *segment = &handle->segment;
+    const struct ruleset now = segment_rules(segment, NULL);
+    /* If two reloads replace this rule set meanwhile, one reply is misread. */
+    const enum reply_meaning means = reply_classify(&now, reply, NULL);
+    const bool fast = means == REPLY_TOO_FAST;
+    struct report note = {.tag = tag, .at = clock_boot()};
+    back_off_sanitize_reply(note.reply, reply);
+    struct ruleset_matches names; /* resolved only to check them */
+    const int result = fast || means == REPLY_TOO_MANY
+                           ? throttle_for_reply(segment, connection, fast, &note)
+                           : caps_resolve_connection(segment, connection, false, &names, NULL);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    if (means == REPLY_BLOCKED) {
+        record_blocking_receiver(segment, connection, reply);
+    }
+    return fast                      ? SLOTSHARE_REPLY_TOO_FAST
+           : means == REPLY_TOO_MANY ? SLOTSHARE_REPLY_TOO_MANY
+                                     : SLOTSHARE_REPLY_OTHER;
+}
+
+int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) {
+    char text[SLOTSHARE_NAMES_MAX + 3];
+    struct slotshare_connection connection;
+    if (handle == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    return read_connection_names(&handle->segment, slot, text, &connection)
+               ? report_reply(handle, &connection, slot.tag, reply)
+               : SLOTSHARE_ESTALE;
+}
+
+int slotshare_report_closed(slotshare *handle, const struct slotshare_connection *connection,
+                            const char *reply) {
+    if (handle == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    /* relaxed: any number that no other report has */
+    const uint64_t tag =
+        atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
+    return report_reply(handle, connection, tag, reply);
+}
+
+/* ---- in a cluster ---- */
+
+void back_off_visit_new_replies(const struct segment *segment, uint64_t *seen,
+                                back_off_visitor visit, void *arg) {
+    /* relaxed: a report that is still being written is lost, like a message */
+    const uint64_t last = atomic_load_explicit(&segment->header->reports, memory_order_relaxed);
+    const uint64_t now = clock_boot();
+    for (uint32_t i = 0; last != *seen && i < REPORTS; i++) {
+        struct report note;
+        char name[SLOTSHARE_COUNTER_MAX + 1];
+        const uint64_t number = atomic_copy_load_row(&note, segment->reports[i].word, sizeof note);
+        const uint32_t index = (uint32_t)note.counter - 1;
+        note.reply[CONF_REPLY_MAX] = '\0';
+        if (number > *seen && number <= last && note.node == 0 &&
+            counter_at(segment, index) != NULL && counter_name(segment, index, name) > 0 &&
+            counter_unique_id(segment, index) == note.counter && name_is_shared_counter(name)) {
+            visit(&(struct back_off_report){.counter = name,
+                                            .in_use = cap_min(note.in_use, CONF_LIMIT_MAX),
+                                            .connection = note.tag,
+                                            .age_ms = now > note.at ? now - note.at : 0,
+                                            .reply = note.reply},
+                  arg);
+        }
+    }
+    *seen = last;
+}
+
+void back_off_add_report(const struct segment *segment, uint32_t index, const char *node,
+                         const struct back_off_report *report) {
+    const uint64_t now = clock_boot();
+    const struct ruleset rules = segment_rules(segment, NULL);
+    struct ruleset_match match;
+    struct report note = {.tag = report->connection,
+                          .at = now > report->age_ms ? now - report->age_ms : 0,
+                          .node = 1,
+                          .in_use = report->in_use};
+    back_off_sanitize_reply(note.reply, report->reply);
+    if (ruleset_resolve_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
+        back_off_score_limit_to_throttle(&rules, &match, true) > 0) {
+        record_reply_and_throttle(segment, &match, index, node, &note);
+    }
+}

@@ -1,0 +1,239 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/owners/reclaim_dead.h"
+
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "shm/limits/recount.h"
+#include "shm/segment/liveness.h"
+#include "shm/segment/lock.h"
+#include "shm/table/counter.h"
+#include "shm/table/hot.h"
+#include "shm/table/slot.h"
+#include "shm/wait/wait.h"
+
+void end_wait_of_owner_and_wake_others(const struct segment *segment, struct owner *owner) {
+    uint32_t waiting = atomic_load_explicit(&owner->waiting, memory_order_relaxed);
+    struct counter *counter = waiting == NONE ? NULL : counter_at(segment, waiting - 1);
+    if (counter != NULL) {
+        wait_wake_all_of_counter(
+            segment, counter); /* it may have died between its wake-up and the next one */
+    }
+    atomic_store_explicit(&owner->waiting, NONE, memory_order_relaxed);
+}
+
+bool owner_belongs_to_process(const struct segment *segment, uint32_t index, uint32_t leader) {
+    uint64_t state = atomic_load_explicit(&segment->owners[index].state, memory_order_acquire);
+    return owner_kind(state) != OWNER_FREE && owner_leader(state) == leader;
+}
+
+/* Release a slot, if its word is still `word`. @return the number of released slots */
+static uint32_t reclaim_slot(const struct segment *segment, uint32_t me, uint32_t index,
+                             uint64_t word) {
+    struct counter *counter;
+    if (slot_state(word) != SLOT_HELD ||
+        slot_release(segment, me, index, word, &counter) != SLOTSHARE_OK) {
+        return 0;
+    }
+    wait_wake_one(segment, counter);
+    return 1;
+}
+
+uint32_t reclaim_slots_in_chunk(const struct segment *segment, uint32_t leader, uint32_t chunk) {
+    uint32_t released = 0;
+    for (uint32_t i = chunk * SLOTS_PER_CHUNK; i < (chunk + 1) * SLOTS_PER_CHUNK; i++) {
+        released +=
+            reclaim_slot(segment, leader, i,
+                         atomic_load_explicit(&segment->slots[i].word, memory_order_acquire));
+    }
+    return released;
+}
+
+void free_owner_record(struct owner *owner) {
+    uint64_t state = atomic_load_explicit(&owner->state, memory_order_relaxed);
+    atomic_store_explicit(&owner->process, 0, memory_order_relaxed);
+    /* release: the next user sees the record as it is now. It continues from the same seq. */
+    atomic_store_explicit(&owner->state,
+                          pack_owner_state(owner_generation(state) + 1, 0, OWNER_FREE),
+                          memory_order_release);
+}
+
+uint32_t reclaim_all_of_process(const struct segment *segment, uint32_t leader, bool dead) {
+    uint32_t others = 0; /* records of its other threads */
+    for (uint32_t i = 1; i < owner_count(segment); i++) {
+        if (owner_belongs_to_process(segment, i, leader)) {
+            others += i != leader;
+            if (dead) {
+                slot_recover(segment, i);
+                counter_recover_interrupted_insert(segment, i);
+            }
+            end_wait_of_owner_and_wake_others(segment, &segment->owners[i]);
+        }
+    }
+    uint32_t released = 0;
+    uint64_t state = atomic_load_explicit(&segment->owners[leader].state, memory_order_relaxed);
+    for (uint32_t chunk = 0; chunk < chunk_count(segment); chunk++) {
+        if (atomic_load_explicit(&segment->chunks[chunk], memory_order_relaxed) == state) {
+            released += reclaim_slots_in_chunk(segment, leader, chunk);
+            /* release: the next owner of the chunk sees that its records are free */
+            atomic_store_explicit(&segment->chunks[chunk], 0, memory_order_release);
+        }
+    }
+    for (uint32_t i = 1; others > 0 && i < owner_count(segment); i++) {
+        if (i != leader && owner_belongs_to_process(segment, i, leader)) {
+            free_owner_record(&segment->owners[i]);
+            others--;
+        }
+    }
+    /* last: until now, a successor could start again */
+    free_owner_record(&segment->owners[leader]);
+    return released;
+}
+
+/* @return true: it was dead */
+static bool reap_if_dead(slotshare *handle, struct reaping_pass *pass, uint32_t index) {
+    const struct segment *segment = &handle->segment;
+    struct owner *owner = &segment->owners[index];
+    if (liveness_is_alive(segment, pass->fd, index)) {
+        return false;
+    }
+    if (!liveness_try_lock(segment, pass->fd, &owner->reaper, handle->leader)) {
+        pass->others = true;
+        return false;
+    }
+    /* Check again: another reaper may have freed the record, and a living process may use it. */
+    bool dead = owner_belongs_to_process(segment, index, index) &&
+                !liveness_is_alive(segment, pass->fd, index);
+    if (dead) {
+        uint32_t held = reclaim_all_of_process(segment, index, true);
+        atomic_fetch_add_explicit(&segment->header->reaps, 1, memory_order_relaxed);
+        atomic_fetch_add_explicit(&segment->header->slots_reaped, held, memory_order_relaxed);
+        pass->released += held;
+    }
+    liveness_unlock(&owner->reaper);
+    return dead;
+}
+
+enum {
+    VISITS = 256,  /* processes to check in one pass */
+    DEATH = 32,    /* reclaiming one process takes as long as checking this many */
+    ALL_LOCKS = 64 /* in a table up to this size, check all locks in each pass */
+};
+
+/* Look for dead processes, from where the last pass ended. To find one lock, the kernel reads all
+ * locks of the file, so checking every lock would take quadratic time. Each pass checks the locks
+ * of processes whose pid is gone, and of a part of the others: another part in each round.
+ * @return false: there are more to check */
+static bool reap_dead_processes(slotshare *handle, struct reaping_pass *pass, uint32_t most) {
+    const struct segment *segment = &handle->segment;
+    const uint32_t count = owner_count(segment);
+    const uint32_t parts = (count + ALL_LOCKS - 1) / ALL_LOCKS;
+    /* relaxed: if two passes overlap, some records are checked later */
+    uint32_t at = atomic_load_explicit(&segment->header->visited, memory_order_relaxed);
+    uint32_t visits = 0;
+    uint32_t left = count;
+    for (; left > 0 && visits < most; left--, at++) {
+        const uint32_t index = at % count;
+        if (index == 0 || index == handle->leader ||
+            !owner_belongs_to_process(segment, index, index)) {
+            continue;
+        }
+        const bool check_lock =
+            (at / count + index) % parts == 0 || liveness_seems_dead(segment, index);
+        visits += check_lock && reap_if_dead(handle, pass, index) ? DEATH : 1;
+    }
+    atomic_store_explicit(&segment->header->visited, at, memory_order_relaxed);
+    return left == 0;
+}
+
+/* Reclaim slots in a chunk without an owner. A process acquired them just when another one
+ * considered it dead. Look for them once per second, because they are rare and it means reading
+ * every slot record. */
+static uint32_t reap_orphaned_slots(const struct segment *segment, uint32_t me) {
+    const uint32_t count = slot_count(segment);
+    uint32_t released = 0;
+    for (uint32_t i = 0; i < count; i++) {
+        /* acquire: before the chunk, which has an owner before a slot of it is acquired */
+        uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
+        if (slot_state(word) == SLOT_HELD &&
+            atomic_load_explicit(&segment->chunks[i / SLOTS_PER_CHUNK], memory_order_relaxed) ==
+                0) {
+            released += reclaim_slot(segment, me, i, word);
+        }
+    }
+    return released;
+}
+
+/* If the files were removed, close the segment: new files in their place must not be used together
+ * with it. */
+static void close_segment_if_removed(slotshare *handle) {
+    struct stat status;
+    int fd = segment_liveness_probe_fd(&handle->segment);
+    if (fd >= 0 && fstat(fd, &status) == 0 && status.st_nlink == 0) {
+        segment_mark_closed(&handle->segment);
+    }
+}
+
+/* A process without a record, because all are in use, is a guest. There is one guest at a time. */
+static struct reaping_pass begin_reaping_pass(slotshare *handle) {
+    struct reaping_pass pass = {.fd = handle->leader ? segment_liveness_probe_fd(&handle->segment)
+                                                     : segment_lock_open(&handle->segment)};
+    if (handle->leader == 0 && pass.fd >= 0 && lock_try_exclusive(pass.fd, LOCK_GUEST) != 0) {
+        close(pass.fd);
+        pass = (struct reaping_pass){.fd = -1, .others = true};
+    }
+    return pass;
+}
+
+struct reaping_pass run_reaping_pass(slotshare *handle, uint64_t min_ms) {
+    struct header *header = handle->segment.header;
+    uint64_t now = clock_coarse();
+    /* relaxed: only avoids duplicate work */
+    uint64_t last = atomic_load_explicit(&header->reaped, memory_order_relaxed);
+    if (min_ms && ((last + min_ms > now && last <= now) ||
+                   !atomic_compare_exchange_strong_explicit(
+                       &header->reaped, &last, now, memory_order_relaxed, memory_order_relaxed))) {
+        return (struct reaping_pass){.fd = -1};
+    }
+    if (min_ms == 0) {
+        pthread_mutex_lock(&handle->mutex); /* the caller would fail without this pass */
+    } else if (pthread_mutex_trylock(&handle->mutex) != 0) {
+        return (struct reaping_pass){.fd = -1};
+    }
+    struct reaping_pass pass = begin_reaping_pass(handle);
+    if (pass.fd >= 0 && !reap_dead_processes(handle, &pass, min_ms ? VISITS : UINT32_MAX)) {
+        uint64_t mine = now; /* so that the next pass starts sooner */
+        atomic_compare_exchange_strong_explicit(&header->reaped, &mine, now - min_ms * 3 / 4,
+                                                memory_order_relaxed, memory_order_relaxed);
+    }
+    if (handle->leader) {
+        const struct thread *self = pthread_getspecific(handle->key);
+        if (now / 1024 != last / 1024) { /* once per second */
+            pass.released += self != NULL ? reap_orphaned_slots(&handle->segment, self->owner) : 0;
+            close_segment_if_removed(handle);
+        }
+        pass.released += self != NULL && recount_run_if_due(&handle->segment, self->owner);
+    } else {
+        close_keeping_errno(pass.fd);
+    }
+    pthread_mutex_unlock(&handle->mutex);
+    return pass;
+}
+
+COLD uint32_t handle_reap_dead_processes(slotshare *handle, uint64_t min_ms) {
+    return run_reaping_pass(handle, min_ms).released;
+}
+
+uint32_t handle_reap_process_if_dead(slotshare *handle, uint32_t leader) {
+    pthread_mutex_lock(&handle->mutex);
+    struct reaping_pass pass = begin_reaping_pass(handle);
+    if (pass.fd >= 0 && leader > 0 && leader < owner_count(&handle->segment) &&
+        leader != handle->leader) {
+        (void)reap_if_dead(handle, &pass, leader);
+    }
+    if (handle->leader == 0) {
+        close_keeping_errno(pass.fd);
+    }
+    pthread_mutex_unlock(&handle->mutex);
+    return pass.released;
+}

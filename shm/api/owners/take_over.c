@@ -1,0 +1,155 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * slotshare_take_over(): let a restarted service adopt the slots of its predecessor, which a
+ * descriptor from slotshare_keep_fd() has kept counted meanwhile.
+ *
+ * No slot is released or acquired. The new process gives up its own owner record and adopts that of
+ * the predecessor (handle_adopt_exited_process()). So counts and slot identifiers do not change,
+ * and the descriptor goes on keeping the slots. If the new process dies halfway, the next one
+ * starts over.
+ */
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/socket.h>
+#include <sys/stat.h>
+#include <unistd.h>
+
+#include "shm/api/owners/owner.h"
+#include "shm/table/slot.h"
+
+/* Return a copy of the lock file's descriptor that is in flight in `kept` (lock_keep_in_socket());
+ * -1: there is none. */
+static int peek_lock_descriptor(int kept, uint32_t *leader) {
+    _Alignas(struct cmsghdr) char room[CMSG_SPACE(sizeof(int))];
+    uint32_t note = 0;
+    struct iovec part = {&note, sizeof note};
+    struct msghdr message = {.msg_iov = &part,
+                             .msg_iovlen = 1,
+                             .msg_control = room,
+                             .msg_controllen = CMSG_LEN(sizeof(int))};
+    int fd = -1;
+    const ssize_t size = recvmsg(kept, &message, MSG_PEEK | MSG_DONTWAIT | MSG_CMSG_CLOEXEC);
+    const struct cmsghdr *head = size >= 0 ? CMSG_FIRSTHDR(&message) : NULL;
+    if (head != NULL && head->cmsg_level == SOL_SOCKET && head->cmsg_type == SCM_RIGHTS &&
+        head->cmsg_len == CMSG_LEN(sizeof fd)) {
+        memcpy(&fd, CMSG_DATA(head), sizeof fd);
+    }
+    *leader = size == (ssize_t)sizeof note ? note : 0;
+    return fd;
+}
+
+static bool is_same_file(int one, int other) {
+    struct stat a, b;
+    return fstat(one, &a) == 0 && fstat(other, &b) == 0 && a.st_dev == b.st_dev &&
+           a.st_ino == b.st_ino;
+}
+
+/* relaxed: a chunk gets and loses the state of a living leader only in its own process */
+static bool owns_slot_record(const slotshare *handle, uint32_t record) {
+    return atomic_load_explicit(&handle->segment.chunks[record / SLOTS_PER_CHUNK],
+                                memory_order_relaxed) == handle->state;
+}
+
+static bool process_has_slots(const slotshare *handle) {
+    for (uint32_t i = 0; i < slot_count(&handle->segment); i++) {
+        if (owns_slot_record(handle, i) &&
+            slot_state(atomic_load_explicit(&handle->segment.slots[i].word,
+                                            memory_order_relaxed)) != SLOT_FREE) {
+            return true;
+        }
+    }
+    return false;
+}
+
+/* Mark the records of a connection, which has one for each counter.
+ * @return false: this handle does not hold it */
+static bool mark_slots_to_keep(const slotshare *handle, slotshare_slot slot, bool *is_wanted,
+                               uint32_t records) {
+    uint32_t record[SLOTSHARE_COUNTERS_MAX];
+    if (slot.record >= records || !owns_slot_record(handle, (uint32_t)slot.record) ||
+        slot_find_all_of_connection(&handle->segment, slot, record) != SLOTSHARE_OK ||
+        is_wanted[record[0]]) {
+        return false;
+    }
+    for (uint32_t i = 0; i <= slot_linked_count(slot.tag); i++) {
+        if (record[i] < records) {
+            is_wanted[record[i]] = true;
+        }
+    }
+    return true;
+}
+
+/* Release the other slots, and rebuild the free list, which died with the predecessor. */
+static void release_unmarked_slots(slotshare *handle, const bool *is_wanted, uint32_t records) {
+    const struct segment *segment = &handle->segment;
+    for (uint32_t i = 0; i < records; i++) {
+        struct counter *counter;
+        if (is_wanted[i] || !owns_slot_record(handle, i)) {
+            continue;
+        }
+        /* acquire: as for a reaper, the slot's counter was stored before its word */
+        const uint64_t word = atomic_load_explicit(&segment->slots[i].word, memory_order_acquire);
+        if (slot_release(segment, handle->leader, i, word, &counter) == SLOTSHARE_OK) {
+            wait_wake_one(segment, counter);
+        }
+        handle_push_shared_free_slot(handle, i);
+    }
+}
+
+/* lock: from peek_lock_descriptor() */
+static int adopt_slots_of_predecessor(slotshare *handle, uint32_t leader, int lock) {
+    if (leader == 0 || leader >= owner_count(&handle->segment) || leader == handle->leader ||
+        process_has_slots(handle)) {
+        return SLOTSHARE_EINVAL;
+    }
+    const int own = segment_lock_open(&handle->segment);
+    if (own < 0) {
+        return errno == ESTALE ? SLOTSHARE_EGONE : SLOTSHARE_ESYSTEM;
+    }
+    const int result = is_same_file(own, lock)
+                           ? handle_adopt_exited_process(handle, leader, lock, own)
+                           : SLOTSHARE_ESTALE;
+    const int why = errno;
+    (void)close(own);
+    errno = why;
+    return result;
+}
+
+int slotshare_take_over(slotshare *handle, int fd, slotshare_slot *slots, size_t count) {
+    struct thread *self;
+    uint32_t leader;
+    if (handle == NULL || fd < 0 || (slots == NULL && count > 0)) {
+        return SLOTSHARE_EINVAL;
+    }
+    int result = handle_get_thread_state(handle, &self); /* a claim needs an owner record */
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    const uint32_t records = slot_count(&handle->segment);
+    bool *is_wanted = calloc(records + (size_t)1, sizeof *is_wanted);
+    if (is_wanted == NULL) {
+        return SLOTSHARE_ESYSTEM;
+    }
+    const int lock = peek_lock_descriptor(fd, &leader);
+    pthread_mutex_lock(&handle->mutex);
+    result = lock >= 0 ? adopt_slots_of_predecessor(handle, leader, lock) : SLOTSHARE_EINVAL;
+    const int why = errno;
+    if (result == SLOTSHARE_OK) {
+        for (size_t i = 0; i < count; i++) {
+            if (mark_slots_to_keep(handle, slots[i], is_wanted, records)) {
+                result++;
+            } else {
+                slots[i] = (slotshare_slot){0, 0};
+            }
+        }
+        release_unmarked_slots(handle, is_wanted, records);
+    }
+    pthread_mutex_unlock(&handle->mutex);
+    if (lock >= 0) {
+        (void)close(lock);
+    }
+    free(is_wanted);
+    errno = why;
+    return result;
+}

@@ -1,0 +1,169 @@
+/* SPDX-License-Identifier: MIT */
+/* The public functions that acquire slots. Start reading this directory here. slotshare_acquire()
+ * resolves a connection to its counters (find_counters.h). A connection with one counter then takes
+ * the fast path here. All others make an attempt (attempt.h), and wait if necessary (waiter.h).
+ * layout.h describes what all processes share, and handle.h what each process has for itself. */
+#include "shm/api/changes/reload.h"
+#include "shm/api/slots/demand.h"
+#include "shm/api/slots/find_counters.h"
+#include "shm/api/slots/waiter.h"
+#include "shm/limits/recount.h"
+#include "shm/table/rate_window.h"
+#include "shm/wait/priority.h"
+#include "shm/wait/wait.h"
+
+/* Acquires are counted next to the counter's word. If other threads acquire from the same counter,
+ * even that store would cost as much as the acquire itself. So the thread keeps its count until the
+ * clock's next tick. */
+static void batch_acquire_statistic(slotshare *handle, struct thread *self, uint32_t index,
+                                    uint64_t tick) {
+    if (self->uncounted_counter == index + 1 && self->counted_tick == tick) {
+        self->uncounted++;
+        return;
+    }
+    handle_flush_acquire_statistic(handle, self);
+    increment_statistic(&handle->segment.counters[index].takes);
+    self->uncounted_counter = index + 1;
+    self->counted_tick = tick;
+}
+
+__attribute__((noinline)) static int acquire_slow_path(slotshare *handle,
+                                                       const slotshare_counters *counters,
+                                                       uint32_t recipients, slotshare_slot *slot,
+                                                       int timeout_ms, int fd) {
+    struct thread *self;
+    if (counters->count > SLOTSHARE_LIMITS_MAX || counters->rates >= counters->count ||
+        count_connection_limits(counters) > SLOTSHARE_COUNTERS_MAX) {
+        return SLOTSHARE_EINVAL;
+    }
+    int result = handle_get_thread_state(handle, &self);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    struct waiter waiter = {
+        .recipients = recipients, .patient = timeout_ms != 0, .claim = &self->claim};
+    result = try_acquire_all(handle, self, counters, &waiter, slot);
+    if (result != SLOTSHARE_FULL) {
+        return result;
+    }
+    record_refusal(handle, self, counters, &waiter, waiter.refused);
+    if (timeout_ms != 0) {
+        return waiter_wait(handle, self, counters, &waiter, slot, timeout_ms, fd);
+    }
+    wait_announce_retry(counter_entry_at(handle, counters, waiter.refused), &self->pass);
+    return result;
+}
+
+/* Would try_acquire_all() refuse again? It looks at the clock and for dead processes in each tick.
+ * An override may have ended, or the limits may have changed. In this order: if another caller has
+ * loaded limits at the end of an override, they are visible with the next end. */
+static inline bool would_be_refused_again(const slotshare *handle, const struct thread *self,
+                                          const slotshare_counters *counters) {
+    return clock_tick() == self->session_tick && !segment_has_expired_override(&handle->segment) &&
+           limits_are_current(handle, counters);
+}
+
+/* The fast path of try_acquire_all(), for a connection with one counter. If it cannot succeed here,
+ * nothing has changed. */
+HOT int slotshare_counters_acquire(slotshare *handle, const slotshare_counters *counters,
+                                   slotshare_slot *slot, int timeout_ms) {
+    if (UNLIKELY(handle == NULL || counters == NULL || slot == NULL)) {
+        return SLOTSHARE_EINVAL;
+    }
+    struct thread *self;
+    if (UNLIKELY(!handle_get_cached_thread_state(handle, &self) || self->stashed == 0 ||
+                 counters->count != 1 || !limits_are_current(handle, counters) ||
+                 (wait_slot_claim_expiry(counter_entry_at(handle, counters, 0)) |
+                  priority_load_state(counter_entry_at(handle, counters, 0))))) {
+        return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
+    }
+    struct counter *entry = counter_entry_at(handle, counters, 0);
+    struct acquire_result taken;
+    /* before the acquire, because another CPU can have the cache line after it */
+    uint32_t peak = atomic_load_explicit(&entry->peak, memory_order_relaxed);
+    uint32_t record = self->stash[self->stashed - 1];
+    store_connection_names_in_slot(&handle->segment, counters, record);
+    int result = slot_try_acquire(&handle->segment, self->owner, counters->counter[0].index,
+                                  counters->counter[0].generation, record, self->known, &taken);
+    if (LIKELY(result == SLOTSHARE_OK)) {
+        uint64_t tick = clock_tick();
+        self->stashed--;
+        *slot = (slotshare_slot){.record = record, .tag = taken.tag};
+        atomic_store_explicit(&handle->segment.slots[record].since, tick, memory_order_relaxed);
+        if (LIKELY(taken.cover == COVER_RESERVE ||
+                   (taken.cover == COVER_LENT && session_is_valid(handle, self, tick)))) {
+            if (UNLIKELY(counter_word_count(taken.before) >= peak)) {
+                atomic_store_explicit(&entry->peak, counter_word_count(taken.before) + 1,
+                                      memory_order_relaxed);
+            }
+            if (counter_word_owner(taken.before) == self->owner) {
+                increment_statistic(&entry->takes);
+            } else {
+                batch_acquire_statistic(handle, self, counters->counter[0].index, tick);
+            }
+            return LIKELY(limits_are_current(handle, counters)) ? SLOTSHARE_OK
+                                                                : undo_stale_acquire(handle, *slot);
+        }
+        (void)undo_stale_acquire(handle, *slot);
+    } else if (result == SLOTSHARE_FULL && timeout_ms == 0 &&
+               would_be_refused_again(handle, self, counters)) {
+        static const struct waiter once;
+        record_refusal(handle, self, counters, &once, 0);
+        return SLOTSHARE_FULL;
+    }
+    return acquire_slow_path(handle, counters, 0, slot, timeout_ms, -1);
+}
+
+/* ---- by name --------------------------------------------------------------------------------- */
+
+/* recipients: as in find_counters_of_connection(). hot: in the same pages as the functions that it
+ * calls */
+__attribute__((hot)) static int resolve_and_acquire(slotshare *handle,
+                                                    const struct slotshare_connection *connection,
+                                                    uint32_t recipients, slotshare_slot *slot,
+                                                    int timeout_ms, int fd) {
+    if (slot == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    uint64_t deadline = timeout_ms > 0 ? clock_boot() + (uint64_t)timeout_ms : 0;
+    slotshare_counters counters;
+    for (int i = 0; i < ACQUIRE_TRIES; i++) {
+        int result = find_counters_of_connection(handle, connection, recipients, &counters);
+        if (result != SLOTSHARE_OK) {
+            return result;
+        }
+        int left = timeout_ms > 0 ? (int)ms_until(deadline) : timeout_ms;
+        result = fd < 0 && recipients <= 1
+                     ? slotshare_counters_acquire(handle, &counters, slot, left)
+                     : acquire_slow_path(handle, &counters, recipients, slot, left, fd);
+        if (result != SLOTSHARE_ESTALE) {
+            return result;
+        }
+        /* The counters were evicted, or the limits have changed, in between: find them again. */
+    }
+    /* Either the segment stays closed without a reason, or the table is too small for all counters
+     * of this connection, so that they replace each other. */
+    return limits_are_current(handle, &counters) ? SLOTSHARE_ECOUNTERS : SLOTSHARE_EDAMAGED;
+}
+
+int slotshare_acquire_for(slotshare *handle, const struct slotshare_connection *connection,
+                          unsigned recipients, slotshare_slot *slot, int timeout_ms, int fd) {
+    return rate_count_is_valid(recipients)
+               ? resolve_and_acquire(handle, connection, recipients, slot, timeout_ms, fd)
+               : SLOTSHARE_EINVAL;
+}
+
+int slotshare_acquire_until(slotshare *handle, const struct slotshare_connection *connection,
+                            slotshare_slot *slot, int timeout_ms, int fd) {
+    return resolve_and_acquire(handle, connection, 0, slot, timeout_ms, fd);
+}
+
+int slotshare_acquire_wait(slotshare *handle, const struct slotshare_connection *connection,
+                           slotshare_slot *slot, int timeout_ms) {
+    return resolve_and_acquire(handle, connection, 0, slot, timeout_ms, -1);
+}
+
+int slotshare_acquire(slotshare *handle, const struct slotshare_connection *connection,
+                      slotshare_slot *slot) {
+    return resolve_and_acquire(handle, connection, 0, slot, 0, -1);
+}

@@ -1,0 +1,28 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * One attempt to acquire the slots of a connection, with fairness among callers. all_or_nothing.h
+ * only checks the limits. This layer first lets those callers go ahead that have priority, whose
+ * turn it is, or that have claimed capacity of a rate limit. If the attempt is refused, it finds
+ * the counter that is to blame, and registers the caller's own priority or claim there.
+ */
+#include "shm/api/slots/all_or_nothing.h"
+
+/** Return whether `first` lists the binding of the waiter for counter number `at`. */
+bool waiter_has_priority(const slotshare *handle, const slotshare_counters *counters,
+                         struct waiter *waiter, uint32_t at);
+
+/** Try to acquire, and try again if something has changed that can admit the caller.
+ * @return as slotshare_counters_acquire(); on SLOTSHARE_FULL, waiter->refused is the counter that
+ *         refused. */
+int try_acquire_all(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    struct waiter *waiter, slotshare_slot *out);
+
+/** Return the set of counters at which the binding of a connection has priority, as in
+ * waiter.first. */
+uint32_t find_priority_counters(const slotshare *handle, const slotshare_counters *counters);
+
+/** Announce that the waiter wants the next slot of the counter that it waits on (priority.h). */
+void waiter_register_priority(const slotshare *handle, const struct thread *self,
+                              const slotshare_counters *counters, const struct waiter *waiter,
+                              bool listed);

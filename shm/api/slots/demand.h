@@ -1,0 +1,37 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** When a caller is refused a slot, tell the bridge which counters it needs, so that the bridge
+ * asks the coordinator for larger shares of them. */
+#include "shm/api/slots/all_or_nothing.h"
+
+/** Why a counter has no capacity for a caller. */
+enum shortage {
+    SHORT_OF_SHARE, /* the cluster has capacity, so a larger share would help */
+    SHORT_FULL,     /* the whole limit is in use, by the latest sum over all nodes */
+    SHORT_CLOSED,   /* the limit must rise first: it is 0, or too low for the message */
+};
+
+/** Return that for counter number `at`, which has no capacity. recipients: as in struct waiter */
+enum shortage classify_why_counter_is_full(const slotshare *handle,
+                                           const slotshare_counters *counters, uint32_t at,
+                                           uint32_t recipients);
+
+/** Ask the bridge for a larger share of a counter. */
+void request_larger_share(const struct segment *segment, uint32_t index);
+
+/** Record that counter number `at` has refused the caller, and ask the bridge for a larger
+ * share. */
+void record_refusal(slotshare *handle, struct thread *self, const slotshare_counters *counters,
+                    const struct waiter *waiter, uint32_t at);
+
+/** Request from the bridge what a connection needs that counter number `refused` has refused. When
+ * this counter has a free slot, the connection also needs one of each counter before it, so this
+ * node must keep or get those. Ignore the counters after it until then, and also those before
+ * it if no share would help. Rule 37 of protocol-rules.md. */
+void request_needed_shares(const slotshare *handle, const slotshare_counters *counters,
+                           const struct waiter *waiter, uint32_t refused);
+
+/** Let the bridge know how many events a message needs at once, from each rate limit up to the one
+ * that has refused it. */
+void record_demand(const slotshare *handle, const slotshare_counters *counters,
+                   const struct waiter *waiter);

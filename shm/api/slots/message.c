@@ -1,0 +1,123 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * slotshare_message() and its relatives: count a message or its recipients against the rate limits,
+ * for a connection that already has its slot. Limits for senders are among those.
+ */
+#include "conf/base/sender.h"
+#include "shm/api/slots/attempt.h"
+#include "shm/api/slots/demand.h"
+#include "shm/api/slots/find_counters.h"
+#include "shm/limits/caps.h"
+#include "shm/limits/recount.h"
+#include "shm/table/rate_window.h"
+
+/* Leave out the rate limits that count messages. */
+static void keep_only_recipient_limits(const slotshare *handle, slotshare_counters *counters) {
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < counters->count; i++) {
+        if (rate_cost_of_message(handle, counters, i, 2) > 1) {
+            counters->counter[kept++] = counters->counter[i];
+        }
+    }
+    counters->count = kept;
+    counters->rates = (uint16_t)kept;
+}
+
+/* A message needs no slots, so its counters are all rate limits.
+ * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
+static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
+                             uint32_t recipients, bool is_new, uint64_t *retry_ms) {
+    slotshare_counters counters;
+    slotshare_slot none = {0};
+    struct waiter waiter = {.recipients = recipients};
+    struct thread *self;
+    int result = handle_get_thread_state(handle, &self);
+    if (result == SLOTSHARE_OK) {
+        result = find_message_counters(handle, connection, recipients, &counters);
+    }
+    if (result == SLOTSHARE_OK && !is_new) {
+        keep_only_recipient_limits(handle, &counters);
+    }
+    if (result != SLOTSHARE_OK || counters.count == 0) {
+        return result;
+    }
+    waiter.claim = &self->claim;
+    result = try_acquire_all(handle, self, &counters, &waiter, &none);
+    if (result == SLOTSHARE_FULL) {
+        record_refusal(handle, self, &counters, &waiter, waiter.refused);
+        *retry_ms = ms_until_waiter_admitted(handle, self, &counters, &waiter, waiter.refused);
+        if (self->claim.word != 0 && self->claim.count == recipients &&
+            *retry_ms > RATE_CLAIM_MS / 2) {
+            *retry_ms = RATE_CLAIM_MS / 2; /* to renew the claim */
+        }
+    }
+    return result;
+}
+
+int slotshare_with_sender(char out[SLOTSHARE_BINDING_MAX + 1], const char *binding,
+                          const char *sender) {
+    char name[SLOTSHARE_SENDER_MAX + 1];
+    sender_normalize(sender != NULL ? sender : "", name);
+    binding = binding != NULL ? binding : "";
+    const size_t room = SLOTSHARE_BINDING_MAX - (*name != '\0' ? sizeof name : 0);
+    if (out == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (strlen(binding) > room || strchr(binding, ',') != NULL) {
+        *out = '\0';
+        return SLOTSHARE_ENAME;
+    }
+    (void)stpcpy(stpcpy(stpcpy(out, binding), *name != '\0' ? "," : ""), name);
+    return SLOTSHARE_OK;
+}
+
+int slotshare_uses_senders(slotshare *handle) {
+    if (handle == NULL) {
+        return 0;
+    }
+    const struct ruleset rules = segment_rules(&handle->segment, NULL);
+    const struct ruleset pending = caps_pending_rules(&handle->segment);
+    return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;
+}
+
+int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
+                    unsigned recipients, int is_new, uint64_t *retry_ms) {
+    uint64_t retry = 0;
+    int result = SLOTSHARE_ESTALE;
+    if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients)) {
+        return SLOTSHARE_EINVAL;
+    }
+    for (int i = 0; result == SLOTSHARE_ESTALE && i < ACQUIRE_TRIES; i++) {
+        result = try_count_message(handle, connection, recipients, is_new != 0, &retry);
+    }
+    if (result == SLOTSHARE_FULL && retry_ms != NULL) {
+        *retry_ms = retry;
+    }
+    return result == SLOTSHARE_ESTALE ? SLOTSHARE_EDAMAGED : result;
+}
+
+static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipients, bool is_new,
+                         uint64_t *retry_ms) {
+    char text[SLOTSHARE_NAMES_MAX + 3];
+    struct slotshare_connection connection;
+    if (handle == NULL || !rate_count_is_valid(recipients)) {
+        return SLOTSHARE_EINVAL;
+    }
+    return read_connection_names(&handle->segment, slot, text, &connection)
+               ? slotshare_count(handle, &connection, recipients, is_new, retry_ms)
+               : SLOTSHARE_ESTALE;
+}
+
+int slotshare_message_for(slotshare *handle, slotshare_slot slot, unsigned recipients,
+                          uint64_t *retry_ms) {
+    return count_message(handle, slot, recipients, true, retry_ms);
+}
+
+int slotshare_recipients(slotshare *handle, slotshare_slot slot, unsigned recipients,
+                         uint64_t *retry_ms) {
+    return count_message(handle, slot, recipients, false, retry_ms);
+}
+
+int slotshare_message(slotshare *handle, slotshare_slot slot, uint64_t *retry_ms) {
+    return slotshare_message_for(handle, slot, 1, retry_ms);
+}

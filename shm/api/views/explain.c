@@ -1,0 +1,534 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * slotshare_explain() and its relatives: say whether a connection would get a slot now, which
+ * limits apply to it, and which of them is in the way. Nothing is acquired, so a read-only handle
+ * is enough. The segment may be damaged, so each index that is read from it is checked.
+ */
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "conf/base/sender.h"
+#include "conf/ruleset/describe.h"
+#include "shm/api/handle.h"
+#include "shm/api/slots/find_counters.h"
+#include "shm/api/views/readonly_view.h"
+#include "shm/limits/caps.h"
+#include "shm/segment/liveness.h"
+#include "shm/table/capacity.h"
+#include "shm/table/counter.h"
+#include "shm/table/rate_window.h"
+#include "shm/wait/priority.h"
+
+/* Longer than the interval of a bridge or a waiter, so an explanation costs no more beside them. */
+enum { RECLAIM_MS = 1000 };
+
+/* Can this process acquire a slot of this chunk? If the table is full, chunks of dead processes are
+ * reclaimed. */
+static bool slot_chunk_is_available(const struct segment *segment, uint32_t chunk) {
+    const uint64_t state = READ(segment->chunks[chunk]);
+    const uint32_t leader = owner_leader(state);
+    if (state == 0 || leader >= owner_count(segment)) {
+        return state == 0;
+    }
+    bool found = liveness_seems_dead(segment, leader);
+    const bool own = (pid_t)READ(segment->owners[leader].pid) == getpid();
+    for (uint32_t i = 0; own && !found && i < SLOTS_PER_CHUNK; i++) {
+        found = slot_state(READ(segment->slots[chunk * SLOTS_PER_CHUNK + i].word)) == SLOT_FREE;
+    }
+    return found;
+}
+
+/* Can the next new name have this entry? An idle counter is evicted when the table is full. */
+static bool counter_entry_is_available(const struct segment *segment, uint32_t index) {
+    const struct counter *counter = &segment->counters[index];
+    return !counter_is_live(counter) || (counter_in_use(segment, counter) == 0 &&
+                                         READ(counter->pinned) == 0 && !counter_has_grant(counter));
+}
+
+/* Is there a slot record for a connection, and an entry for this counter? Reads a table only if it
+ * cannot grow. @return NULL: yes; the option of [node] whose table is full */
+static const char *find_full_table(const struct segment *segment, bool counted) {
+    const bool grows = readonly_table_growth_errno(segment) == 0;
+    bool slot = grows && chunk_count(segment) < segment->chunk_max;
+    bool entry = counted || (grows && counter_count(segment) < segment->counter_max) ||
+                 readonly_counters_used(segment) < counter_count(segment);
+    for (uint32_t i = 0; !slot && i < chunk_count(segment); i++) {
+        slot = slot_chunk_is_available(segment, i);
+    }
+    for (uint32_t i = 0; !entry && i < counter_count(segment); i++) {
+        entry = counter_entry_is_available(segment, i);
+    }
+    return !slot ? "slots" : !entry ? "counters_max" : NULL;
+}
+
+/* Why a counter decides. */
+struct decisive {
+    bool room;               /* its cap leaves a free slot, whether it is enforced or not */
+    bool of_node;            /* the limit applies to this node alone */
+    const char *full;        /* as find_full_table() */
+    uint32_t count;          /* events that the message needs of a rate limit */
+    bool too_small;          /* the limit never admits so many */
+    char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
+};
+
+/* A connection or a counter that is being explained. */
+struct question {
+    struct readonly_view view;
+    uint64_t rules; /* of the matches that are being added */
+    uint32_t recipients;
+    const char *binding; /* "": none */
+    bool yields;         /* the next slot of some limit is for a binding with priority */
+    struct decisive decisive;
+};
+
+/* Is the next slot of this counter reserved for another binding, which has priority? */
+static bool yields_to_priority(const struct segment *segment, const struct ruleset_match *match,
+                               uint32_t index, const char *binding) {
+    return match->seconds == 0 &&
+           priority_whose_turn(&segment->counters[index]) == PRIORITY_LISTED &&
+           !priority_lists_binding(segment, index, binding);
+}
+
+/* Return how long a message must leave the capacity of a rate limit to another one: rate_claim.h.
+ */
+static uint64_t delay_behind_large_message_ms(const struct segment *segment, uint32_t index,
+                                              uint32_t count) {
+    const uint32_t claimed = rate_claimed_capacity(&segment->counters[index]);
+    uint32_t in_use;
+    if (claimed == 0 || claimed == count) {
+        return 0;
+    }
+    const uint64_t theirs = rate_peek_wait_ms(segment, index, claimed, clock_boot(), &in_use);
+    const uint64_t both = rate_peek_wait_ms(segment, index, claimed + count, clock_boot(), &in_use);
+    return theirs == UINT64_MAX ? 0 : both < theirs + RATE_CLAIM_MS ? both : theirs + RATE_CLAIM_MS;
+}
+
+/* Describe a limit, its counter, and whether it has a free slot. */
+static int explain_limit(struct question *question, const struct ruleset_match *match,
+                         struct slotshare_limit *out, struct decisive *decisive) {
+    const struct readonly_view *view = &question->view;
+    const uint32_t recipients = question->recipients;
+    const struct segment *segment = &view->segment;
+    struct counter_setup setup;
+    struct slotshare_detail detail;
+    uint32_t index;
+    uint32_t generation;
+    int result = caps_get_setup_from_match(segment, match, question->rules, &setup);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    *out = (struct slotshare_limit){.option = conf_option_name(match->option),
+                                    .scope = match->scope,
+                                    .seconds = match->seconds,
+                                    .limit = caps_effective_limit(&setup)};
+    memcpy(out->counter, match->counter, (size_t)match->length + 1);
+    const struct ruleset set = segment_rules_of_generation(segment, question->rules);
+    ruleset_format_section_header(&set, match, out->section);
+    readonly_get_limit_details(segment, match, &setup, &detail);
+    describe_limit_source(&detail, out->source, sizeof out->source);
+    result = counter_find(segment, match->counter, match->length, &index, &generation);
+    uint64_t cap = caps_compute_base_cap(&setup);
+    decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
+    if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
+        !capacity_has_room_for_sender(segment)) {
+        decisive->full = "counters_max";
+    }
+    decisive->of_node = conf_is_per_node(match->option);
+    decisive->count = conf_counts_recipients(match->option) && recipients > 1 ? recipients : 1;
+    decisive->too_small = recipients_can_never_fit_limit(segment, match, recipients);
+    describe_closed_until(setup.opens_at, setup.utc_offset_min, decisive->closed);
+    if (result == SLOTSHARE_OK) {
+        const struct counter *counter = &segment->counters[index];
+        cap = readonly_cap(view, counter, match->counter, &setup);
+        if (counter_is_rate(segment, counter)) {
+            uint32_t in_use;
+            out->retry_ms = rate_preview_wait_ms(segment, index, cap, match->seconds,
+                                                 decisive->count, clock_boot(), &in_use);
+            out->in_use = (int)in_use;
+            if (out->retry_ms == RATE_STORING_MS && decisive->count > 1 &&
+                rate_waiting_message_size(counter) < decisive->count) {
+                out->retry_ms = 0; /* the bridge stores so many only when a message asks for them */
+            }
+            const uint64_t claim_ms =
+                delay_behind_large_message_ms(segment, index, decisive->count);
+            out->retry_ms = claim_ms > out->retry_ms ? claim_ms : out->retry_ms;
+        } else {
+            out->in_use = counter_in_use(segment, counter);
+        }
+        question->yields |= yields_to_priority(segment, match, index, question->binding);
+        out->cluster_in_use = readonly_cluster_in_use(counter, out->in_use);
+        for (uint32_t i = 1; i < owner_count(segment); i++) {
+            out->waiting += READ(segment->owners[i].waiting) == index + 1;
+        }
+    } else if (result != SLOTSHARE_FULL) {
+        return result;
+    } else if (match->seconds != 0) {
+        out->retry_ms = rate_wait_ms_of_new_counter(segment, match->seconds, clock_boot());
+    }
+    if (setup.opens_at != 0) {
+        const int64_t left_s = 60 * (int64_t)setup.opens_at - time(NULL);
+        out->retry_ms = 1000 * (uint64_t)(left_s > 1 ? left_s : 1);
+    }
+    out->share = readonly_share(view, cap, &setup);
+    out->reserve = cap_decode_limit(cap_reserve(cap));
+    out->observed = (cap & CAP_OBSERVE) != 0;
+    if (decisive->count > 1 && out->share != SLOTSHARE_UNLIMITED &&
+        (int)decisive->count > out->share && (out->retry_ms == 0 || decisive->too_small)) {
+        out->retry_ms = UINT64_MAX;
+    }
+    decisive->room = out->share == SLOTSHARE_UNLIMITED ||
+                     (out->in_use + (int)decisive->count <= out->share && out->retry_ms == 0);
+    out->would_admit = (decisive->room || out->observed) && decisive->full == NULL;
+    return SLOTSHARE_OK;
+}
+
+/* Does this counter count one MX host, and not several? */
+static bool counts_single_mx_host(const struct ruleset_match *match) {
+    return (match->parts & CONF_PART_HOST) && strstr(match->counter, "host:*.") == NULL;
+}
+
+/* Explain why a rate limit admits or refuses a connection. */
+static void describe_rate_limit(const struct slotshare_limit *limit,
+                                const struct decisive *decisive, char *text, size_t size) {
+    const int count = (int)decisive->count;
+    const bool room = decisive->room;
+    char what[48];
+    char next[96] = "";
+    (void)snprintf(what, sizeof what,
+                   count > 1 ? "a message with %d recipients"
+                   : room    ? "one more"
+                             : "the next",
+                   count);
+    if (room) {
+        (void)snprintf(next, sizeof next, ": %s can begin", what);
+    } else if (limit->retry_ms != UINT64_MAX) {
+        (void)snprintf(next, sizeof next, ": %s can begin in %" PRIu64 " s", what,
+                       (limit->retry_ms + 999) / 1000);
+    }
+    if (decisive->too_small) {
+        (void)snprintf(text, size,
+                       "the message has %d recipients, but the limit allows only %d within %u s: "
+                       "send it to fewer at a time (Postfix: default_destination_recipient_limit = "
+                       "%d; Exim: SLOTSHARE_MAX_RCPT = %d; Haraka: always_split)",
+                       count, limit->limit, limit->seconds, limit->limit, limit->limit);
+    } else if (count > 1 && count > limit->share && limit->retry_ms == UINT64_MAX) {
+        (void)snprintf(text, size,
+                       "%s needs more than this host's share of %d (%d of %d used in the "
+                       "cluster within %u s)",
+                       what, limit->share, limit->cluster_in_use, limit->limit, limit->seconds);
+    } else if (room || (limit->in_use > 0 && limit->in_use + count > limit->share)) {
+        (void)snprintf(text, size, "%d of %d used on this host within %u s%s", limit->in_use,
+                       limit->share, limit->seconds, next);
+    } else if (limit->retry_ms == RATE_STORING_MS) {
+        (void)snprintf(
+            text, size,
+            "slotshare-bridge has not yet stored a checkpoint that allows more (%d of %d "
+            "used on this host within %u s): start slotshare-bridge if it has ended",
+            limit->in_use, limit->share, limit->seconds);
+    } else if (*next != '\0') {
+        (void)snprintf(text, size,
+                       "this host has just started, and does not know what it sent before%s", next);
+    } else if (limit->in_use < limit->share) {
+        (void)snprintf(text, size,
+                       "this host has just started, and does not know what others have used of its "
+                       "part: it requests a share");
+    } else {
+        (void)snprintf(text, size,
+                       "this host's share of the limit of %d is 0 now (%d used in the cluster "
+                       "within %u s); it has requested more",
+                       limit->limit, limit->cluster_in_use, limit->seconds);
+    }
+}
+
+/* Explain why this limit admits or refuses a connection. */
+static void format_decision_reason(const struct segment *segment,
+                                   const struct slotshare_limit *limit,
+                                   const struct decisive *decisive,
+                                   struct slotshare_explanation *out) {
+    const bool cap_generation = out->clustered && !decisive->of_node;
+    const bool room = decisive->room;
+    char *text = out->reason;
+    size_t size = sizeof out->reason;
+    if (limit->observed && !room) {
+        int used = snprintf(text, size, "only observed (enforce = no), so nothing is refused: ");
+        text += used;
+        size -= (size_t)used;
+    }
+    if (!limit->would_admit && caps_node_is_drained(segment)) {
+        (void)snprintf(text, size,
+                       "this node is drained: it gets no new slots until 'slotshare resume'; %d "
+                       "in use here",
+                       limit->in_use);
+    } else if (limit->limit == SLOTSHARE_UNLIMITED) {
+        (void)snprintf(text, size, "%s, so nothing is refused; %d in use on this host",
+                       limit->scope == SLOTSHARE_SCOPE_NONE ? "no section sets a limit"
+                                                            : "the limit is -1 (unlimited)",
+                       limit->in_use);
+    } else if (decisive->closed[0] != '\0') {
+        (void)snprintf(text, size, "outside its hours: %s", decisive->closed);
+    } else if (limit->limit == 0) {
+        (void)snprintf(text, size, "the limit is 0: closed");
+    } else if (limit->seconds != 0) {
+        describe_rate_limit(limit, decisive, text, size);
+    } else if (room) {
+        (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
+                       limit->in_use, limit->share,
+                       limit->observed ? "; the limit is only observed (enforce = no)" : "");
+    } else if (!cap_generation && limit->limit == 1) {
+        (void)snprintf(text, size, "the only slot of the limit is in use on this host");
+    } else if (!cap_generation) {
+        (void)snprintf(text, size, "all %d slots of the limit are in use on this host",
+                       limit->limit);
+    } else if (!out->session && limit->share < limit->reserve) {
+        (void)snprintf(text, size,
+                       "this host has no session with the cluster: others may still have %d slots "
+                       "of its reserve of %d, and %d are in use",
+                       limit->reserve - limit->share, limit->reserve, limit->in_use);
+    } else if (!out->session) {
+        (void)snprintf(text, size,
+                       "this host has no session with the cluster, so only its reserve of %d "
+                       "applies, and %d are in use",
+                       limit->reserve, limit->in_use);
+    } else if (limit->share == 0) {
+        (void)snprintf(text, size,
+                       "this host's share of the limit of %d is 0 now (%d in use in the cluster); "
+                       "it has requested more",
+                       limit->limit, limit->cluster_in_use);
+    } else {
+        (void)snprintf(text, size,
+                       "this host's share of %d is in use (%d of %d in use in the cluster)",
+                       limit->share, limit->cluster_in_use, limit->limit);
+    }
+}
+
+static void begin_explanation(const struct readonly_view *view, struct slotshare_explanation *out) {
+    memset(out, 0, sizeof *out);
+    out->clustered = segment_is_clustered(&view->segment);
+    out->session = readonly_in_session(view);
+    out->would_admit = 1;
+    out->another_host = 1;
+}
+
+/* Add a limit to the explanation. */
+static int add_limit_to_explanation(struct question *question, const struct ruleset_match *match,
+                                    struct slotshare_explanation *out) {
+    struct decisive *decisive = &question->decisive;
+    struct slotshare_limit *limit = &out->counter[out->count];
+    struct decisive found;
+    const int result = explain_limit(question, match, limit, &found);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    /* Prefer a limit that is too small, then one that refuses, then one that would refuse if it
+     * were enforced. */
+    if (out->count == 0 || (found.too_small && !decisive->too_small) ||
+        (out->would_admit && !limit->would_admit) || (decisive->room && !found.room)) {
+        out->decisive = out->count;
+        *decisive = found;
+    }
+    out->would_admit = out->would_admit && limit->would_admit;
+    out->another_host = out->another_host && (limit->would_admit || counts_single_mx_host(match));
+    out->count++;
+    return SLOTSHARE_OK;
+}
+
+static void finish_explanation(const struct readonly_view *view, const struct decisive *decisive,
+                               struct slotshare_explanation *out) {
+    out->another_host = out->another_host && !out->would_admit;
+    format_decision_reason(&view->segment, &out->counter[out->decisive], decisive, out);
+    if (decisive->full == NULL || !decisive->room) {
+        return;
+    }
+    if (readonly_table_growth_errno(&view->segment) == 0) {
+        (void)snprintf(out->reason, sizeof out->reason,
+                       "the tables of the segment are full: raise %s in [node], which "
+                       "takes effect at the next boot",
+                       decisive->full);
+    } else {
+        (void)snprintf(out->reason, sizeof out->reason,
+                       "the tables of the segment are full, and they cannot grow, because "
+                       "its file system or the memory is full: free some space there");
+    }
+}
+
+/* If the caller must wait, add to the reason that its binding has priority, or that another one
+ * has. */
+static void add_priority_note(const struct question *question, struct slotshare_explanation *out) {
+    const struct ruleset rules = segment_rules(&question->view.segment, NULL);
+    const struct slotshare_limit *limit = &out->counter[out->decisive];
+    const size_t used = strlen(out->reason);
+    if (out->would_admit) {
+        return;
+    }
+    const bool goes = limit->limit > 0 && *question->binding != '\0' &&
+                      ruleset_binding_has_priority(&rules, limit->counter, question->binding);
+    (void)snprintf(out->reason + used, sizeof out->reason - used, "%s%s",
+                   question->yields ? "; a binding that goes first is waiting" : "",
+                   goes ? "; this binding goes first" : "");
+}
+
+int slotshare_explain_for(slotshare *handle, const struct slotshare_connection *connection,
+                          unsigned recipients, struct slotshare_explanation *out) {
+    struct ruleset_matches matches;
+    struct question question = {.recipients = recipients};
+    int result = SLOTSHARE_OK;
+    if (handle == NULL || connection == NULL || out == NULL || !rate_count_is_valid(recipients)) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment_is_closed(&handle->segment)) {
+        return SLOTSHARE_EGONE;
+    }
+    question.binding = connection->binding != NULL ? connection->binding : "";
+    if (!handle->segment.read_only) { /* a caller that is told "full" may never try to acquire */
+        (void)handle_reap_dead_processes(handle, RECLAIM_MS);
+    }
+    readonly_open(handle, &question.view);
+    begin_explanation(&question.view, out);
+    for (int message = 0; result == SLOTSHARE_OK && message <= 1; message++) {
+        result = caps_resolve_connection(&question.view.segment, connection, message != 0, &matches,
+                                         &question.rules);
+        for (uint32_t i = 0; result == SLOTSHARE_OK && i < matches.count; i++) {
+            result = add_limit_to_explanation(&question, &matches.match[i], out);
+        }
+    }
+    if (result == SLOTSHARE_OK) {
+        finish_explanation(&question.view, &question.decisive, out);
+        add_priority_note(&question, out);
+    }
+    readonly_close(&question.view);
+    return result;
+}
+
+int slotshare_explain(slotshare *handle, const struct slotshare_connection *connection,
+                      struct slotshare_explanation *out) {
+    return slotshare_explain_for(handle, connection, 1, out);
+}
+
+static int explain_counter(slotshare *handle, const char *counter, uint32_t recipients,
+                           struct slotshare_explanation *out) {
+    struct ruleset_match match;
+    struct question question = {.recipients = recipients, .binding = ""};
+    if (handle == NULL || counter == NULL || out == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment_is_closed(&handle->segment)) {
+        return SLOTSHARE_EGONE;
+    }
+    readonly_open(handle, &question.view);
+    int result = caps_resolve_counter(&question.view.segment, counter, &match, &question.rules);
+    if (result == SLOTSHARE_OK) {
+        begin_explanation(&question.view, out);
+        result = add_limit_to_explanation(&question, &match, out);
+        finish_explanation(&question.view, &question.decisive, out);
+        out->another_host = counts_single_mx_host(&match);
+    }
+    readonly_close(&question.view);
+    return result;
+}
+
+int slotshare_explain_counter(slotshare *handle, const char *counter,
+                              struct slotshare_explanation *out) {
+    return explain_counter(handle, counter, 1, out);
+}
+
+static int look_up_limit_details(const struct segment *segment, const char *counter,
+                                 const char *binding, struct slotshare_detail *out) {
+    struct ruleset_match match;
+    struct counter_setup setup;
+    uint64_t rules;
+    uint32_t index;
+    uint32_t generation;
+    uint32_t in_use;
+    int result = caps_resolve_counter(segment, counter, &match, &rules);
+    if (result == SLOTSHARE_OK) {
+        result = caps_get_setup_from_match(segment, &match, rules, &setup);
+    }
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    const struct ruleset set = segment_rules_of_generation(segment, rules);
+    readonly_get_limit_details(segment, &match, &setup, out);
+    if (*binding != '\0' && ruleset_binding_has_priority(&set, counter, binding)) {
+        out->flags |= SLOTSHARE_DETAIL_GOES_FIRST;
+    }
+    const bool exists =
+        counter_find(segment, match.counter, match.length, &index, &generation) == SLOTSHARE_OK;
+    if (exists && yields_to_priority(segment, &match, index, binding)) {
+        out->flags |= SLOTSHARE_DETAIL_YIELDS;
+    }
+    if (match.seconds != 0 &&
+        (exists ? rate_peek_wait_ms(segment, index, 1, clock_boot(), &in_use)
+                : rate_wait_ms_of_new_counter(segment, match.seconds, clock_boot())) ==
+            RATE_STORING_MS) {
+        out->flags |= SLOTSHARE_DETAIL_NOT_STORED;
+    }
+    return SLOTSHARE_OK;
+}
+
+int slotshare_explain_detail(slotshare *handle, const char *counter, const char *binding,
+                             struct slotshare_detail *out, size_t size) {
+    struct slotshare_detail detail;
+    struct readonly_view view;
+    if (handle == NULL || counter == NULL || out == NULL || size == 0) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment_is_closed(&handle->segment)) {
+        return SLOTSHARE_EGONE;
+    }
+    readonly_open(handle, &view);
+    const int result =
+        look_up_limit_details(&view.segment, counter, binding != NULL ? binding : "", &detail);
+    readonly_close(&view);
+    memset(out, 0, size);
+    if (result == SLOTSHARE_OK) {
+        memcpy(out, &detail, size < sizeof detail ? size : sizeof detail);
+    }
+    return result;
+}
+
+int slotshare_refused(slotshare *handle, struct slotshare_explanation *out) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    struct thread *self;
+    if (handle == NULL || out == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    int result = handle_get_thread_state(handle, &self);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    /* Read the generation after the name: if it is unchanged, this is the entry that refused. */
+    if (self->full == NONE || counter_name(&handle->segment, self->full - 1, name) < 0 ||
+        READ(handle->segment.counters[self->full - 1].generation) != self->full_generation) {
+        return SLOTSHARE_ESTALE;
+    }
+    result = explain_counter(handle, name, self->full_recipients, out);
+    return result == SLOTSHARE_ENAME ? SLOTSHARE_ESTALE : result;
+}
+
+int slotshare_explain_steps(slotshare *handle, const struct slotshare_connection *connection,
+                            struct slotshare_step step[SLOTSHARE_STEPS]) {
+    struct ruleset_step found[SLOTSHARE_STEPS];
+    if (handle == NULL || connection == NULL || step == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    if (segment_is_closed(&handle->segment)) {
+        return SLOTSHARE_EGONE;
+    }
+    struct readonly_view view;
+    readonly_open(handle, &view);
+    const struct ruleset rules = segment_rules(&view.segment, NULL);
+    int result = ruleset_trace_scope_lookup(&rules, connection, found);
+    for (int i = 0; result == SLOTSHARE_OK && i < SLOTSHARE_STEPS; i++) {
+        struct slotshare_detail detail = {.cause = found[i].until != 0 ? SLOTSHARE_CAUSE_OVERRIDE
+                                                                       : SLOTSHARE_CAUSE_FILE,
+                                          .until = (int64_t)found[i].until};
+        ruleset_find_file_and_line(&rules, found[i].line, &detail);
+        step[i] = found[i].shown;
+        describe_limit_source(&detail, step[i].source, sizeof step[i].source);
+    }
+    readonly_close(&view);
+    return result;
+}

@@ -1,0 +1,107 @@
+/* SPDX-License-Identifier: MIT */
+#include "shm/api/views/readonly_view.h"
+
+#include <errno.h>
+#include <stdlib.h>
+#include <string.h>
+#include <sys/statvfs.h>
+
+#include "shm/api/changes/reload.h"
+
+void readonly_open(slotshare *handle, struct readonly_view *out) {
+    size_t size;
+    if (!handle->segment.read_only && segment_has_expired_override(&handle->segment)) {
+        (void)reload_remove_expired_overrides(handle); /* once, instead of a preview at each call */
+    }
+    out->segment = handle->segment;
+    out->rules = segment_has_expired_override(&handle->segment)
+                     ? reload_preview_without_expired(handle, &size)
+                     : NULL;
+    if (out->rules != NULL) {
+        out->segment.rules[0] = out->segment.rules[1] = out->rules;
+        out->segment.rules_bytes = (uint32_t)size;
+    }
+}
+
+void readonly_close(struct readonly_view *view) {
+    free(view->rules);
+}
+
+bool readonly_in_session(const struct readonly_view *view) {
+    return view->rules != NULL || segment_in_session(&view->segment);
+}
+
+uint64_t readonly_cap(const struct readonly_view *view, const struct counter *counter,
+                      const char *name, const struct counter_setup *setup) {
+    return view->rules != NULL
+               ? caps_compute_base_cap(setup)
+               : caps_compute_without_storing(&view->segment, setup, name, READ(counter->cap));
+}
+
+uint32_t readonly_ceiling(const struct counter_setup *setup) {
+    return setup->ceiling != 0 ? setup->ceiling - 1 : (uint32_t)CAP_UNLIMITED;
+}
+
+uint32_t readonly_share_before_ceiling(const struct readonly_view *view, uint64_t cap) {
+    return readonly_in_session(view)
+               ? cap_share(cap)
+               : segment_share_without_session(&view->segment, cap, clock_boot());
+}
+
+int readonly_share(const struct readonly_view *view, uint64_t cap,
+                   const struct counter_setup *setup) {
+    return cap_decode_limit(
+        cap_min(readonly_share_before_ceiling(view, cap), readonly_ceiling(setup)));
+}
+
+int readonly_cluster_in_use(const struct counter *counter, int here) {
+    int cluster = READ(counter->cluster_in_use);
+    return cluster > here ? cluster : here;
+}
+
+/* Add which members have not confirmed the pending rule set, as far as the segment knows. */
+static void find_unconfirmed_members(const struct segment *segment, struct slotshare_detail *out) {
+    const struct ruleset pending = caps_pending_rules(segment);
+    struct ruleset_member member;
+    out->flags |= SLOTSHARE_DETAIL_UNCONFIRMED;
+    for (uint32_t i = 0; ruleset_member_at(&pending, i, &member); i++) {
+        if (member.absent && out->unconfirmed++ == 0) {
+            /* The bridge can replace this set meanwhile, so limit the length. */
+            *stpncpy(out->unconfirmed_by, member.name, sizeof out->unconfirmed_by - 1) = '\0';
+        }
+    }
+}
+
+void readonly_get_limit_details(const struct segment *segment, const struct ruleset_match *match,
+                                const struct counter_setup *setup, struct slotshare_detail *out) {
+    const struct ruleset rules = segment_rules_of_generation(segment, setup->rules);
+    struct ruleset_match now = *match;
+    now.opens_at = setup->opens_at;
+    now.utc_offset_min = setup->utc_offset_min;
+    now.until = setup->until;
+    now.base = match->overridden ? match->base : match->limit;
+    now.overridden = setup->until != 0;
+    ruleset_get_limit_details(&rules, &now, out);
+    out->limit = caps_effective_limit(setup);
+    out->base_limit = now.base;
+    if (out->cause == SLOTSHARE_CAUSE_OVERRIDE && setup->reply[0] != '\0') {
+        out->cause = SLOTSHARE_CAUSE_REPLY;
+        memcpy(out->reply, setup->reply, sizeof setup->reply);
+    }
+    if (setup->waits) {
+        find_unconfirmed_members(segment, out);
+    }
+}
+
+uint32_t readonly_counters_used(const struct segment *segment) {
+    uint32_t used = READ(segment->header->counters_used);
+    uint32_t count = counter_count(segment);
+    /* It can be off by one, and so below 0. */
+    return used > INT32_MAX ? 0 : used < count ? used : count;
+}
+
+int readonly_table_growth_errno(const struct segment *segment) {
+    struct statvfs disk;
+    const int why = (int)READ(segment->header->grow_errno);
+    return why == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : why;
+}

@@ -1,0 +1,94 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * Measure how full the tables of a segment are, for the warning that one is nearly full. This
+ * counts table entries, which is not always what slotshare_stat_segment() reports: a connection
+ * under three limits is one connection there, but needs three slot records.
+ */
+#include <slotshare/stat.h>
+
+#include <time.h>
+
+#include "conf/ruleset/format.h"
+#include "shm/api/changes/report_reply.h"
+#include "shm/api/handle.h"
+#include "shm/api/views/readonly_view.h"
+#include "shm/limits/caps.h"
+
+/* A process keeps its chunks until it exits, so their free entries are of no use to others. */
+static uint32_t count_allocated_slot_records(const struct segment *segment) {
+    uint32_t chunks = 0;
+    for (uint32_t i = 0; i < chunk_count(segment); i++) {
+        chunks += READ(segment->chunks[i]) != 0;
+    }
+    return chunks * SLOTS_PER_CHUNK;
+}
+
+static uint32_t count_worker_records(const struct segment *segment) {
+    uint32_t used = 0;
+    for (uint32_t i = 1 + OWNERS_BRIDGE; i < owner_count(segment); i++) {
+        used += owner_kind(READ(segment->owners[i].state)) != OWNER_FREE;
+    }
+    return used;
+}
+
+static uint32_t count_overrides_in_rule_set(const struct ruleset rules) {
+    const uint64_t now = (uint64_t)time(NULL);
+    struct compiled compiled;
+    uint32_t used = 0;
+    if (!compiled_rule_set_open(&rules, &compiled)) {
+        return 0;
+    }
+    for (uint32_t i = 0; i < compiled.rules; i++) {
+        const struct compiled_rule *rule = &compiled.rule[i];
+        used += (load32(&rule->flags) & COMPILED_OVERRIDDEN) != 0 && load64(&rule->until) > now;
+    }
+    return used;
+}
+
+/* While a member is down, new overrides are only in the pending rule set. */
+static uint32_t count_overrides(const struct segment *segment) {
+    const uint32_t active = count_overrides_in_rule_set(segment_rules(segment, NULL));
+    const uint32_t pending = count_overrides_in_rule_set(caps_pending_rules(segment));
+    return active > pending ? active : pending;
+}
+
+/* Tombstones are left out, because a new throttle replaces them. */
+static uint32_t count_throttles(const struct segment *segment) {
+    struct throttle_entry found;
+    uint32_t used = 0;
+    for (uint32_t next = 0; throttle_next(segment, &next, &found);) {
+        used += !found.override.over;
+    }
+    return used;
+}
+
+static int set_used_and_max(uint32_t *used, uint32_t *max, uint32_t in_use, uint32_t bound) {
+    *used = in_use;
+    *max = bound;
+    return SLOTSHARE_OK;
+}
+
+int slotshare_stat_table(slotshare *handle, enum slotshare_table table, uint32_t *used,
+                         uint32_t *max) {
+    if (handle == NULL || used == NULL || max == NULL) {
+        return SLOTSHARE_EINVAL;
+    }
+    const struct segment *segment = &handle->segment;
+    switch (table) {
+    case SLOTSHARE_TABLE_COUNTERS:
+        return set_used_and_max(used, max, readonly_counters_used(segment), segment->counter_max);
+    case SLOTSHARE_TABLE_SLOTS:
+        return set_used_and_max(used, max, count_allocated_slot_records(segment),
+                                segment->chunk_max * SLOTS_PER_CHUNK);
+    case SLOTSHARE_TABLE_OWNERS:
+        return set_used_and_max(used, max, count_worker_records(segment),
+                                segment->owner_max - 1 - OWNERS_BRIDGE);
+    case SLOTSHARE_TABLE_OVERRIDES:
+        return set_used_and_max(used, max, count_overrides(segment), CONF_OVERRIDES_MAX);
+    case SLOTSHARE_TABLE_THROTTLES:
+        return set_used_and_max(used, max, count_throttles(segment), THROTTLES_MAX);
+    case SLOTSHARE_TABLE_REPLIES:
+        return set_used_and_max(used, max, back_off_count_live_reports(segment), REPORTS);
+    }
+    return SLOTSHARE_EINVAL;
+}

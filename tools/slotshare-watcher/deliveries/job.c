@@ -1,0 +1,309 @@
+/* SPDX-License-Identifier: MIT */
+/*
+ * A *job* is one delivery of an smtp(8) process, as the watcher sees it. This file keeps the state
+ * of each job, and handles the shim's notifications. scheduler.c answers the requests that may have
+ * to wait.
+ */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "tools/slotshare-watcher/queue/census.h"
+#include "tools/slotshare-watcher/watcher.h"
+
+struct jobs jobs = TAILQ_HEAD_INITIALIZER(jobs);
+
+void job_unqueue(struct job *job) {
+    for (unsigned i = 0; i < job->candidates; i++) {
+        if (job->candidate[i].is_queued) {
+            (void)slotshare_queue_cancel(segment.queue, &job->candidate[i]);
+            job->candidate[i].is_queued = false;
+        }
+    }
+}
+
+void job_release_slot(struct job *job) {
+    if (job->has_slot) {
+        (void)slotshare_release(segment.handle, job->slot);
+    }
+    job->has_slot = false;
+}
+
+void job_hold_slot(struct job *job, slotshare_slot slot, const struct route *route) {
+    job_unqueue(job);
+    job_release_slot(job);
+    job->has_slot = true;
+    job->slot = slot;
+    job->slot_route = *route;
+    job->slot_at = now;
+}
+
+struct connection *job_find_promised_idle_connection(const struct job *job) {
+    struct connection *connection;
+    TAILQ_FOREACH(connection, &connections, link) {
+        if (connection->promised_to == job) {
+            break;
+        }
+    }
+    return connection;
+}
+
+void job_drop_promised_idle_connection(struct job *job) {
+    struct connection *connection = job_find_promised_idle_connection(job);
+    if (connection != NULL) {
+        connection->promised_to = NULL;
+    }
+}
+
+const char *job_sender(const struct job *job) {
+    return segment_uses_senders() ? job->sender : "";
+}
+
+void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
+    char packet[1024];
+    if (job->awaits_note && segment_uses_senders()) {
+        job->awaits_note = false;
+        (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
+    }
+    (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
+    /* A client that does not read its answers only blocks itself. */
+    (void)send(job->client, packet, strlen(packet), MSG_DONTWAIT | MSG_NOSIGNAL);
+    job_unqueue(job);
+    job->state = job->request.verb == VERB_TURN ? JOB_HAS_TURN : JOB_WORKING;
+    job->turn_at = now;
+    job->request.verb = VERB_NONE;
+}
+
+/* An equal host is a reason for a retry if it has limits of its own, and has not just failed. */
+static void add_to_backlog(const struct job *job, const struct route *route, bool is_aborted) {
+    struct equal_hosts equal = {0};
+    for (unsigned i = 0; i < job->hosts && equal.count < CANDIDATES_MAX - 1; i++) {
+        const char *host = job->host[i].name;
+        if (job->is_equal[i] && !job->was_admitted[i] && strcmp(route->domain, job->domain) == 0 &&
+            !recent_facts_contain(RECENT_DEAD, host) &&
+            !recent_facts_contain(RECENT_PUT_OFF, host)) {
+            struct route other;
+            route_set(&other, job->service, route->sender, job->domain, host, job->recipients);
+            if (other.limits.key != route->limits.key) {
+                memcpy(equal.name[equal.count++], host, NAME_BYTES);
+            }
+        }
+    }
+    backlog_add(job->was_put_off ? "" : job->queue_id, route, &equal, job->recipients, is_aborted);
+}
+
+void job_defer(struct job *job, const struct route *route, const char *reason) {
+    if (job->request.verb == VERB_SEND) {
+        problem_set(PROBLEM_ABORTED, "%s: %s; Postfix logs this deferral as a lost connection",
+                    job->queue_id, reason);
+    }
+    add_to_backlog(job, route, job->request.verb == VERB_SEND);
+    job->detour.host[0] = '\0';
+    booking_cancel(&job->booking);
+    job_release_slot(job);
+    job_send_verdict(job, VERDICT_DEFER, reason);
+}
+
+void job_refuse(struct job *job, const struct route *route) {
+    char reason[768];
+    route_explain_refusal(route, job->recipients, reason, sizeof reason);
+    job_defer(job, route, reason);
+}
+
+static struct job *first_job_of_sender(const char *sender) {
+    struct job *job;
+    TAILQ_FOREACH(job, &jobs, link) {
+        if (strcmp(job->sender, sender) == 0) {
+            break;
+        }
+    }
+    return job;
+}
+
+/* The first job of a sender is served before the second one of any other. */
+static void insert_in_turn(struct job *job) {
+    const bool is_first = segment_uses_senders() && first_job_of_sender(job->sender) == NULL;
+    struct job *next = is_first ? TAILQ_FIRST(&jobs) : NULL;
+    while (next != NULL && first_job_of_sender(next->sender) == next) {
+        next = TAILQ_NEXT(next, link);
+    }
+    if (next != NULL) {
+        TAILQ_INSERT_BEFORE(next, job, link);
+    } else {
+        TAILQ_INSERT_TAIL(&jobs, job, link);
+    }
+}
+
+static void check_sender_is_known(const struct request *request) {
+    if (segment_uses_senders() && (request->recipients == 0 || request->due_at == 0)) {
+        problem_set(PROBLEM_SENDERS,
+                    "limits for senders do not apply, because slotshare cannot read the sender of "
+                    "a delivery: after an upgrade of slotshare, run 'postfix reload'; otherwise, "
+                    "this version of Postfix is not supported");
+    } else {
+        problem_clear(PROBLEM_SENDERS);
+    }
+}
+
+struct job *job_begin(int client, const struct request *request) {
+    struct job *job = calloc(1, sizeof *job);
+    if (job == NULL) {
+        return NULL;
+    }
+    job->client = client;
+    memcpy(job->service, request->service, sizeof job->service);
+    memcpy(job->queue_id, request->queue_id, sizeof job->queue_id);
+    memcpy(job->sender, request->sender, sizeof job->sender);
+    job->awaits_note = request->due_at != 0;
+    job->is_overdue =
+        request->due_at != 0 && (time(NULL) - request->due_at) * 1000 > settings->wait_ms / 4;
+    job->recipients = clamp_recipient_count(request->recipients);
+    job->announced = request->recipients;
+    job->follows_retry = recent_facts_contain(RECENT_RETRIED, job->queue_id);
+    job->deadline = now + settings->wait_ms;
+    job->last_deadline = now + settings->longest_wait_ms;
+    job->born_at = request->born_at != 0 ? request->born_at : time(NULL);
+    job->is_original = request->born_at != 0 && postfix_was_running_at(request->born_at);
+    check_sender_is_known(request);
+    insert_in_turn(job);
+    return job;
+}
+
+void job_end(struct job *job) {
+    struct connection *connection = connection_of_job(job);
+    if (connection != NULL) {
+        connection_on_smtp_client_close(connection, ENDING_OTHER, -1);
+        connection->job = NULL;
+    }
+    if (job->detour.host[0] != '\0') {
+        /* Postfix skips a host that has no address, or that a TLS policy excludes. One that it has
+         * tried in vain may be unfit for such mail, for example for lack of SMTPUTF8. */
+        if (job->sent_to != NULL) {
+            const bool was_tried = job->was_tried[job->sent_to - job->host];
+            recent_facts_set(was_tried ? RECENT_PUT_OFF : RECENT_DEAD, job->sent_to->name, true);
+        }
+        add_to_backlog(job, &job->detour, false);
+    }
+    job_drop_promised_idle_connection(job);
+    job_unqueue(job);
+    job_release_slot(job);
+    booking_cancel(&job->booking);
+    backlog_on_retry_end(job->queue_id, job->service, job->retried_for);
+    TAILQ_REMOVE(&jobs, job, link);
+    free(job);
+}
+
+/* ---- requests ---- */
+
+/* The slot of an address that fails at once, as IPv6 does without a route, serves the next address.
+ * So the job keeps its place, and a rate limit counts one connection. */
+static void on_connect_failed(struct job *job, struct connection *connection) {
+    enum { TIMEOUT_MS = 1000 };
+    const bool has_timed_out = now - connection->opened_at >= TIMEOUT_MS;
+    recent_facts_set(RECENT_DEAD, connection->host, true);
+    recent_facts_set(RECENT_DEAD, connection->path.text, has_timed_out);
+    job_hold_slot(job, connection->slot, &connection->route);
+    job->slot_at = connection->opened_at;
+    connection_forget(connection);
+}
+
+static void on_smtp_client_closed_connection(struct job *job, struct connection *connection,
+                                             enum ending ending, int copy) {
+    recent_facts_set(RECENT_DEAD, connection->path.text, false);
+    if (job->counted > 0 && !job->was_put_off) {
+        recent_facts_set(RECENT_PUT_OFF, connection->host, false);
+    }
+    if (ending == ENDING_OPAQUE ||
+        (job->counted > 0 && !job->was_put_off && ending != ENDING_OTHER)) {
+        census_note_sent(&connection->route);
+    }
+    if (job->counted > 0) {
+        booking_cancel(&job->booking);
+    }
+    if (ending == ENDING_OPAQUE) {
+        problem_set(
+            PROBLEM_TLS,
+            "this Postfix does not call SSL_write() of a shared OpenSSL, so each "
+            "TLS connection counts as one message with one recipient, and its replies lower no "
+            "limit: set smtp_tls_connection_reuse = yes");
+        (void)slotshare_message(segment.handle, connection->slot, NULL);
+        booking_cancel(&job->booking);
+    }
+    connection_on_smtp_client_close(connection, ending, copy);
+}
+
+/* Postfix makes a delivery for each next hop of a retried message, and only one is expected. */
+static void note_next_hop(struct job *job, const char *domain) {
+    if (job->next_hop == 0) {
+        job->next_hop = next_hop_id(job->service, domain);
+    }
+    if (job->retried_for[0] == '\0' &&
+        backlog_on_delivery_begin(job->queue_id, job->service, domain)) {
+        (void)snprintf(job->retried_for, sizeof job->retried_for, "%s", domain);
+    }
+}
+
+static void begin_request(struct job *job, const struct request *request) {
+    enum { SLOW_LOOKUPS_MS = 250 };
+    if (job->state == JOB_HAS_TURN) {
+        recent_facts_set(RECENT_SLOW_LOOKUPS, job->domain, now - job->turn_at >= SLOW_LOOKUPS_MS);
+        job->deadline += now - job->turn_at; /* that was no wait for a limit */
+    }
+    if (request->verb == VERB_TURN || request->verb == VERB_CONNECT) {
+        note_next_hop(job, request->domain);
+    }
+    job_unqueue(job);
+    job->request = *request;
+    job->asked_at = now;
+    job->next_try = 0;
+    job->state = JOB_ASKING;
+    job->candidates = 0;
+    if (request->verb == VERB_TURN) {
+        memcpy(job->domain, request->domain, sizeof job->domain);
+        memcpy(job->host, request->host, sizeof job->host);
+        job->hosts = request->hosts;
+    }
+    if (job->queue_id[0] == '\0') {
+        problem_set(
+            PROBLEM_QUEUE_FILE,
+            "this Postfix does not open its queue files as slotshare expects, "
+            "so mail that a limit refuses can go to a backup MX host: use slotshare-gate instead");
+    }
+}
+
+void job_handle_request(struct job *job, const struct request *request, int copy) {
+    struct connection *connection = connection_of_job(job);
+    const bool is_busy = connection != NULL && connection->use == USE_BUSY;
+    if (request->verb == VERB_TURN || request->verb == VERB_CONNECT ||
+        request->verb == VERB_REUSE || request->verb == VERB_SEND) {
+        begin_request(job, request);
+    } else if (request->verb == VERB_TIE && is_busy) {
+        connection_set_endpoints(connection, &request->ends);
+    } else if (request->verb == VERB_ALIAS && request->cookie == 0 && is_busy) {
+        connection_keep_tcp_copy(connection, copy);
+        return;
+    } else if (request->verb == VERB_ALIAS && connection != NULL) {
+        connection_assign_to_job(connection, job);
+        connection->alias = request->cookie;
+    } else if (request->verb == VERB_REPLY && connection != NULL) {
+        if (job->counted == 0) { /* it refuses the session */
+            recent_facts_set(RECENT_DEAD, connection->host, true);
+        }
+        connection->in_transaction = false;
+        if (job->counted > 0 && request->reply[0] == '4') {
+            job->was_put_off = true;
+            recent_facts_set(RECENT_PUT_OFF, connection->host, true);
+        }
+        (void)slotshare_report(segment.handle, connection->slot, request->reply);
+    } else if (request->verb == VERB_LEFT && is_busy && request->ending == ENDING_FAILED) {
+        on_connect_failed(job, connection);
+    } else if (request->verb == VERB_LEFT && is_busy) {
+        on_smtp_client_closed_connection(job, connection, request->ending, copy);
+        return;
+    }
+    if (copy >= 0) {
+        (void)close(copy);
+    }
+}
