@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/control/ceiling.h"
 
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
 #include "shm/control/sample.h"
 #include "shm/limits/caps.h"
 #include "shm/table/rate_window.h"

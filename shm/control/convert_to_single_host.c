@@ -9,8 +9,8 @@
 #include <time.h>
 
 #include "conf/time/wall_clock.h"
-#include "shm/api/changes/reload.h"
 #include "shm/api/config_source.h"
+#include "shm/api/reload.h"
 #include "shm/control/convert.h"
 #include "shm/control/sample.h"
 #include "shm/segment/liveness.h"

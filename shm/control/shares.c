@@ -10,7 +10,7 @@
 #include <time.h>
 
 #include "conf/base/hash.h"
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
 #include "shm/table/capacity.h"

@@ -11,7 +11,7 @@
 #include "tools/adapters/postfix/dialogue.h"
 #include "tools/adapters/postfix/queue_manager.h"
 #include "tools/adapters/postfix/shim.h"
-#include "tools/slotshare-watcher/deliveries/request.h"
+#include "tools/slotshare-watcher/base/request.h"
 
 static void check_id(const char *id) {
     must(strlen(id) < QUEUE_ID_BYTES && strpbrk(id, "-/. ") == NULL,

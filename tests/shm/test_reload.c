@@ -6,7 +6,7 @@
 #include <signal.h>
 #include <unistd.h>
 
-#include "shm/api/changes/reload.h"
+#include "shm/api/reload.h"
 #include "shm/control/control.h"
 #include "shm/limits/caps.h"
 

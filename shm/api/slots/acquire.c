@@ -3,9 +3,9 @@
  * resolves a connection to its counters (find_counters.h). A connection with one counter then takes
  * the fast path here. All others make an attempt (attempt.h), and wait if necessary (waiter.h).
  * layout.h describes what all processes share, and handle.h what each process has for itself. */
-#include "shm/api/changes/reload.h"
+#include "shm/api/find_counters.h"
+#include "shm/api/reload.h"
 #include "shm/api/slots/demand.h"
-#include "shm/api/slots/find_counters.h"
 #include "shm/api/slots/waiter.h"
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"

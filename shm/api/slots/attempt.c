@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/api/slots/attempt.h"
 
-#include "shm/api/changes/reload.h"
+#include "shm/api/reload.h"
 #include "shm/api/slots/demand.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"

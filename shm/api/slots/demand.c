@@ -1,7 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "shm/api/slots/demand.h"
 
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/table/counter.h"
 #include "shm/table/rate_window.h"

@@ -7,8 +7,8 @@
 
 #include <stdlib.h>
 
-#include "shm/api/changes/reload.h"
 #include "shm/api/handle.h"
+#include "shm/api/reload.h"
 #include "shm/api/slots/all_or_nothing.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"

@@ -4,9 +4,9 @@
  * for a connection that already has its slot. Limits for senders are among those.
  */
 #include "conf/base/sender.h"
+#include "shm/api/find_counters.h"
 #include "shm/api/slots/attempt.h"
 #include "shm/api/slots/demand.h"
-#include "shm/api/slots/find_counters.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
 #include "shm/table/rate_window.h"

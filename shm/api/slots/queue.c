@@ -14,9 +14,9 @@
 #include <urcu/list.h>
 
 #include "conf/base/name.h"
+#include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
 #include "shm/api/slots/demand.h"
-#include "shm/api/slots/find_counters.h"
 #include "shm/api/slots/waiter.h"
 #include "shm/limits/recount.h"
 #include "shm/segment/lock.h"

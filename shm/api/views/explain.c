@@ -12,9 +12,9 @@
 
 #include "conf/base/sender.h"
 #include "conf/ruleset/describe.h"
+#include "shm/api/find_counters.h"
 #include "shm/api/handle.h"
-#include "shm/api/slots/find_counters.h"
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
 #include "shm/table/capacity.h"

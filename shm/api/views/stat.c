@@ -10,7 +10,7 @@
 
 #include "conf/ruleset/describe.h"
 #include "shm/api/handle.h"
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/excess.h"
 #include "shm/segment/atomic_copy.h"

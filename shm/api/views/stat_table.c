@@ -9,9 +9,9 @@
 #include <time.h>
 
 #include "conf/ruleset/format.h"
-#include "shm/api/changes/report_reply.h"
 #include "shm/api/handle.h"
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
+#include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 
 /* A process keeps its chunks until it exits, so their free entries are of no use to others. */

@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/slots/find_counters.h"
+#include "shm/api/find_counters.h"
 
 #include <string.h>
 

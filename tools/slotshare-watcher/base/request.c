@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "tools/slotshare-watcher/deliveries/request.h"
+#include "tools/slotshare-watcher/base/request.h"
 
 #include <ctype.h>
 #include <errno.h>

@@ -1,12 +1,12 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
 
 #include <errno.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/statvfs.h>
 
-#include "shm/api/changes/reload.h"
+#include "shm/api/reload.h"
 
 void readonly_open(slotshare *handle, struct readonly_view *out) {
     size_t size;

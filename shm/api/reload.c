@@ -3,7 +3,7 @@
  * Publish a new rule set in a segment. On a single host, this file also carries out reloads,
  * overrides and drains, which in a cluster are the bridge's job. See reload.h.
  */
-#include "shm/api/changes/reload.h"
+#include "shm/api/reload.h"
 
 #include <errno.h>
 #include <stdlib.h>
@@ -13,10 +13,10 @@
 #include "conf/check/truncation.h"
 #include "conf/ruleset/ruleset.h"
 #include "conf/time/wall_clock.h"
-#include "shm/api/changes/override_counter.h"
-#include "shm/api/changes/report_reply.h"
 #include "shm/api/config_source.h"
 #include "shm/api/handle.h"
+#include "shm/api/override_counter.h"
+#include "shm/api/report_reply.h"
 #include "shm/limits/caps.h"
 #include "shm/segment/liveness.h"
 #include "shm/segment/lock.h"

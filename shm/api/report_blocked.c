@@ -1,5 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/changes/report_blocked.h"
+#include "shm/api/report_blocked.h"
 
 #include <slotshare/stat.h>
 #include <stdio.h>

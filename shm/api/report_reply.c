@@ -1,14 +1,14 @@
 /* SPDX-License-Identifier: MIT */
-#include "shm/api/changes/report_reply.h"
+#include "shm/api/report_reply.h"
 
 #include <stdio.h>
 #include <time.h>
 
 #include "conf/backoff/classify_reply.h"
 #include "conf/base/name.h"
-#include "shm/api/changes/report_blocked.h"
 #include "shm/api/handle.h"
-#include "shm/api/views/readonly_view.h"
+#include "shm/api/readonly_view.h"
+#include "shm/api/report_blocked.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
 #include "shm/segment/atomic_copy.h"
