@@ -3,6 +3,7 @@
 
 No test asserts how long something takes. Every wait has a long timeout, and a timeout fails the test.
 """
+import contextlib
 import json
 import os
 import random
@@ -72,6 +73,8 @@ class Worker:
     def __init__(self, node, host="mx.example.com"):
         self.node = node
         self.held = 0
+        # A new member can have a session before the cluster has agreed on its file.
+        wait_for(f"the segment of {node.name}", lambda: os.path.exists(os.path.join(node.directory, node.segment + ".seg")))
         self.process = subprocess.Popen([node.holder, node.directory, node.segment, host],
                                         stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True)
 
@@ -117,7 +120,8 @@ class Worker:
     def close(self):
         if self.process.stdin.closed:
             return
-        self.process.stdin.close()
+        with contextlib.suppress(BrokenPipeError):  # ask() has told of that
+            self.process.stdin.close()
         self.process.stdout.close()
         self.process.wait(timeout=PATIENCE)
         self.held = 0

@@ -110,9 +110,9 @@ class WatcherTest(WatcherCase):
         return client
 
     def is_waiting(self, client):
-        """The answers to another client give the watcher time to answer this one."""
+        """The watcher runs its scheduler after 64 requests at the latest, so it has decided about all that came before."""
         other = self.dial()
-        for _ in range(3):
+        for _ in range(72):
             self.ask(other, "status")
         return not select.select([client], [], [], 0)[0]
 
