@@ -22,7 +22,7 @@ static json_t *ask_postfix_command(void) {
         return NULL;
     }
     json_t *answer = json_loadf(output, 0, NULL);
-    subprocess_close(output, child);
+    (void)subprocess_close(output, child);
     return answer;
 }
 

@@ -7,26 +7,31 @@
 #include <sys/wait.h>
 #include <unistd.h>
 
-_Noreturn static void execute(const char *const *arguments, int out) {
+static int execute(const void *data) {
+    char *const *arguments = data;
     char path[PATH_MAX];
     const int nothing = open("/dev/null", O_RDWR | O_CLOEXEC);
     (void)dup2(nothing, STDIN_FILENO);
-    (void)dup2(out, STDOUT_FILENO);
     (void)dup2(nothing, STDERR_FILENO);
     (void)snprintf(path, sizeof path, "/usr/sbin/%s", arguments[0]);
-    (void)execvp(arguments[0], (char *const *)arguments);
-    (void)execv(path, (char *const *)arguments);
-    _exit(EXIT_FAILURE);
+    (void)execvp(arguments[0], arguments);
+    (void)execv(path, arguments);
+    return EXIT_FAILURE;
 }
 
 FILE *subprocess_open(const char *const *arguments, pid_t *child) {
+    return subprocess_fork(execute, arguments, child);
+}
+
+FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child) {
     int ends[2];
-    if (pipe2(ends, O_CLOEXEC) != 0) {
+    if (fflush(stdout) != 0 || pipe2(ends, O_CLOEXEC) != 0) {
         return NULL;
     }
     *child = fork();
     if (*child == 0) {
-        execute(arguments, ends[1]);
+        (void)close(ends[0]);
+        _exit(dup2(ends[1], STDOUT_FILENO) >= 0 ? run(data) : EXIT_FAILURE);
     }
     (void)close(ends[1]);
     FILE *output = *child > 0 ? fdopen(ends[0], "r") : NULL;
@@ -36,7 +41,8 @@ FILE *subprocess_open(const char *const *arguments, pid_t *child) {
     return output;
 }
 
-void subprocess_close(FILE *output, pid_t child) {
+bool subprocess_close(FILE *output, pid_t child) {
+    int status = -1;
     (void)fclose(output);
-    (void)waitpid(child, NULL, 0);
+    return waitpid(child, &status, 0) == child && status == 0;
 }

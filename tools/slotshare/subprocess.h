@@ -2,6 +2,7 @@
 #pragma once
 /** Read the output of another program. No shell is involved, because no program of ours may be able
  * to start one. */
+#include <stdbool.h>
 #include <stdio.h>
 #include <sys/types.h>
 
@@ -10,5 +11,8 @@
  * @return its output; NULL: there is no process */
 FILE *subprocess_open(const char *const *arguments, pid_t *child);
 
-/** Close its output, and wait for its end. */
-void subprocess_close(FILE *output, pid_t child);
+/** Like subprocess_open(), for a function of ours. Its result is the exit status of the child. */
+FILE *subprocess_fork(int (*run)(const void *data), const void *data, pid_t *child);
+
+/** Close its output, and wait for its end. @return false: it has failed */
+bool subprocess_close(FILE *output, pid_t child);

@@ -6,11 +6,11 @@
  * If it prints nothing, the shell completes a file name.
  */
 #include <string.h>
-#include <sys/wait.h>
 #include <sysexits.h>
 #include <unistd.h>
 
 #include "tools/slotshare/commands.h"
+#include "tools/slotshare/subprocess.h"
 
 static void offer_completion(const char *typed, const char *word, const char *meaning) {
     if (*word != '\0' && strncmp(word, typed, strlen(typed)) == 0) {
@@ -107,26 +107,22 @@ static void complete_options(const struct command *command, const char *typed) {
     }
 }
 
-/* Offer the options that the help of a script has. Not with popen(), because no program of ours can
- * start a shell. */
+static int print_script_help(const void *data) {
+    const struct command *command = data;
+    char help[] = "--help";
+    return command->run(command, 2, (char *[]){help, help, NULL});
+}
+
+/* Offer the options that the help of a script has. */
 static void complete_script_options(const struct command *command, const char *typed) {
-    int end[2];
     char line[1024];
     char word[64];
-    if (pipe(end) != 0) {
+    pid_t child;
+    FILE *in = subprocess_fork(print_script_help, command, &child);
+    if (in == NULL) {
         return;
     }
-    (void)fflush(stdout);
-    const pid_t child = fork();
-    if (child == 0) {
-        char help[] = "--help";
-        (void)dup2(end[1], STDOUT_FILENO);
-        (void)close(end[0]);
-        _exit(command->run(command, 2, (char *[]){help, help, NULL}));
-    }
-    (void)close(end[1]);
-    FILE *in = fdopen(end[0], "r");
-    while (in != NULL && fgets(line, sizeof line, in) != NULL) {
+    while (fgets(line, sizeof line, in) != NULL) {
         const char *at = line + strspn(line, " ");
         at = strncmp(at, "-", 1) == 0 ? strstr(at, "--") : NULL;
         if (at != NULL) {
@@ -135,10 +131,7 @@ static void complete_script_options(const struct command *command, const char *t
             offer_completion(typed, word, "");
         }
     }
-    if (in != NULL) {
-        (void)fclose(in);
-    }
-    (void)waitpid(child, NULL, 0);
+    (void)subprocess_close(in, child);
 }
 
 static void complete_option_value(const struct ask *ask, const char *option, const char *typed) {

@@ -17,6 +17,7 @@
 #include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/log_line.h"
+#include "tools/slotshare/subprocess.h"
 
 struct settings {
     const char *config;
@@ -100,18 +101,18 @@ static void read_lines(const struct reader *reader, FILE *log) {
     free(line);
 }
 
-/* Pass the log through gzip, and end. gzip cannot read it itself, because stdio has its beginning.
- */
-_Noreturn static void feed_gzip(FILE *log, int out) {
+/* gzip cannot read the log itself, because stdio has its beginning. */
+static int feed_gzip(const void *data) {
+    FILE *log = *(FILE *const *)data;
     char block[BUFSIZ];
     int ends[2];
     int status = EXIT_FAILURE;
     const pid_t child = pipe2(ends, O_CLOEXEC) == 0 ? fork() : -1;
-    if (child == 0 && dup2(ends[0], STDIN_FILENO) >= 0 && dup2(out, STDOUT_FILENO) >= 0) {
+    if (child == 0 && dup2(ends[0], STDIN_FILENO) >= 0) {
         (void)execlp("gzip", "gzip", "-dc", (char *)NULL);
     }
     if (child <= 0) {
-        _exit(EXIT_FAILURE);
+        return EXIT_FAILURE;
     }
     (void)close(ends[0]);
     size_t size;
@@ -119,31 +120,19 @@ _Noreturn static void feed_gzip(FILE *log, int out) {
         size = fread(block, 1, sizeof block, log);
     } while (size > 0 && write(ends[1], block, size) == (ssize_t)size);
     (void)close(ends[1]);
-    _exit(waitpid(child, &status, 0) == child && status == 0 ? EXIT_SUCCESS : EXIT_FAILURE);
+    return waitpid(child, &status, 0) == child && status == 0 ? EXIT_SUCCESS : EXIT_FAILURE;
 }
 
 /* @return false: gzip has failed */
 static bool read_compressed(struct reader reader, FILE *log) {
-    int ends[2];
-    int status = EXIT_FAILURE;
-    if (fflush(stdout) != 0 || pipe2(ends, O_CLOEXEC) != 0) {
+    pid_t child;
+    FILE *plain = subprocess_fork(feed_gzip, &log, &child);
+    if (plain == NULL) {
         return false;
     }
-    const pid_t child = fork();
-    if (child == 0) {
-        (void)close(ends[0]);
-        feed_gzip(log, ends[1]);
-    }
-    (void)close(ends[1]);
-    FILE *plain = fdopen(ends[0], "r");
-    if (plain == NULL) {
-        (void)close(ends[0]);
-    } else {
-        reader.every_line = false;
-        read_lines(&reader, plain);
-        (void)fclose(plain);
-    }
-    return child > 0 && waitpid(child, &status, 0) == child && status == 0 && plain != NULL;
+    reader.every_line = false;
+    read_lines(&reader, plain);
+    return subprocess_close(plain, child);
 }
 
 static int read_log(const struct reader *reader, FILE *log, const char *name) {

@@ -40,5 +40,5 @@ void relay_of_postfix(const json_t *reports, struct relay *out) {
     while (fgets(line, sizeof line, values) != NULL) {
         out->is_certain &= line[0] == '\n';
     }
-    subprocess_close(values, child);
+    (void)subprocess_close(values, child);
 }
