@@ -2,11 +2,13 @@
 #include "shm/api/readonly_view.h"
 
 #include <errno.h>
+#include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
 #include <sys/statvfs.h>
 
 #include "shm/api/reload.h"
+#include "shm/segment/lock.h"
 
 void readonly_open(slotshare *handle, struct readonly_view *out) {
     size_t size;
@@ -104,4 +106,15 @@ int readonly_table_growth_errno(const struct segment *segment) {
     struct statvfs disk;
     const int why = (int)READ(segment->header->grow_errno);
     return why == ENOSPC && statvfs(segment->path, &disk) == 0 && disk.f_bavail > 0 ? 0 : why;
+}
+
+int readonly_open_lock_file(const struct segment *segment) {
+    return open(segment->lock_path, O_RDONLY | O_CLOEXEC);
+}
+
+bool readonly_bridge_runs(const struct segment *segment) {
+    const int fd = readonly_open_lock_file(segment);
+    const bool runs = fd >= 0 && lock_range_is_held(fd, LOCK_BRIDGE, 1) == 1;
+    close_keeping_errno(fd);
+    return runs;
 }

@@ -51,3 +51,8 @@ uint32_t readonly_counters_used(const struct segment *segment);
 /** Return why a table could not grow when that was last necessary: an errno. If there is room on
  * the disk meanwhile, the next attempt will succeed, so it is 0. */
 int readonly_table_growth_errno(const struct segment *segment);
+
+/** Open the lock file read-only, which is enough to find out which locks are held. */
+int readonly_open_lock_file(const struct segment *segment);
+
+bool readonly_bridge_runs(const struct segment *segment);

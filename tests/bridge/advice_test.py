@@ -252,8 +252,11 @@ class SingleHost(Case):
         node = self.alone(QUOTA).start()
         worker = node.cluster.worker(0)
         wait_for("the first", worker.take)
-        node.kill()
+        node.process.send_signal(signal.SIGSTOP)
         self.assertLess(worker.take_all(), 50)
+        reason = json.loads(node.ask("explain", "--host", HOST, "--json")[1])["reason"]
+        self.assertRegex(reason, r"not yet stored a checkpoint .* s\)$")
+        node.kill()
         self.assertIn("start slotshare-bridge if it has ended", explain(node))
         node.start()
         node.cluster.take_until([worker], 50, 50)

@@ -8,6 +8,7 @@ import socket
 import subprocess
 import unittest
 import urllib.request
+from pathlib import Path
 
 from bridges import BUILD, Cluster, free_ports, wait_for
 from warm_up_test import set_day
@@ -94,17 +95,45 @@ class Alone(unittest.TestCase):
         restart(7, True, 0)
         restart(300, True, 0)  # workers may have continued without the bridge, or the clock is wrong
 
-    def test_limits_from_before_the_boot(self):
-        """Nobody knows what workers began before, if no bridge ran. But the operator may know that it was nothing."""
+    def boot(self, limits):
+        """Start again with a new segment. Return a worker."""
+        for worker in self.cluster.workers:
+            worker.close()
+        self.cluster.workers.clear()
+        self.node.reboot()
+        self.configure(limits)
+        self.node.start(found=False)
+        return self.cluster.worker(0)
+
+    def test_a_first_quota_can_be_used_at_once(self):
+        """Also if nothing shows that the configuration is younger than the boot."""
         self.configure(DAY)
-        with open(self.node.config, encoding="ascii") as file:  # in a folder whose age is unknown
+        with open(self.node.config, encoding="ascii") as file:
             self.node.config = f"/proc/{os.getpid()}/fd/{file.fileno()}"
             self.node.start(found=False)
             worker = self.cluster.worker(0)
-            self.assertEqual(self.begin(worker), 0)
-            self.node.kill()
-            self.node.run("--found")
             wait_for("starts", lambda: self.begin(worker))
+
+    def test_only_a_first_quota_can_do_without_a_checkpoint(self):
+        """If the file is lost, nobody knows what was sent. But the operator may know that it was nothing."""
+        def is_recorded(text):
+            path = os.path.join(self.node.state, f"{self.node.segment}.recorded")
+            return os.path.exists(path) and text in Path(path).read_text(encoding="utf-8")
+
+        self.configure("[global]\nconnections = 2\n")
+        self.node.start(found=False)
+        wait_for("the first file", lambda: is_recorded("connections = 2"))
+        self.node.kill()
+        worker = self.boot(DAY)
+        wait_for("starts", lambda: self.begin(worker) and is_recorded("86400"))
+        self.node.kill()
+        os.unlink(os.path.join(self.node.state, f"{self.node.segment}.starts"))
+        worker = self.boot(DAY)
+        self.node.ask("history")  # the bridge has had a turn
+        self.assertEqual(worker.take(), 0)
+        self.node.kill()
+        self.node.run("--found")
+        wait_for("starts", worker.take)
 
     def test_workers_need_no_bridge(self):
         self.configure('[host "' + HOST + '"]\ncluster_max_outbound_connections = 2\n')

@@ -120,15 +120,16 @@ class Images(unittest.TestCase):
         return done.returncode, done.stdout
 
     def test_postfix_is_set_up_when_the_container_starts(self):
-        self.assertEqual(self.start_container("[global]\ncluster_max_outbound_connections = 2\n"),
-                         (0, "slotshare postfix on\npostfix start-fg\n"))
+        status, calls = self.start_container("[global]\ncluster_max_outbound_connections = 2\n")
+        self.assertEqual(status, 0)
+        self.assertRegex(calls, r"(?s)slotshare postfix on\n.*postfix start-fg\n")
         self.assertEqual(self.start_container("[host]\n"), (78, ""))
 
-    def test_a_daily_limit_gets_a_bridge_unless_a_cluster_has_its_own(self):
-        daily = "[global]\ncluster_outbound_throttle_messages = 100/1d\n"
+    def test_a_single_host_gets_a_bridge_and_a_cluster_has_its_own(self):
+        limit = "[global]\nconnections = 2\n"
         cluster = "[cluster]\ntls = off\nreplicate = outbound_domains\nmember a = tcp://127.0.0.1:1\n[node]\nname = a\n"
-        self.assertIn("slotshare-bridge --config", self.start_container(daily)[1])
-        self.assertEqual(self.start_container(cluster + daily), (0, "slotshare postfix on\npostfix start-fg\n"))
+        self.assertIn("slotshare-bridge --config", self.start_container(limit)[1])
+        self.assertEqual(self.start_container(cluster + limit), (0, "slotshare postfix on\npostfix start-fg\n"))
 
     def test_names_and_targets(self):
         targets = set(re.findall(r"^FROM \S+ AS (\S+)$", self.containerfile, re.M))

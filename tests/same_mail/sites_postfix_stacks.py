@@ -1,7 +1,9 @@
 # SPDX-License-Identifier: MIT
 """Sites in which a tool, a container's start script or a boot handles Postfix's files and processes."""
 
+import os
 import shutil
+import signal
 
 from sites import POSTFIX
 from trial import site, to
@@ -69,6 +71,14 @@ def template_and_reload(t):
         t.until("status is content", lambda server=server: "main.cf" not in server.run("slotshare", "status"))
 
 
+def end_bridge(t, host):
+    def bridges():
+        return host.processes(lambda name: name == "slotshare-bridg")
+    for pid in bridges():
+        os.kill(pid, signal.SIGTERM)
+    t.until("the bridge has ended", lambda: not bridges())
+
+
 @site(*POSTFIX, short=POSTFIX)
 def chown_and_boot(t):
     """The queue changes its owner while Postfix runs. Then Postfix starts with that again, and with an empty /run."""
@@ -81,6 +91,7 @@ def chown_and_boot(t):
     stop(t)
     chown()
     for server in t.servers * (len(t.servers) == 1):  # a member's bridge would have to start again, too
+        end_bridge(t, server.host)
         shutil.rmtree(server.host.path("/run/slotshare"), ignore_errors=True)
     t.each("start")
     t.until_ready()

@@ -100,8 +100,8 @@ static void warn_if_quota_needs_bridge(const struct conf *conf) {
         conf_format_position(conf->file, conf->files, longest->line, where, sizeof where);
         fprintf(stderr,
                 "warning: %s: after each boot, nothing is sent there for %u s, unless "
-                "slotshare-bridge runs on this host: see \"One host with limits for a day\" in the "
-                "recipes\n",
+                "slotshare-bridge runs on this host. 'slotshare postfix on' starts it, and so does "
+                "'systemctl start slotshare-bridge'\n",
                 where, longest->seconds);
     }
 }
@@ -271,8 +271,8 @@ bool single_host_lacks_bridge(const struct ask *ask) {
     }
     fprintf(stderr,
             "%s: only the bridge records this, and none runs on this host.\n"
-            "Add 'http = http://127.0.0.1:8946' to [node], which also gives you the status page, "
-            "and run:\n    systemctl start slotshare-bridge\n",
+            "'slotshare postfix on' starts it, as do 'exim on' and 'haraka on'. Or run:\n"
+            "    systemctl start slotshare-bridge\n",
             ask->program);
     return true;
 }

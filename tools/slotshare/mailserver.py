@@ -16,11 +16,14 @@ from typing import Any
 
 WRONG, USAGE, UNAVAILABLE, FULL, BAD_CONFIG = 1, 64, 69, 75, 78
 
-GROUP = "slotshare"
+NO_CLUSTER = 4  # of 'slotshare check --cluster'
+
+USER = GROUP = "slotshare"
+STATE = "/var/lib/slotshare"
 SHARE = os.path.dirname(os.path.realpath(__file__))
 BIN = os.path.realpath(os.path.join(SHARE, "../../bin"))
 CONFIGS = "/etc/slotshare/slotshare.ini", "/usr/local/etc/slotshare/slotshare.ini"
-SOCKET_UNIT = "slotshare-socket.service"
+BRIDGE_UNIT, SOCKET_UNIT = "slotshare-bridge.service", "slotshare-socket.service"
 SELINUX = "/sys/fs/selinux/enforce"
 SYSTEMD = "/etc/systemd/system"
 
@@ -169,11 +172,43 @@ def print_warnings(config: str) -> None:
             print(warnings, file=sys.stderr)
 
 
+def bridge_runs() -> bool:
+    return call("slotshare", "changes")[0] == 0
+
+
+def run_bridge_in_background(config: str) -> None:
+    """Do what its unit would. Only a bridge that has crashed is started again, so SIGTERM ends it for good."""
+    user = pwd.getpwnam(USER)
+    if not os.path.exists(STATE):
+        os.makedirs(STATE, 0o700)
+        os.chown(STATE, user.pw_uid, user.pw_gid)
+    command = ["slotshare-bridge", "--config", config, "--log", "syslog"]
+    with tempfile.TemporaryFile("a+", errors="replace") as errors:
+        loop = subprocess.Popen(["sh", "-c", 'while "$@"; [ $? -gt 128 ]; do sleep 1; done', "sh", *command],
+                                stdin=subprocess.DEVNULL, stdout=errors, stderr=errors, cwd="/", start_new_session=True,
+                                env={"PATH": f"{BIN}:{BIN}/../sbin:/usr/bin:/bin"}, umask=0o007,
+                                user=user.pw_uid, group=user.pw_gid, extra_groups=os.getgrouplist(USER, user.pw_gid))
+        wait_for(lambda: loop.poll() is not None or bridge_runs())
+        if loop.poll() is not None and not bridge_runs():
+            errors.seek(0)
+            raise OSError(errors.read().strip())
+
+
 def start_bridge(config: str) -> None:
-    """Start the bridge if the file needs one, and its unit is enabled. A cluster can take long to form, so do not wait."""
-    if config and has_systemd() and call("slotshare", "check", "--bridge", config)[0] == 0 and \
-            call("systemctl", "is-enabled", "slotshare-bridge")[0] == 0:
-        call("systemctl", "start", "--no-block", "slotshare-bridge")
+    """Start the bridge of a single host, or that of a member if its unit is enabled. Mail servers are set up without it, too."""
+    if not config or os.geteuid() != 0 or bridge_runs():
+        return
+    is_single = call("slotshare", "check", "--cluster", config)[0] == NO_CLUSTER
+    if has_systemd():
+        # Without blocking, because a cluster can take long to form, and the caller can be a unit that starts after the bridge.
+        if call("systemctl", "enable" if is_single else "is-enabled", BRIDGE_UNIT)[0] == 0:
+            call("systemctl", "start", "--no-block", BRIDGE_UNIT)
+            wait_for(lambda: not is_single or is_active(BRIDGE_UNIT), 5)
+    elif is_single:
+        try:
+            run_bridge_in_background(config)
+        except (OSError, KeyError) as error:
+            print(f"warning: slotshare-bridge does not start, so quotas and the history do not work: {error}", file=sys.stderr)
 
 
 def segment_problem(user: str = "") -> str:

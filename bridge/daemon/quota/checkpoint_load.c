@@ -1,11 +1,8 @@
 /* SPDX-License-Identifier: MIT */
 /* Read the checkpoint when the bridge starts, and count its usage in the segment. */
-#include <fcntl.h>
 #include <inttypes.h>
-#include <libgen.h>
 #include <stdlib.h>
 #include <string.h>
-#include <sys/stat.h>
 #include <time.h>
 #include <unistd.h>
 
@@ -40,18 +37,18 @@ static uint64_t checkpoint_age_seconds(const struct daemon *daemon,
     return age > 0 ? (uint64_t)age : 1;
 }
 
-/* Return whether the directory of the configuration was created after the boot. Then this host had
- * no limits before, so it had sent nothing that they count. The file itself does not show that,
- * because editors replace it. The state does not, because workers begin without a bridge. */
-static bool is_first_boot(const char *config) {
-    struct statx status = {0};
-    struct timespec up;
-    char *directory = strdup(config);
-    const bool known =
-        directory != NULL && statx(AT_FDCWD, dirname(directory), 0, STATX_BTIME, &status) == 0 &&
-        (status.stx_mask & STATX_BTIME) != 0 && clock_gettime(CLOCK_BOOTTIME, &up) == 0;
-    free(directory);
-    return known && status.stx_btime.tv_sec > time(NULL) - up.tv_sec;
+/* Return whether a bridge has loaded a file with a quota here, and so has written a checkpoint. If
+ * none has, this is the host's first quota, which counts from now on. */
+static bool had_quota_before(const struct daemon *daemon) {
+    struct state_saved saved;
+    struct config_version last = {0};
+    const int found = state_load(daemon->state, STATE_AUDITED_FILE, &saved, NULL, 0);
+    const bool is_read =
+        found > 0 && config_version_parse(&last, daemon->config_path, saved.text, saved.size) == 0;
+    const bool had_quota = is_read ? conf_has_quota(last.conf) : found != 0;
+    config_version_free(&last);
+    free(saved.whole);
+    return had_quota;
 }
 
 /* Let the workers of a single host wait for the bridge. known: as in
@@ -282,7 +279,7 @@ int checkpoint_load(struct daemon *daemon, bool found, char *error, size_t size)
     const bool nothing = result == 0 || result == STATE_DAMAGED ||
                          (last != NULL && last->digest == checkpoint_segment_id(daemon));
     if (nothing && !daemon->conf->clustered &&
-        (found || (result == 0 && is_first_boot(daemon->config_path)))) {
+        (found || (result == 0 && !had_quota_before(daemon)))) {
         note_usage_known(daemon, 1);
     }
     if (last == NULL) {

@@ -191,7 +191,7 @@ static bool counts_single_mx_host(const struct ruleset_match *match) {
 }
 
 /* Explain why a rate limit admits or refuses a connection. */
-static void describe_rate_limit(const struct slotshare_limit *limit,
+static void describe_rate_limit(const struct segment *segment, const struct slotshare_limit *limit,
                                 const struct decisive *decisive, char *text, size_t size) {
     const int count = (int)decisive->count;
     const bool room = decisive->room;
@@ -226,8 +226,9 @@ static void describe_rate_limit(const struct slotshare_limit *limit,
         (void)snprintf(
             text, size,
             "slotshare-bridge has not yet stored a checkpoint that allows more (%d of %d "
-            "used on this host within %u s): start slotshare-bridge if it has ended",
-            limit->in_use, limit->share, limit->seconds);
+            "used on this host within %u s)%s",
+            limit->in_use, limit->share, limit->seconds,
+            readonly_bridge_runs(segment) ? "" : ": start slotshare-bridge if it has ended");
     } else if (*next != '\0') {
         (void)snprintf(text, size,
                        "this host has just started, and does not know what it sent before%s", next);
@@ -272,7 +273,7 @@ static void format_decision_reason(const struct segment *segment,
     } else if (limit->limit == 0) {
         (void)snprintf(text, size, "the limit is 0: closed");
     } else if (limit->seconds != 0) {
-        describe_rate_limit(limit, decisive, text, size);
+        describe_rate_limit(segment, limit, decisive, text, size);
     } else if (room) {
         (void)snprintf(text, size, "%d of %d in use on this host, so a slot is free%s",
                        limit->in_use, limit->share,

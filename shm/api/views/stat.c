@@ -88,17 +88,10 @@ static uint32_t count_owners(const struct segment *segment) {
     return used;
 }
 
-static int open_lock_file_readonly(const struct segment *segment) {
-    /* Read-only is enough to find out which locks are held. */
-    return open(segment->lock_path, O_RDONLY | O_CLOEXEC);
-}
-
 static void fill_cluster_stat(const struct segment *segment, const struct ruleset *rules,
                               struct slotshare_segment_stat *out) {
     copy_text(out->node, sizeof out->node, ruleset_summary(rules).node);
-    int fd = open_lock_file_readonly(segment);
-    out->bridge_alive = fd >= 0 && lock_range_is_held(fd, LOCK_BRIDGE, 1) == 1;
-    close_keeping_errno(fd);
+    out->bridge_alive = readonly_bridge_runs(segment);
     uint64_t end = READ(segment->header->session_end);
     out->session = !out->clustered || segment_in_session(segment);
     if (out->clustered && end != UINT64_MAX && end != 0) {
@@ -259,7 +252,7 @@ int slotshare_stat_owners(slotshare *handle, slotshare_owner_visitor visit, void
         return SLOTSHARE_EINVAL;
     }
     const struct segment *segment = &handle->segment;
-    int fd = open_lock_file_readonly(segment);
+    int fd = readonly_open_lock_file(segment);
     for (uint32_t i = 1; i < owner_count(segment); i++) {
         uint64_t state = READ(segment->owners[i].state);
         if (owner_kind(state) == OWNER_FREE) {

@@ -397,7 +397,7 @@ static void add_unserved_quota_problem(const char *counter, struct problem_list 
     const struct problem_facts facts = {.kind = "bridge-dead",
                                         .level = PROBLEM_CRITICAL,
                                         .cost = cost,
-                                        .advice = "start it",
+                                        .advice = "without systemd, run 'on' again; with it",
                                         .command = "systemctl start slotshare-bridge"};
     (void)snprintf(cost, sizeof cost,
                    "mail under %.300s waits, because only the bridge remembers what was sent",

@@ -275,6 +275,8 @@ class Host:
     def start(self, bridge: bool) -> str:
         """Start the enrollment service again, and perhaps the bridge. Return what is left for the operator to start."""
         if not self.has_units():
+            if bridge and self.path in CONFIGS and not self.status():
+                self.stop()  # the bridge of the single host, which 'on' has started
             return ("Start these as services, and restart them if they run:\n"
                     + (f"    slotshare-bridge --config {self.path}\n" if bridge else "")
                     + f"    slotshare enroll --config {self.path}")

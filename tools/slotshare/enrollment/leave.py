@@ -138,7 +138,7 @@ def main(words: list[str]) -> int:
     others = ", ".join(one["name"] for one in other_members(status))
     usage_known = become_single(host, files, is_accounted_for)
     if host.has_units():
-        host.systemctl("start", BRIDGE_UNIT)  # which runs only if the configuration needs it
+        host.systemctl("start", BRIDGE_UNIT)
     print(f"{name} is a single host now, with the limits of {host.path}.")
     if others and is_accounted_for:
         print(f"It uses the whole of each limit, and so does the cluster ({others}). Divide the limits that both must keep together.")
@@ -150,6 +150,6 @@ def main(words: list[str]) -> int:
     if not usage_known:
         print("Nobody knows what the other members have sent, so mail under each rate limit waits for one window. To end that\n"
               "for a quota, state what is used of it:\n    sudo slotshare quota set-used COUNTER NUMBER")
-    if not host.has_units() and call(BIN / "slotshare", "check", "--bridge", host.path)[0] == 0:
+    if not host.has_units():
         print(f"Start this again as a service:\n    slotshare-bridge --config {host.path}")
     return 0
