@@ -20,7 +20,8 @@ from typing import IO, Any, TypeVar
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, "..", "lib"))
-from polling import poll  # noqa: E402, found there
+from name_server import NameServer  # noqa: E402, found there
+from polling import poll  # noqa: E402
 
 BIN = os.path.join(os.environ.get("SLOTSHARE_BUILD", os.path.join(HERE, "..", "..", "build", "release")), "bin")
 NAME_SERVER = "198.18.0.53"
@@ -73,13 +74,8 @@ def replace_file(path: str, text: str) -> None:
         subprocess.run(["mount", "--bind", file.name, path], check=True)
 
 
-@contextlib.contextmanager
-def name_server(table: dict[str, Any]) -> Iterator[None]:
-    """Answer as tests/mta/dns.py does with this table."""
-    with subprocess.Popen([sys.executable, "-B", os.path.join(HERE, "..", "mta", "dns.py"), NAME_SERVER,
-                           json.dumps(table)], stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
-        assert server.stdout is not None and server.stdout.readline() == b"ready\n"
-        yield
+def name_server(table: dict[str, Any]) -> contextlib.closing[NameServer]:
+    return contextlib.closing(NameServer(NAME_SERVER, table))
 
 
 def is_reset(connection: socket.socket) -> bool:

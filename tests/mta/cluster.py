@@ -98,7 +98,7 @@ class Cluster:
             arguments = [file]
             table["tlsa"] = {f"_25._tcp.{server.host}": digest for server in self.plan.SERVERS}
         for name, command in (
-                ("dns", [sys.executable, "-B", os.path.join(HERE, "dns.py"), self.resolver,
+                ("dns", [sys.executable, "-B", os.path.join(HERE, "..", "lib", "name_server.py"), self.resolver,
                          json.dumps(table)]),
                 ("smtp", receiver.command(25, self.arrived_file, self.plan.SERVERS, *arguments,
                                           program=getattr(self.plan, "RECEIVER", None)))):

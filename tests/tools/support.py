@@ -12,13 +12,13 @@ import unittest
 
 MTA = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mta")
 sys.path += [MTA, os.path.join(MTA, "..", "lib")]
-from polling import poll  # noqa: E402, found there
+from name_server import NameServer  # noqa: E402, found there
+from polling import poll  # noqa: E402
 from world import gone  # noqa: E402, F401, found there; for the tests
 
 BUILD = os.environ["SLOTSHARE_BUILD"]
 SLOTSHARE = os.path.join(BUILD, "bin", "slotshare")
 SHMSTAT = os.path.join(BUILD, "bin", "shmstat")
-DNS = os.path.join(MTA, "dns.py")
 CLUSTER_SEGMENT = os.path.join(BUILD, "tests", "cluster_segment")
 
 HOST = "edge.omniti.com"
@@ -37,11 +37,9 @@ PATIENCE = 60  # seconds until something that must happen counts as never happen
 def serve_dns(table, at_end, address="127.0.0.1"):
     """Start a name server with this table on a free port, until at_end() calls what it is given. Return its
     address for --server."""
-    server = subprocess.Popen([sys.executable, "-B", DNS, address, json.dumps(table), "0"],
-                              stdin=subprocess.PIPE, stdout=subprocess.PIPE)
-    at_end(server.__exit__, None, None, None)
-    port = server.stdout.readline().split()[1].decode()
-    return f"[{address}]:{port}" if ":" in address else f"{address}:{port}"
+    server = NameServer(address, table, 0)
+    at_end(server.close)
+    return f"[{address}]:{server.port}" if ":" in address else f"{address}:{server.port}"
 
 
 def own_network():
