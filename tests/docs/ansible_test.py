@@ -14,9 +14,11 @@ import time
 import unittest
 from pathlib import Path
 
+sys.path.append(str(Path(__file__).resolve().parents[1] / "lib"))
+import namespaces
+
 BIN = Path(os.environ["SLOTSHARE_BUILD"], "bin")
 PAGE = Path(os.environ["SLOTSHARE_SOURCE"], "docs/ansible.md")
-ISOLATE = ["unshare", "--net", "--pid", "--mount-proc", "--fork", "--kill-child"]
 
 HOST = """set -e
 mount -t tmpfs tmpfs "$1"
@@ -107,10 +109,8 @@ class Playbook(unittest.TestCase):
 
 
 if __name__ == "__main__":
-    if os.getpid() != 1:
-        if shutil.which("ansible-playbook") is None or subprocess.run([*ISOLATE, "true"], check=False).returncode != 0:
-            print("skipped: needs ansible-core, and root")
-            sys.exit(77)
-        os.execvp(ISOLATE[0], [*ISOLATE, sys.executable, "-B", *sys.argv])
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    if shutil.which("ansible-playbook") is None:
+        print("skipped: needs ansible-core")
+        sys.exit(namespaces.SKIPPED)
+    namespaces.enter_or_skip(namespaces.MACHINE, "root")
     unittest.main(verbosity=2)

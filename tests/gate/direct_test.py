@@ -228,7 +228,6 @@ class Path(Case):
         if self.host.call("unshare", "--map-root-user", "--net", "true")[0] != 0:
             self.skipTest("needs user namespaces")
         environment = {**os.environ, "SLOTSHARE_NESTED": "1"}
-        del environment["SLOTSHARE_OWN_NETWORK"]
         for file, *tests in (("direct_test.py", "Path.test_a_held_syn_passes", "Zones.test_of_a_container",
                               "Ending.test_a_late_reply_reaches_a_program_whose_connection_was_ended"),
                              ("gate_test.py", "Gate.test_commands_before_a_waiting_message_pass")):

@@ -2,7 +2,6 @@
 """A small internet for the gate. This process is in its middle, with the receivers at 198.18.0.0/15 and fd00:25::/64,
 and a name server. Each host is a network namespace with a link to it."""
 import contextlib
-import ctypes
 import itertools
 import json
 import os
@@ -15,19 +14,18 @@ import sys
 import tempfile
 import threading
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import IO, Any, TypeVar
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, "..", "lib"))
-from name_server import NameServer  # noqa: E402, found there
+import namespaces  # noqa: E402, found there
+from name_server import NameServer  # noqa: E402
 from polling import poll  # noqa: E402
 
 BIN = os.path.join(os.environ.get("SLOTSHARE_BUILD", os.path.join(HERE, "..", "..", "build", "release")), "bin")
-NAME_SERVER = "198.18.0.53"
 PATIENCE = 120  # seconds until something that must happen counts as never happening
 SKIPPED = 77
-CLONE_NEWNET = 0x40000000
 TCP_CLOSE = 7
 T = TypeVar("T")
 
@@ -40,28 +38,16 @@ def eventually(what: str, condition: Callable[[], T]) -> T:
 
 
 def enter() -> None:
-    """Start this program again in namespaces of its own, and set them up. Exit with SKIPPED if that is impossible."""
-    if "SLOTSHARE_OWN_NETWORK" not in os.environ:
-        os.environ["PATH"] += ":/usr/sbin:/sbin"
-        unshare = ["unshare", "--net", "--mount", "--pid", "--fork", "--kill-child", "--mount-proc"]
-        owner = "" if "SLOTSHARE_NO_TABLE_OWNER" in os.environ else "flags owner;"  # see ./kernel
-        rules = ('table inet t { ' + owner + ' chain c { type nat hook prerouting priority 0; meta iifkind "veth" '
-                 "fib daddr type unicast log group 1 meta l4proto tcp redirect; }; }")
-        probe = f"ip link add type veth && ip link add type bridge && nft '{rules}'"
-        tried = subprocess.run([*unshare, "sh", "-c", probe], check=False, capture_output=True, text=True)
-        if tried.returncode != 0:
-            print("skipped: this needs root, iproute2, and nftables with NAT:", tried.stderr)
-            sys.exit(SKIPPED)
-        # The shell is the first process there, and reaps orphans.
-        os.execvpe("unshare", [*unshare, "sh", "-c", '"$@"; exit', "sh", sys.executable, "-B", *sys.argv],
-                   {**os.environ, "SLOTSHARE_OWN_NETWORK": "1"})
-    subprocess.run(["sh", "-ec", """ip link set lo up
-        ip route add local 198.18.0.0/15 dev lo
-        ip route add local fd00:25::/64 dev lo
-        echo 1 >/proc/sys/net/ipv6/ip_nonlocal_bind
-        echo 1 >/proc/sys/net/ipv4/ip_forward"""], check=True)
+    """Continue in namespaces of this program's own, and set them up. Exit with SKIPPED if that is impossible."""
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    owner = "" if "SLOTSHARE_NO_TABLE_OWNER" in os.environ else "flags owner;"  # see ./kernel
+    rules = ('table inet t { ' + owner + ' chain c { type nat hook prerouting priority 0; meta iifkind "veth" '
+             "fib daddr type unicast log group 1 meta l4proto tcp redirect; }; }")
+    namespaces.enter_or_skip(namespaces.MACHINE, "root, iproute2, and nftables with NAT",
+                             f"ip link add type veth; ip link add type bridge; nft '{rules}'")
+    namespaces.become_internet("198.18.0.0/15", "fd00:25::/64")
     if "SLOTSHARE_NESTED" not in os.environ:  # else a test has started this one, and has replaced these files
-        replace_file("/etc/resolv.conf", f"nameserver {NAME_SERVER}\noptions timeout:30\n")
+        replace_file("/etc/resolv.conf", f"nameserver {namespaces.NAME_SERVER}\noptions timeout:30\n")
         replace_file("/etc/group", "root:x:0:\nslotshare:x:4242:daemon\n")
 
 
@@ -75,7 +61,7 @@ def replace_file(path: str, text: str) -> None:
 
 
 def name_server(table: dict[str, Any]) -> contextlib.closing[NameServer]:
-    return contextlib.closing(NameServer(NAME_SERVER, table))
+    return contextlib.closing(NameServer(namespaces.NAME_SERVER, table))
 
 
 def is_reset(connection: socket.socket) -> bool:
@@ -171,16 +157,8 @@ class Network:
         assert holder.stdout is not None and holder.stdout.readline()
         self.pid = holder.pid
 
-    @contextlib.contextmanager
-    def inside(self) -> Iterator[None]:
-        """Let this thread create its sockets and processes there."""
-        setns = ctypes.CDLL(None).setns
-        with open("/proc/thread-self/ns/net", "rb") as back, open(f"/proc/{self.pid}/ns/net", "rb") as there:
-            assert setns(there.fileno(), CLONE_NEWNET) == 0
-            try:
-                yield
-            finally:
-                assert setns(back.fileno(), CLONE_NEWNET) == 0
+    def inside(self) -> contextlib.AbstractContextManager[None]:
+        return namespaces.network(f"/proc/{self.pid}/ns/net")
 
     def start(self, *command: str, **options: Any) -> "subprocess.Popen[str]":
         with self.inside():

@@ -1,17 +1,20 @@
 # SPDX-License-Identifier: MIT
 """Linux namespaces for tests that run real servers: a process that takes all it has started with it when it ends, and
-hosts with their own files and network around a small internet. Needs root."""
+hosts with their own files and network around a small internet. Hosts need root."""
 
 import contextlib
 import ctypes
 import os
+import pathlib
 import signal
 import subprocess
 import sys
 import traceback
 
-NEWNS, NEWUTS, NEWIPC, NEWPID, NEWNET = 0x20000, 0x4000000, 0x8000000, 0x20000000, 0x40000000
+NEWNS, NEWUTS, NEWIPC, NEWUSER, NEWPID, NEWNET = 0x20000, 0x4000000, 0x8000000, 0x10000000, 0x20000000, 0x40000000
+MACHINE = NEWNS | NEWPID | NEWNET
 PR_SET_PDEATHSIG = 1
+SKIPPED = 77
 NAME_SERVER = "198.18.0.53"
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin:/usr/local/bin", "HOME": "/root", "LANG": "C.UTF-8"}
 libc = ctypes.CDLL(None, use_errno=True)
@@ -33,10 +36,75 @@ def shell(script):
         raise Failed(f"{script}: {done.stdout}{done.stderr}")
 
 
-def private_mounts():
-    """From now on, no other process sees what this one mounts."""
-    call("unshare", NEWNS)
-    shell("mount --make-rprivate /")
+def die_with_parent():
+    call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
+
+
+def continue_in_child():
+    """Return in a child that is killed with this process. This one reaps orphans meanwhile, and exits as the child does."""
+    sys.stdout.flush()
+    if not (child := os.fork()):
+        return die_with_parent()
+    signal.signal(signal.SIGINT, signal.SIG_IGN)  # the child gets Ctrl-C, too, and may want to clean up
+    while (ended := os.wait())[0] != child:
+        pass
+    status = os.waitstatus_to_exitcode(ended[1])
+    os._exit(status if status >= 0 else 128 - status)
+
+
+def enter(kinds):
+    """Continue in new namespaces of these kinds. Call it before starting a thread.
+
+    NEWUSER makes an ordinary user root in them. With NEWPID, the kernel kills all that the program has started as soon as it
+    ends, also if it is killed."""
+    user, group = os.geteuid(), os.getegid()
+    if user == 0:
+        kinds &= ~NEWUSER
+    call("unshare", kinds)
+    if kinds & NEWUSER:
+        for name, text in (("setgroups", "deny"), ("uid_map", f"0 {user} 1"), ("gid_map", f"0 {group} 1")):
+            pathlib.Path("/proc/self", name).write_text(text, encoding="ascii")
+    if kinds & NEWPID:
+        continue_in_child()  # the first process there
+        continue_in_child()
+    shell("\n".join(command for kind, command in ((NEWNS, "mount --make-rprivate /"), (NEWPID, "mount -t proc proc /proc"),
+                                                  (NEWNET, "ip link set lo up")) if kinds & kind))
+
+
+def obstacle(kinds, probe=""):
+    """Return why this host does not allow enter(kinds) and the script `probe` after it, or "". A child tries that, because
+    there is no way back."""
+    def attempt():
+        try:
+            enter(kinds)
+            shell(probe)
+        except (OSError, Failed) as problem:
+            os.write(writer, " ".join(str(problem).split())[-300:].encode())
+
+    reader, writer = os.pipe()
+    child = fork(attempt)
+    os.close(writer)
+    os.waitpid(child, 0)
+    with open(reader, encoding="utf-8") as pipe:
+        return pipe.read()
+
+
+def enter_or_skip(kinds, needs, probe=""):
+    if why := obstacle(kinds, probe):
+        print(f"skipped: needs {needs}: {why}")
+        sys.exit(SKIPPED)
+    enter(kinds)
+
+
+@contextlib.contextmanager
+def network(path):
+    """Sockets and processes that this thread creates within the block belong to the network namespace at `path`."""
+    with open("/proc/thread-self/ns/net", "rb") as before, open(path, "rb") as own:
+        call("setns", own.fileno(), NEWNET)
+        try:
+            yield
+        finally:
+            call("setns", before.fileno(), NEWNET)
 
 
 def fork(function):
@@ -46,7 +114,7 @@ def fork(function):
         return pid
     status = 1
     try:
-        call("prctl", PR_SET_PDEATHSIG, signal.SIGKILL)
+        die_with_parent()
         function()
         status = 0
     except Exception:
@@ -57,26 +125,18 @@ def fork(function):
 
 
 def isolated(function):
-    """Run function() in a child with its own processes, mounts and network, and return the child's id. When the function
-    returns, the kernel kills everything that it has started."""
-    def init():
-        shell("mount -t proc proc /proc")
-        worker = fork(function)
-        while os.wait()[0] != worker:
-            pass  # an orphan
+    """Run function() in a child with its own processes, mounts and network, and return the child's id."""
+    def inside():
+        enter(MACHINE | NEWUTS | NEWIPC)
+        function()
 
-    def outside():
-        call("unshare", NEWNS | NEWUTS | NEWIPC | NEWPID | NEWNET)
-        os.waitpid(fork(init), 0)
-
-    return fork(outside)
+    return fork(inside)
 
 
-def become_internet():
-    """Make this network the one of all receivers: each address of 198.18.0.0/16 and 2001:db8:25::/64 is local."""
-    shell("""ip link set lo up
-        ip route add local 198.18.0.0/16 dev lo
-        ip route add local 2001:db8:25::/64 dev lo
+def become_internet(ipv4="198.18.0.0/16", ipv6="2001:db8:25::/64"):
+    """Make this network the one of all receivers: each address of these ranges is local."""
+    shell(f"""ip route add local {ipv4} dev lo
+        ip route add local {ipv6} dev lo
         echo 1 >/proc/sys/net/ipv6/ip_nonlocal_bind
         echo 1 >/proc/sys/net/ipv4/ip_forward""")
 
@@ -143,15 +203,8 @@ class Host:
             return subprocess.Popen(self.command(*command), env=ENVIRONMENT, stdin=subprocess.DEVNULL, stdout=output,
                                     stderr=output, start_new_session=True)
 
-    @contextlib.contextmanager
     def network(self):
-        """Sockets that this thread opens within the block belong to the host."""
-        with open("/proc/thread-self/ns/net", "rb") as before, open(self.net, "rb") as own:
-            call("setns", own.fileno(), NEWNET)
-            try:
-                yield
-            finally:
-                call("setns", before.fileno(), NEWNET)
+        return network(self.net)
 
     def processes(self, matches):
         """Return the ids of the host's processes for whose name matches(name) is true."""

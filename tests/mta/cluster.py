@@ -209,7 +209,6 @@ class Cluster:
             return {identity: (host, address) for identity, host, address, _ in map(str.split, log)}
 
     def queued(self):
-        world.reap([*self.helpers, *(p for node in self.nodes for p in node.own())])
         return sum(node.queued() for node in self.nodes)
 
     def await_delivery(self, patience):

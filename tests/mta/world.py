@@ -2,11 +2,8 @@
 """Namespaces for everything that the test starts, which ends with them, and the end of processes."""
 
 import contextlib
-import fcntl
 import os
 import signal
-import socket
-import struct
 import subprocess
 import sys
 import time
@@ -14,55 +11,31 @@ from collections.abc import Collection, Iterator
 
 import unpack
 
-SIOCSIFADDR, SIOCSIFNETMASK, SIOCSIFFLAGS, SIOCGIFFLAGS = 0x8916, 0x891C, 0x8914, 0x8913
-IFF_UP = 1
-NAMESPACES = ["--net", "--mount", "--pid", "--fork", "--mount-proc", "--kill-child"]
-MARK = "SLOTSHARE_TEST_WORLD"
-# The witness reads the whole table of connections hundreds of times a second. So give the new network a small one, where
-# the kernel can (6.1).
-SMALL_TABLE = '{ echo 4096 >/proc/sys/net/ipv4/tcp_child_ehash_entries; } 2>/dev/null; exec "$@"'
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+import namespaces  # noqa: E402, found there
 
 
 def enter():
-    """Run this program again as the first process of new namespaces for networks, mounts and processes. When it ends,
-    the kernel kills everything that it has started."""
+    """Continue in new namespaces for networks, mounts and processes."""
     if os.geteuid() != 0:
         raise unpack.Missing("needs root: for network namespaces, chroot, ports 25 and 53")
-    if os.environ.get(MARK) == "1" and os.getpid() == 1:
-        return
-    status, text = unpack.run("unshare", *NAMESPACES, "true")
-    if status != 0:
-        raise unpack.Missing(f"may not make namespaces here: {text.strip()}")
-    os.environ[MARK] = "1"
-    os.execvp("unshare", ["unshare", "--net", "sh", "-c", SMALL_TABLE, "sh", "unshare", *NAMESPACES, sys.executable, "-B",
-                          *sys.argv])
+    if why := namespaces.obstacle(namespaces.MACHINE):
+        raise unpack.Missing(f"may not make namespaces here: {why}")
+    # The witness reads the whole table of connections hundreds of times a second. So give the network a small one, where the
+    # kernel can (6.1). That is a setting of the network around it.
+    namespaces.enter(namespaces.NEWNET)
+    namespaces.shell("echo 4096 >/proc/sys/net/ipv4/tcp_child_ehash_entries || true")
+    namespaces.enter(namespaces.MACHINE)
 
 
 def set_up():
-    """Set up loopback, also with 198.18.0.0/15, the range for tests. Exim does not consider these addresses local, and
-    Debian's configuration delivers to them."""
-    with socket.socket(socket.AF_INET, socket.SOCK_DGRAM) as control:
-        def address(name, text):
-            return struct.pack("16sH2s4s8s", name, socket.AF_INET, b"", socket.inet_aton(text), b"")
-
-        def up(name):
-            old = fcntl.ioctl(control, SIOCGIFFLAGS, struct.pack("16sH14s", name, 0, b""))
-            flags = struct.unpack("16sH14s", old)[1]
-            fcntl.ioctl(control, SIOCSIFFLAGS, struct.pack("16sH14s", name, flags | IFF_UP, b""))
-
-        up(b"lo")
-        fcntl.ioctl(control, SIOCSIFADDR, address(b"lo:1", "198.18.0.1"))
-        fcntl.ioctl(control, SIOCSIFNETMASK, address(b"lo:1", "255.254.0.0"))
-        up(b"lo:1")
+    """Give loopback 198.18.0.0/15, the range for tests. Exim does not consider these addresses local, and Debian's
+    configuration delivers to them."""
+    namespaces.shell("ip address add 198.18.0.1/15 dev lo")
 
 
 def add_ipv6(addresses):
-    """Add addresses to loopback, one by one."""
-    loopback = 1
-    with socket.socket(socket.AF_INET6, socket.SOCK_DGRAM) as control:
-        for address in addresses:
-            fcntl.ioctl(control, SIOCSIFADDR, struct.pack(
-                "16sIi", socket.inet_pton(socket.AF_INET6, address), 128, loopback))
+    namespaces.shell("\n".join(f"ip address add {address} dev lo nodad" for address in addresses))
 
 
 def process(pid):
@@ -104,20 +77,6 @@ def kill_senders(pids: Collection[int], witness: subprocess.Popen) -> None:
                 os.kill(pid, signal.SIGKILL)
         while not all(map(gone, pids)):
             time.sleep(0.001)
-
-
-def reap(own):
-    """Collect processes without parents. Exim leaves many, and they become children of this process, the first one of
-    its namespace. own: processes that the test waits for itself."""
-    own_pids = {child.pid for child in own}
-    for entry in os.listdir("/proc"):
-        if not entry.isdigit() or int(entry) in own_pids:
-            continue
-        try:
-            if process(entry) == ["Z", "1"]:
-                os.waitpid(int(entry), os.WNOHANG)
-        except ChildProcessError:
-            continue
 
 
 def port_25():

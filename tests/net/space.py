@@ -1,12 +1,6 @@
 # SPDX-License-Identifier: MIT
-"""A machine for tests: namespaces for processes, mounts and networks, and hosts in it.
-
-isolate() starts the program again in new namespaces. All processes, networks and files in there end with their first
-process, and that one ends with its parent. So nothing is left, even if the test is killed.
-"""
-import ctypes
+"""A machine for tests, with hosts in it. Nothing is left of it, even if the test is killed."""
 import os
-import shutil
 import signal
 import subprocess
 import sys
@@ -14,21 +8,17 @@ import tempfile
 
 from history import BUILD
 
+sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
+import namespaces  # noqa: E402, found there
+
 PING = os.path.join(BUILD, "tests", "net_ping")
 RELAY = os.path.join(BUILD, "tests", "net_relay")
 SKIP = 77
-INSIDE = "SLOTSHARE_NET_INSIDE"
-PR_SET_PDEATHSIG = 1
-TOOLS = ("unshare", "ip", "tc", "iptables", "ss", "mount")
 
 
 def skip(reason):
     print(f"skipped: {reason}")
     sys.exit(SKIP)
-
-
-def die_with_parent():
-    ctypes.CDLL(None).prctl(PR_SET_PDEATHSIG, signal.SIGKILL, 0, 0, 0)
 
 
 def reap(process, number=signal.SIGKILL):
@@ -52,39 +42,13 @@ def command(*words, check=True):
 
 
 def isolate():
-    """Return in the new namespaces. The original process waits for their end, and exits with the same status."""
-    if INSIDE in os.environ:
-        command("mount", "-t", "tmpfs", "tmpfs", os.environ[INSIDE])
-        tempfile.tempdir = os.environ[INSIDE]
-        os.makedirs("/run/netns", exist_ok=True)
-        command("mount", "-t", "tmpfs", "tmpfs", "/run/netns")
-        command("ip", "link", "set", "lo", "up")
-        return
-    for tool in TOOLS:
-        if shutil.which(tool) is None:
-            skip(f"there is no {tool} here (Debian: apt-get install iproute2 iptables)")
-    unshare = ["unshare", "--mount", "--net", "--pid", "--fork", "--kill-child", "--mount-proc"]
-    if os.getuid() != 0:
-        unshare[1:1] = ["--user", "--map-root-user"]
-    if command(*unshare, "sh", "-c", "mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns && "
-               "ip netns add try && ip link add type veth && ip netns exec try iptables -L",
-               check=False) is None:
-        skip("this kernel (or container) allows no namespaces, veth devices or filters here: "
-             f"'{' '.join(unshare)} sh' and what ip(8) and iptables(8) do in it")
-    directory = tempfile.mkdtemp(prefix="slotshare-net-")
-    inside = subprocess.Popen([*unshare, sys.executable, "-B", *sys.argv],
-                              env={**os.environ, INSIDE: directory}, preexec_fn=die_with_parent)
-
-    def end(number, _frame):
-        reap(inside)
-        os.rmdir(directory)
-        os._exit(128 + number)
-
-    for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
-        signal.signal(number, end)
-    status = inside.wait()
-    os.rmdir(directory)
-    sys.exit(status if status >= 0 else 128 - status)
+    """Continue in new namespaces, with temporary files that end with them."""
+    mounts = "mkdir -p /run/netns; mount -t tmpfs tmpfs /run/netns; mount -t tmpfs tmpfs /dev/shm"
+    namespaces.enter_or_skip(namespaces.MACHINE | namespaces.NEWUSER, "namespaces, veth devices, iproute2 and iptables",
+                             f"{mounts}; tc -V; ss -V; ip netns add try; ip link add type veth; ip netns exec try iptables -L")
+    namespaces.shell(mounts)
+    os.environ["PATH"] += ":/usr/sbin:/sbin"
+    tempfile.tempdir = "/dev/shm"
 
 
 class Host:

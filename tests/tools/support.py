@@ -12,7 +12,8 @@ import unittest
 
 MTA = os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "mta")
 sys.path += [MTA, os.path.join(MTA, "..", "lib")]
-from name_server import NameServer  # noqa: E402, found there
+import namespaces  # noqa: E402, found there
+from name_server import NameServer  # noqa: E402
 from polling import poll  # noqa: E402
 from world import gone  # noqa: E402, F401, found there; for the tests
 
@@ -43,16 +44,12 @@ def serve_dns(table, at_end, address="127.0.0.1"):
 
 
 def own_network():
-    """Start this program again in a network of its own, where no other program has connections.
+    """Continue in a network of this program's own, where no other program has connections.
     Return whether it is in one; False: this host does not allow that."""
-    if "SLOTSHARE_OWN_NETWORK" not in os.environ:
-        unshare = ["unshare", *([] if os.getuid() == 0 else ["--user", "--map-root-user"]), "--net"]
-        tried = subprocess.run([*unshare, "ip", "link", "set", "lo", "up"], check=False, capture_output=True)
-        if tried.returncode != 0:
-            return False
-        os.execvpe(unshare[0], [*unshare, sys.executable, "-B", *sys.argv],
-                   {**os.environ, "SLOTSHARE_OWN_NETWORK": "1"})
-    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    if namespaces.obstacle(namespaces.NEWUSER | namespaces.NEWNET):
+        return False
+    namespaces.enter(namespaces.NEWUSER | namespaces.NEWNET)
+    os.environ["SLOTSHARE_OWN_NETWORK"] = "1"
     return True
 
 

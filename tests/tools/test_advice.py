@@ -18,7 +18,7 @@ import sys
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-from support import BUILD, CONFIG, HOST, SLOTSHARE, Case
+from support import BUILD, CONFIG, HOST, SLOTSHARE, Case, namespaces
 
 os.environ["SLOTSHARE_LIBRARY"] = os.path.join(BUILD, "lib", "libslotshare.so.1")
 sys.path.append(os.path.join(os.environ["SLOTSHARE_SOURCE"], "tools", "adapters", "python"))
@@ -127,10 +127,5 @@ class Advice(Case):
 
 
 if __name__ == "__main__":
-    if "SLOTSHARE_OWN_MOUNTS" not in os.environ:
-        unshare = ["unshare", "--user", "--map-root-user", "--mount"]
-        if subprocess.run([*unshare, "mount", "-t", "tmpfs", "tmpfs", "/mnt"], check=False).returncode != 0:
-            print("skipped: no mount namespaces here")
-            sys.exit(77)
-        os.execvpe(unshare[0], [*unshare, sys.executable, "-B", *sys.argv], {**os.environ, "SLOTSHARE_OWN_MOUNTS": "1"})
+    namespaces.enter_or_skip(namespaces.NEWUSER | namespaces.NEWNS, "mount namespaces", "mount -t tmpfs tmpfs /mnt")
     unittest.main()
