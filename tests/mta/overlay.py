@@ -38,6 +38,15 @@ def install(folder, build):
     must("env", f"DESTDIR={folder}", "cmake", "--install", build, "--prefix", "/usr")
 
 
+def replace_files(fresh, folder):
+    """Move files over those in `folder`, as dpkg does: programs that run keep the old ones."""
+    for base, _, names in os.walk(fresh):
+        there = os.path.join(folder, os.path.relpath(base, fresh))
+        os.makedirs(there, exist_ok=True)
+        for name in names:
+            os.replace(os.path.join(base, name), os.path.join(there, name))
+
+
 def make(folder, unpacked, build, own=(), container=False):
     """Make a root directory in `folder` with this machine's files, the files of `unpacked`, and slotshare. Call it in a
     mount namespace. own: folders of this machine's mail server, which are left out. container: /run is not in memory

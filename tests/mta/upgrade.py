@@ -1,7 +1,6 @@
 # SPDX-License-Identifier: MIT
 """Install another build of slotshare over the running one, as its packages do, while new mail comes in all the time."""
 
-import os
 import random
 import signal
 import subprocess
@@ -12,15 +11,6 @@ from cluster import Problem
 PER_SECOND = 3  # new messages on each node
 PATIENCE = 1800  # seconds; mail that was put off comes again after minutes
 STOP = 10  # seconds that systemd gives a bridge
-
-
-def replace_files(fresh, folder):
-    """Move files over those in `folder`, as dpkg does: programs that run keep the old ones."""
-    for base, _, names in os.walk(fresh):
-        there = os.path.join(folder, os.path.relpath(base, fresh))
-        os.makedirs(there, exist_ok=True)
-        for name in names:
-            os.replace(os.path.join(base, name), os.path.join(there, name))
 
 
 def restart_bridge(node):

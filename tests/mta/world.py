@@ -14,6 +14,8 @@ import unpack
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
 import namespaces  # noqa: E402, found there
 
+MARK = "SLOTSHARE_TEST_WORLD"  # in the environment, after enter()
+
 
 def enter():
     """Continue in new namespaces for networks, mounts and processes."""
@@ -26,6 +28,7 @@ def enter():
     namespaces.enter(namespaces.NEWNET)
     namespaces.shell("echo 4096 >/proc/sys/net/ipv4/tcp_child_ehash_entries || true")
     namespaces.enter(namespaces.MACHINE)
+    os.environ[MARK] = "1"
 
 
 def set_up():

@@ -20,7 +20,6 @@ import world
 from cluster import node_config
 from host import Host, write
 from unpack import Missing
-from upgrade import replace_files
 
 
 def inline(pairs):
@@ -61,7 +60,7 @@ class Node(Host):
     def install(self, build):
         """Install another build, as its packages would."""
         overlay.install(self.path("next"), build)
-        replace_files(self.path("next"), self.folder)
+        overlay.replace_files(self.path("next"), self.folder)
 
     def run(self, *command):
         """Run a command here that must succeed. Returns what it printed."""

@@ -12,7 +12,6 @@ from mail_server import OUTPUT
 from server_postfix import SASL, TRACE, table
 from sites import POSTFIX, unknown_users
 from trial import SENDER, mixed, site, to
-from upgrade import replace_files
 
 LIFETIME_S = 4
 
@@ -931,7 +930,7 @@ def upgraded(t):
     t.send(mixed(to("one.example", t.scaled(150)), to("two.example", t.scaled(150)), to("three.example", 5)))
     t.until("mail flows", lambda: len(t.ledger.messages) >= 30)
     for server in t.servers * t.with_slotshare:
-        replace_files(server.host.path("/next"), server.host.root)
+        overlay.replace_files(server.host.path("/next"), server.host.root)
         server.run("ldconfig")
         server.run("slotshare", "postfix", "upgrade")
     t.send(mixed(to("one.example", 20), to("two.example", 20)))

@@ -10,8 +10,8 @@ import unittest
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
 
 import fates
+from fake_receiver import Ledger, Message, Open, Session
 from limits import Limit
-from receiver import Ledger, Message, Open, Session
 
 
 def message(at=1.0, sender="s@example", text=None, recipients=("u@one.example",), **fields):
