@@ -42,6 +42,7 @@ class Fallback(Case):
         self.listen(self.six)
         self.gate()
         busy = self.greeted(25, self.six)
+        time.sleep(0.35)  # if the gate was slow with that SYN, it counts as a first attempt for 0.3 s; longer does no harm
         first, fallback = self.begin(self.six, network), self.begin(self.address, network)
         other = self.another_program(self.address)
         self.assertNotIn(fallback, select.select([other.stdout, fallback], [], [])[0])
