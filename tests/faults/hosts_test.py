@@ -12,14 +12,15 @@ import socket
 import subprocess
 import sys
 import tempfile
-import threading
 import time
 import unittest
 
 SOURCE, BUILD = os.environ["SLOTSHARE_SOURCE"], os.environ["SLOTSHARE_BUILD"]
 sys.path.insert(0, os.path.join(SOURCE, "tools", "adapters", "python"))
 os.environ["SLOTSHARE_LIBRARY"] = os.path.join(BUILD, "lib", "libslotshare.so.1")
+sys.path.append(os.path.join(SOURCE, "tests", "lib"))
 import slotshare  # noqa: E402
+from fake_receiver import Receiver  # noqa: E402
 
 WAIT = 60  # seconds: generous, because the machine may be slow
 NOBODY = 65534
@@ -338,65 +339,24 @@ class FullTables(HostTest):
         self.assert_explained("counters_max")
 
 
-class Receiver:
-    """An MX host that takes a message and then reads no more of it."""
-
-    def __init__(self):
-        self.listener = socket.socket()
-        self.listener.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
-        self.listener.bind(("127.0.0.1", 0))
-        self.listener.listen(64)
-        self.port = self.listener.getsockname()[1]
-        self.open = []
-        self.messages = 0
-        threading.Thread(target=self.accept, daemon=True).start()
-
-    def accept(self):
-        while True:
-            try:
-                stream = self.listener.accept()[0]
-            except OSError:
-                return
-            self.open.append(stream)
-            threading.Thread(target=self.talk, args=(stream,), daemon=True).start()
-
-    def talk(self, stream):
-        try:
-            stream.sendall(b"220 mx\r\n")
-            while True:
-                command = stream.recv(1000)
-                if command.upper().startswith(b"DATA"):
-                    stream.sendall(b"354 go on\r\n")
-                    self.messages += 1
-                    return
-                if not command:
-                    return
-                stream.sendall(b"250 mx\r\n")
-        except OSError:
-            pass
+class Killed(HostTest):
+    def setUp(self):
+        """The MX host begins to take a message, and then reads no more of it."""
+        super().setUp()
+        self.receiver = Receiver(port=0).listen("127.0.0.1")
+        self.addCleanup(self.receiver.close)
+        self.receiver.listeners[0].setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 8192)
+        self.receiver.reading.clear()
+        self.programs = []
 
     def connections(self):
-        """Those to this host that the kernel has not ended yet, whether a process has them or not."""
+        """Those to the receiver that the kernel has not ended yet, whether a process has them or not."""
         ended = {"06", "07", "0A"}  # TIME_WAIT, CLOSE, LISTEN
         with open("/proc/net/tcp", encoding="ascii") as table:
             rows = [line.split() for line in table][1:]
         # While it is read, the table can list a connection more than once.
         return len({row[1] for row in rows
-                    if int(row[2].split(":")[1], 16) == self.port and row[3] not in ended})
-
-    def close(self):
-        self.listener.shutdown(socket.SHUT_RDWR)
-        self.listener.close()
-        for stream in self.open:
-            stream.close()
-
-
-class Killed(HostTest):
-    def setUp(self):
-        super().setUp()
-        self.receiver = Receiver()
-        self.addCleanup(self.receiver.close)
-        self.programs = []
+                    if int(row[2].split(":")[1], 16) == self.receiver.port and row[3] not in ended})
 
     def tearDown(self):
         for program in self.programs:
@@ -421,12 +381,12 @@ class Killed(HostTest):
         end = time.monotonic() + WAIT
         for messages in range(self.LIMIT, 4 * self.LIMIT, self.LIMIT):
             program = self.deliver()
-            while self.receiver.messages < messages:
+            while self.receiver.verbs.count("DATA") < messages:
                 self.assertLess(time.monotonic(), end)
-                self.assertLessEqual(self.receiver.connections(), self.LIMIT)
+                self.assertLessEqual(self.connections(), self.LIMIT)
                 time.sleep(0.002)
             time.sleep(0.2)  # until there is more to send than the receiver's kernel takes
-            self.assertEqual(self.receiver.connections(), self.LIMIT)
+            self.assertEqual(self.connections(), self.LIMIT)
             self.kill(program)
 
 

@@ -13,7 +13,7 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any
 
-from internet import PATIENCE, Host, Network, Receiver, name_server
+from internet import PATIENCE, Host, Network, Receiver, name_server, receive
 
 MX = "mx.slow.example"
 COUNTER = "host:" + MX
@@ -64,11 +64,8 @@ class Case(unittest.TestCase):
         if os.path.exists(os.path.join(self.host.folder, "log")):
             self.assertNotRegex(self.host.log(), "Sanitizer|runtime error")
 
-    def listen(self, address: str, port: int = 25, tls: ssl.SSLContext | None = None) -> Receiver:
-        receiver = Receiver(address, port, tls)
-        receiver.delay = 0.03
-        self.stack.callback(receiver.close)
-        return receiver
+    def listen(self, address: str, port: int = 25, **behaviour: Any) -> Receiver:
+        return receive(self.stack, address, port, message_s=0.03, **behaviour)
 
     def open(self, port: int = 25, to: str = MX, network: Network | None = None, local: int = 0) -> socket.socket:
         with (network or self.host).inside():
@@ -87,9 +84,8 @@ class Case(unittest.TestCase):
         """Let the receiver offer STARTTLS. Return a context for clients."""
         folder = self.stack.enter_context(tempfile.TemporaryDirectory())
         self.host.shell(f"openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -subj /CN={MX} "
-                        f"-addext subjectAltName=DNS:{MX} -keyout {folder}/key -out {folder}/crt")
-        self.receiver.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.receiver.tls.load_cert_chain(folder + "/crt", folder + "/key")
+                        f"-addext subjectAltName=DNS:{MX} -keyout {folder}/key -out {folder}/crt; cat {folder}/crt >>{folder}/key")
+        self.receiver.use_certificate(folder + "/key")
         return ssl.create_default_context(cafile=folder + "/crt")
 
     def greeted(self, port: int = 25, to: str = MX, network: Network | None = None, local: int = 0) -> socket.socket:

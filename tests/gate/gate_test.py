@@ -119,7 +119,8 @@ class Gate(Case):
 
     def test_tls_passes_untouched(self) -> None:
         context = self.use_tls()
-        wrapped = self.listen(self.address, 465, self.receiver.tls)
+        wrapped = self.listen(self.address, 465, tls="wrapper")
+        wrapped.context = self.receiver.context
         self.host.configure(limit(1))
         self.host.gate("--idle", "0.1")
         text = b"".join(os.urandom(35).hex().encode() + b"\r\n" for _ in range(100000))  # more than sockets take
@@ -130,7 +131,7 @@ class Gate(Case):
         with self.host.inside(), smtplib.SMTP_SSL(MX, 465, "sender.example", timeout=PATIENCE, context=context) as second:
             time.sleep(0.8)  # the first connection was ended, because it was idle. Now nobody waits
             send(second, text)
-        self.assertTrue(self.receiver.mails == wrapped.mails == [text + b".\r\n"])
+        self.assertTrue([mail.text for mail in self.receiver.mails] == [mail.text for mail in wrapped.mails] == [text])
         self.assertRaises(smtplib.SMTPServerDisconnected, first.noop)
 
     # ---- waiting ----
@@ -293,13 +294,13 @@ class Gate(Case):
         client.docmd("DATA")
         self.host.configure(limit(2) + "cluster_outbound_throttle_messages = 1/3600\n")
         self.host.shell(f"slotshare reload --config {self.host.config}")
-        self.receiver.delay = 1  # a 421 after --wait would overtake this reply
+        self.receiver.message_s = 1  # a 421 after --wait would overtake this reply
         for sent in (1, 2):  # the new limit may have room for one
             subprocess.run(["nft", "table ip lossy; flush table ip lossy; table ip lossy { chain c { type filter hook input "
                             f"priority 0; ip daddr {self.address} tcp flags & psh != 0 quota until 70 bytes drop; }}; }}"], check=True)
             client.send(b"text\r\n.\r\nMAIL FROM:<>\r\n")
             self.assertEqual(client.getreply()[0], 250)
-            self.assertEqual(self.receiver.mails, [b"text\r\n.\r\n"] * sent)
+            self.assertEqual([mail.text for mail in self.receiver.mails], [b"text\r\n"] * sent)
             if client.getreply()[0] == 421:
                 return
             client.docmd("DATA")
@@ -340,10 +341,10 @@ class Gate(Case):
         self.host.gate()
         for _ in range(4):
             self.greeted()
-        self.receiver.greeting = b"421 4.7.0 Too many concurrent SMTP connections from your IP\r\n"
+        self.receiver.greeting = "421 4.7.0 Too many concurrent SMTP connections from your IP"
         def is_lowered() -> bool:
             with self.open() as client:
-                self.assertEqual(client.recv(100), self.receiver.greeting)
+                self.assertEqual(client.recv(100).decode(), self.receiver.greeting + "\r\n")
             # The gate reads a copy of the reply, maybe after the program, but before it releases the slot.
             eventually("its slot is free", lambda: self.counter()["in_use"] == 4)
             return bool(self.counter()["limit"] < 8)

@@ -7,26 +7,22 @@ import json
 import os
 import shutil
 import signal
-import socket
-import ssl
 import subprocess
 import sys
 import tempfile
-import threading
-import time
 from collections.abc import Callable
 from typing import IO, Any, TypeVar
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, "..", "lib"))
 import namespaces  # noqa: E402, found there
+from fake_receiver import Receiver  # noqa: E402
 from name_server import NameServer  # noqa: E402
 from polling import poll  # noqa: E402
 
 BIN = os.path.join(os.environ.get("SLOTSHARE_BUILD", os.path.join(HERE, "..", "..", "build", "release")), "bin")
 PATIENCE = 120  # seconds until something that must happen counts as never happening
 SKIPPED = 77
-TCP_CLOSE = 7
 T = TypeVar("T")
 
 
@@ -64,85 +60,10 @@ def name_server(table: dict[str, Any]) -> contextlib.closing[NameServer]:
     return contextlib.closing(NameServer(namespaces.NAME_SERVER, table))
 
 
-def is_reset(connection: socket.socket) -> bool:
-    return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_CLOSE
-
-
-class Receiver:
-    """An SMTP server. It counts a connection from accept() until it closes that itself, or its kernel gets a reset."""
-
-    def __init__(self, address: str, port: int = 25, tls: ssl.SSLContext | None = None) -> None:
-        self.tls, self.port = tls, port
-        self.greeting = b"220 receiver\r\n"
-        self.delay = 0.0  # seconds before the reply to a message
-        self.latency = 0.0  # seconds before each reply
-        self.lock = threading.Lock()
-        self.open = self.most = 0
-        self.connections: set[socket.socket] = set()
-        self.peers: list[str] = []
-        self.mails: list[bytes] = []
-        self.verbs: list[bytes] = []
-        family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        self.server = socket.create_server((address, port), family=family, backlog=4096)
-        threading.Thread(target=self.listen, daemon=True).start()
-
-    def close(self) -> None:
-        self.server.shutdown(socket.SHUT_RDWR)
-        self.server.close()
-
-    def listen(self) -> None:
-        with contextlib.suppress(OSError):
-            while True:
-                client, peer = self.server.accept()
-                with self.lock:
-                    self.open += 1
-                    # On a busy machine, a thread can notice a reset late.
-                    self.most = max(self.most, self.open - sum(map(is_reset, self.connections)))
-                    self.peers.append(peer[0])
-                threading.Thread(target=self.serve, args=(client,), daemon=True).start()
-
-    def serve(self, client: socket.socket) -> None:
-        with client.dup() as copy:  # TLS closes `client` after an error, but the connection must not end before the count
-            with self.lock:
-                self.connections.add(copy)
-            with contextlib.suppress(OSError):
-                self.converse(client)
-            with self.lock:
-                self.open -= 1
-                self.connections.remove(copy)
-            client.close()
-
-    def converse(self, client: socket.socket) -> None:
-        with contextlib.ExitStack() as stack:
-            if self.tls is not None and self.port == 465:
-                client = stack.enter_context(self.tls.wrap_socket(client, server_side=True))
-            reply = self.greeting
-            while True:
-                time.sleep(self.latency)
-                client.sendall(reply)
-                if reply.startswith(b"220 2.0.0") and self.tls is not None:
-                    client = stack.enter_context(self.tls.wrap_socket(client, server_side=True))
-                if reply.startswith((b"221", b"421")):
-                    return
-                data = self.read_until(client, b"\r\n.\r\n" if reply.startswith(b"354") else b"\n")
-                if reply.startswith(b"354"):
-                    time.sleep(self.delay)
-                    self.mails.append(data)
-                    reply = b"250 2.0.0 Ok\r\n"
-                    continue
-                self.verbs.append(data[:4].upper())
-                reply = {b"EHLO": b"250-receiver\r\n250-STARTTLS\r\n250 8BITMIME\r\n" if self.tls else b"250 receiver\r\n",
-                         b"DATA": b"354 Go on\r\n", b"QUIT": b"221 Bye\r\n",
-                         b"STAR": b"220 2.0.0 Go on\r\n"}.get(data[:4].upper(), b"250 Ok\r\n")
-
-    @staticmethod
-    def read_until(client: socket.socket, end: bytes) -> bytes:
-        data = bytearray()
-        while not data.endswith(end):
-            if not (more := client.recv(65536)):
-                raise ConnectionError
-            data += more
-        return bytes(data)
+def receive(stack: contextlib.ExitStack, address: str, port: int = 25, **behaviour: Any) -> Receiver:
+    """Start a receiver that takes commands in any order, so that a test needs only those that it is about."""
+    receiver = Receiver(port=port, greeting="220 receiver", strict=False, pipelining=False, **behaviour)
+    return stack.enter_context(contextlib.closing(receiver.listen(address)))
 
 
 class Network:

@@ -97,7 +97,7 @@ class Relay(Case):
             send(client)
         self.assertEqual([client.quit()[0] for client in clients], [221] * 5)
         self.expect(10, 2)
-        self.assertGreaterEqual(self.receiver.verbs.count(b"EHLO"), 8)
+        self.assertGreaterEqual(self.receiver.verbs.count("EHLO"), 8)
 
     def test_a_program_that_sends_all_the_time_gives_way_between_messages(self) -> None:
         self.host.configure(limit(1))

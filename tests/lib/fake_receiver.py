@@ -1,6 +1,9 @@
 # SPDX-License-Identifier: MIT
 """A fake SMTP receiver in threads of the test. It records every session and message in a Ledger, which all receivers of
-a test share."""
+a test can share.
+
+As a program, `fake_receiver.py ADDRESS` takes a second for each message, and then prints the most connections that it has had
+at once."""
 
 import base64
 import collections
@@ -10,10 +13,11 @@ import re
 import socket
 import ssl
 import struct
+import sys
 import threading
 import time
 
-TCP_ESTABLISHED = 1
+TCP_ESTABLISHED, TCP_CLOSE = 1, 7
 
 # One session as it was at some moment. `domain` is that of its last recipient.
 Open = collections.namedtuple("Open", "host source domain")
@@ -45,31 +49,38 @@ class Message:
     latest: float  # when the text began
 
 
+def tcp_state(connection):
+    return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0]
+
+
 class Ledger:
-    def __init__(self):
+    def __init__(self, takes_censuses=True):
         self.lock = threading.Lock()
-        self.sockets = {}  # of open sessions
+        self.receivers = []
         self.sessions, self.messages = [], []
         self.refusals = []  # (recipient, reply)
         self.censuses = []  # (time, [Open])
+        self.takes_censuses = takes_censuses
 
     def take_census(self):
         """Record which sessions are open. The kernel decides, because on a busy machine a thread can be late in seeing
         that its client has left. All that are recorded were open at the same moment: when the census began."""
-        with self.lock:
-            self.censuses.append((time.monotonic(), [
-                Open(session.host, session.source, session.domain) for session, own in self.sockets.items()
-                if own.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0] == TCP_ESTABLISHED]))
+        if self.takes_censuses:
+            with self.lock:
+                self.censuses.append((time.monotonic(), [
+                    Open(session.host, session.source, session.domain) for receiver in self.receivers
+                    for session, own in receiver.sockets.items()
+                    if (tcp_state(own) != TCP_CLOSE if receiver.closes_s else tcp_state(own) == TCP_ESTABLISHED)]))
 
 
 @dataclasses.dataclass(eq=False)
 class Receiver:
     """One MX host or relay. A test can change its behaviour while it runs."""
 
-    ledger: Ledger
-    name: str
-    certificate: str  # a file with the key and the certificate
-    port: int = 25
+    ledger: Ledger = dataclasses.field(default_factory=lambda: Ledger(takes_censuses=False))
+    name: str = "receiver"
+    certificate: str = ""  # a file with the key and the certificate; without one, there is no TLS
+    port: int = 25  # 0: listen() chooses one
     tls: str = "starttls"  # or "wrapper", "none", "broken"
     client_ca: str = ""  # ask for a client certificate of this CA
     passwords: dict | None = None  # offer AUTH
@@ -77,35 +88,84 @@ class Receiver:
     smtputf8: bool = True
     greeting: str = ""  # instead of a 220
     greeting_s: float = 0
+    reply_s: float = 0  # before each reply
     message_s: float = 0.05
     idle_s: float | None = None  # close a silent session
+    closes_s: float = 0  # close so much later than the client, and count the session until then
+    accepts: int = 0  # greet with 421 while so many sessions are open
     per_session: int = 0  # answer 421 after so many messages
     size: int = 0  # announce this as the size of the largest message
+    strict: bool = True  # refuse commands that are unknown or out of order
     hangs: bool = False  # never answer RCPT, and reset the connection when the client leaves
     refuse: object = None  # refuse(recipient) returns a reply, or None to accept
     refuse_text: object = None  # the same after the final dot, with all recipients
 
     def __post_init__(self):
+        self.reading = threading.Event()  # while it is clear, the text of a message is not read
         self.flowing = threading.Event()  # while it is clear, the final dot gets no reply
+        self.reading.set()
         self.flowing.set()
+        self.listeners = []
+        self.sockets = {}  # of open sessions
+        self.most = 0  # sessions at once, each until this side has closed it, or its kernel has got a reset
+        self.peers, self.verbs = [], []  # the address of each client; each command, such as "EHLO"
+        self.mails = []  # the ledger's messages for this receiver, from their replies on
+        self.context = None
+        if self.certificate:
+            self.use_certificate(self.certificate)
+        with self.ledger.lock:
+            self.ledger.receivers.append(self)
+
+    @property
+    def open(self):
+        return len(self.sockets)
+
+    def use_certificate(self, file):
         self.context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
-        self.context.load_cert_chain(self.certificate)
+        self.context.load_cert_chain(file)
         if self.client_ca:
             self.context.verify_mode = ssl.CERT_OPTIONAL
             self.context.load_verify_locations(self.client_ca)
 
     def listen(self, address):
         family = socket.AF_INET6 if ":" in address else socket.AF_INET
-        server = socket.create_server((address, self.port), family=family, backlog=1024)
+        server = socket.create_server((address, self.port), family=family, backlog=4096)
+        self.port = server.getsockname()[1]
+        self.listeners.append(server)
         threading.Thread(target=self.accept, args=(server,), daemon=True).start()
+        return self
+
+    def close(self):
+        """Stop listening, and let open sessions come to their end."""
+        while self.listeners:
+            with self.listeners.pop() as server:
+                server.shutdown(socket.SHUT_RDWR)
+        self.reading.set()
+        self.flowing.set()
 
     def accept(self, server):
         while True:
-            connection, peer = server.accept()
+            try:
+                connection, peer = server.accept()
+            except OSError:
+                if server in self.listeners:
+                    raise
+                return
             session = Session(self.name, peer[0], time.monotonic())
             with self.ledger.lock:
                 self.ledger.sessions.append(session)
-                self.ledger.sockets[session] = connection.dup()
+                self.peers.append(peer[0])
+                is_refused = 0 < self.accepts <= self.open
+                if not is_refused:
+                    # On a busy machine, a thread can notice a reset late.
+                    self.most = max(self.most, 1 + sum(tcp_state(own) != TCP_CLOSE for own in self.sockets.values()))
+                    # TLS closes its socket after an error, but the connection must not end before its session.
+                    self.sockets[session] = connection.dup()
+            if is_refused:
+                with connection, contextlib.suppress(OSError):
+                    connection.sendall(b"421 4.7.0 Too many concurrent connections from your address\r\n")
+                session.ended = time.monotonic()
+                continue
             self.ledger.take_census()
             threading.Thread(target=self.serve, args=(connection, session), daemon=True).start()
 
@@ -115,10 +175,11 @@ class Receiver:
         dialogue = Dialogue(self, connection, session)
         with contextlib.suppress(OSError):
             dialogue.run()
+        if self.closes_s:
+            time.sleep(self.closes_s)
         with self.ledger.lock:
             session.ended = time.monotonic()
-            self.ledger.sockets.pop(session).close()
-        dialogue.lines.close()
+            self.sockets.pop(session).close()
         dialogue.socket.close()
 
 
@@ -127,16 +188,31 @@ class Dialogue:
 
     def __init__(self, receiver, connection, session):
         self.receiver, self.socket, self.session = receiver, connection, session
-        self.lines = connection.makefile("rb")
+        self.unread = bytearray()
         self.sender, self.recipients, self.earliest = None, [], session.began
 
     def say(self, reply):
+        if self.receiver.reply_s:
+            time.sleep(self.receiver.reply_s)
         self.socket.sendall(reply.encode() + b"\r\n")
 
+    def read_until(self, end):
+        searched = 0
+        while (at := self.unread.find(end, searched)) < 0:
+            searched = max(0, len(self.unread) - len(end))
+            if not (more := self.socket.recv(65536)):
+                raise ConnectionResetError
+            self.unread += more
+        found, self.unread = bytes(self.unread[:at + len(end)]), self.unread[at + len(end):]
+        return found
+
     def line(self):
-        if not (line := self.lines.readline()):
-            raise ConnectionResetError
-        return line
+        return self.read_until(b"\n")
+
+    def text(self):
+        """Read in large pieces, because measurements must not wait for the receiver."""
+        self.unread[:0] = b"\n"  # so that the first line is like the others
+        return self.read_until(b"\n.\r\n")[:-3].replace(b"\n.", b"\n")[1:]
 
     def run(self):
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
@@ -152,12 +228,15 @@ class Dialogue:
             self.socket.settimeout(self.receiver.idle_s if self.session.messages and self.sender is None else None)
             verb, _, argument = self.line().decode(errors="replace").strip().partition(" ")
             self.socket.settimeout(None)
-            reply = getattr(self, f"smtp_{verb.lower()}", lambda _: "500 5.5.2 unknown command")(argument)
+            self.receiver.verbs.append(verb.upper())
+            reply = getattr(self, f"smtp_{verb.lower()}", self.unknown)(argument)
+
+    def unknown(self, _):
+        return "500 5.5.2 unknown command" if self.receiver.strict else "250 Ok"
 
     def start_tls(self):
-        self.lines.close()
+        self.unread.clear()
         self.socket = self.receiver.context.wrap_socket(self.socket, server_side=True)
-        self.lines = self.socket.makefile("rb")
         self.session.tls = True
         if peer := self.socket.getpeercert():
             self.session.certificate = peer["subject"][0][0][1]
@@ -169,7 +248,7 @@ class Dialogue:
     def smtp_ehlo(self, name):
         self.session.helo = name
         offers = {self.receiver.name: True, "PIPELINING": self.receiver.pipelining, "SMTPUTF8": self.receiver.smtputf8,
-                  "STARTTLS": self.receiver.tls in ("starttls", "broken") and not self.session.tls,
+                  "STARTTLS": self.receiver.tls in ("starttls", "broken") and self.receiver.context and not self.session.tls,
                   "AUTH PLAIN": self.receiver.passwords is not None, f"SIZE {self.receiver.size}": self.receiver.size > 0}
         return "".join(f"250-{offer}\r\n" for offer, offered in offers.items() if offered) + "250 8BITMIME"
 
@@ -198,10 +277,10 @@ class Dialogue:
         if (size := re.search(r" SIZE=(\d+)", argument)) and 0 < self.receiver.size < int(size[1]):
             return "552 5.3.4 message too large"
         self.sender, self.recipients = re.search("<(.*?)>", argument)[1], []
-        return "250 2.1.0 ok"
+        return "250 Ok"
 
     def smtp_rcpt(self, argument):
-        if self.sender is None:
+        if self.sender is None and self.receiver.strict:
             return "503 5.5.1 MAIL first"
         recipient = re.search("<(.*?)>", argument)[1]
         self.session.domain = recipient.rpartition("@")[2].lower()
@@ -212,31 +291,45 @@ class Dialogue:
             self.receiver.ledger.refusals.append((recipient, reply))
             return reply
         self.recipients.append(recipient)
-        return "250 2.1.5 ok"
+        return "250 Ok"
 
     def smtp_data(self, _):
-        if not self.recipients:
+        if not self.recipients and self.receiver.strict:
             return "554 5.5.1 no valid recipients"
         latest = time.monotonic()
-        self.say("354 go ahead")
-        text = b"".join(line.removeprefix(b".") for line in iter(self.line, b".\r\n"))
+        self.say("354 Go on")
+        self.receiver.reading.wait()
+        text = self.text()
         if reply := self.receiver.refuse_text and self.receiver.refuse_text(self.recipients):
             self.smtp_rset("")
             return reply
         self.session.messages += 1
-        self.receiver.ledger.messages.append(Message(dataclasses.replace(self.session), self.session, self.receiver.port,
-                                                     self.sender, self.recipients, text, self.earliest, latest))
+        message = Message(dataclasses.replace(self.session), self.session, self.receiver.port, self.sender, self.recipients, text,
+                          self.earliest, latest)
+        self.receiver.ledger.messages.append(message)
         time.sleep(self.receiver.message_s)
         self.receiver.flowing.wait()
+        self.receiver.mails.append(message)
         self.earliest = time.monotonic()
         return self.smtp_rset("")
 
     def smtp_rset(self, _):
         self.sender, self.recipients = None, []
-        return "250 2.0.0 ok"
+        return "250 2.0.0 Ok"
 
     def smtp_noop(self, _):
-        return "250 2.0.0 ok"
+        return "250 2.0.0 Ok"
 
     def smtp_quit(self, _):
         return "221 2.0.0 bye"
+
+
+if __name__ == "__main__":
+    def print_most(_):
+        time.sleep(1)
+        sys.stdout.write(f"{slow.most}\n")  # print() would write the end of the line apart
+        sys.stdout.flush()
+
+    slow = Receiver(name="edge.omniti.com", pipelining=False, message_s=0, refuse_text=print_most)
+    slow.listen(sys.argv[1])
+    threading.Event().wait()
