@@ -18,6 +18,8 @@ enum address_kind {
 };
 /** Return what kind of address the host of such a URL is. */
 enum address_kind address_kind(const char *url);
+/** The same for a name or an address without brackets. */
+enum address_kind address_kind_of_host(const char *host);
 
 enum { ADDRESS_TEXT = 16 };
 

@@ -15,9 +15,10 @@ static json_t *name_json(const char *name) {
 
 static json_t *names_json(const char *limit, struct slotshare_connection names) {
     const struct identity from = identity_split(names.binding);
-    return json_pack("{s:o*, s:o*, s:o*, s:o*, s:o*}", "limit", name_json(limit), "binding",
-                     name_json(from.binding), "sender", name_json(from.sender), "domain",
-                     name_json(names.domain), "host", name_json(names.host));
+    return json_pack("{s:o*, s:o*, s:o*, s:o*, s:o*, s:o*}", "limit", name_json(limit), "binding",
+                     name_json(from.binding), "sender", name_json(from.sender), "address",
+                     name_json(from.address), "domain", name_json(names.domain), "host",
+                     name_json(names.host));
 }
 
 /* The facts behind the texts `section`, `option` and `source`. */

@@ -140,7 +140,7 @@ TEST(options_in_general) {
          "2: unknown option \"member a\": this section has name, "
          "segment, directory, state, follow, log, "
          "log_level, listen, "
-         "http, ignore_connections_to, counters, counters_max, owners, slots\n"},
+         "http, ignore_connections_to, source_address, counters, counters_max, owners, slots\n"},
         {CLUSTER "slots = 3\n",
          "7: unknown option \"slots\": this section has name, replicate, member NAME, witness "
          "NAME, reserve, session, drain, take_over_after, tls, insecure, certificate, key, ca\n"},
@@ -172,10 +172,10 @@ TEST(options_in_general) {
          "\"cluster_max_outbound_connections\"?\n"},
         {"[binding_group \"g\"]\nbindings = a\nbinding = b\n",
          "3: unknown option \"binding\": did you mean \"bindings\"?\n"},
-        {"[node]\n= 3\n",
-         "2: unknown option \"\": this section has name, segment, directory, "
-         "state, follow, log, log_level, "
-         "listen, http, ignore_connections_to, counters, counters_max, owners, slots\n"},
+        {"[node]\n= 3\n", "2: unknown option \"\": this section has name, segment, directory, "
+                          "state, follow, log, log_level, "
+                          "listen, http, ignore_connections_to, source_address, counters, "
+                          "counters_max, owners, slots\n"},
         {"[node]\nhttp = 127.0.0.1:80\n", "2: 127.0.0.1:80 is not an address: it does not begin "
                                           "with http://; write http://HOST:PORT\n"},
         {"[node]\nhttp = http://127.0.0.1\n", "2: http://127.0.0.1 is not an address: it has no "
@@ -296,16 +296,15 @@ TEST(rates) {
 TEST(count_per) {
     const struct support_wrong rows[] = {
         {"[host \"h\"]\n" MAX "1\ncount_per = domain\n",
-         "3: count_per = domain: write binding, host, or both\n"},
+         "3: count_per = domain: write address or binding; or host; or one of each group\n"},
         {"[domain \"d\"]\n" MAX "1\ncount_per = host\n",
-         "3: count_per = host: write binding, domain, or both\n"},
+         "3: count_per = host: write address or binding; or domain; or one of each group\n"},
         {"[global]\n" MAX "1\ncount_per = domain-binding\n",
-         "3: count_per = domain-binding: write binding, domain or host, or binding and one of the "
-         "others\n"},
+         "3: count_per = domain-binding: write address or binding; or domain or host; or one of "
+         "each group\n"},
         {"[limit \"l\"]\n" MAX "1\ncount_per = domain host\n",
-         "3: count_per = domain host: write binding, sender or sender_domain; or domain or host; "
-         "or "
-         "one of each group\n"},
+         "3: count_per = domain host: write address, binding, sender or sender_domain; or domain "
+         "or host; or one of each group\n"},
         {"[host \"*\"]\n" MAX "1\n",
          "1: \"*\" is not a pattern: to count each host separately, write count_per = host in "
          "[global]; in a [limit], omit hosts for all\n"},
@@ -371,7 +370,8 @@ TEST(enforce) {
         {"[node]\nenforce = no\n",
          "2: unknown option \"enforce\": this section has name, segment, directory, state, follow, "
          "log, "
-         "log_level, listen, http, ignore_connections_to, counters, counters_max, owners, slots\n"},
+         "log_level, listen, http, ignore_connections_to, source_address, counters, counters_max, "
+         "owners, slots\n"},
     };
     SUPPORT_WRONG(rows);
 }

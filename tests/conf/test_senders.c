@@ -114,7 +114,8 @@ TEST(first) {
 
 TEST(errors) {
 #define LIMIT "[limit \"l\"]\n"
-#define ONE_OF ": write binding, sender or sender_domain; or domain or host; or one of each group\n"
+#define ONE_OF                                                                                     \
+    ": write address, binding, sender or sender_domain; or domain or host; or one of each group\n"
 #define BY_NAME ": write senders by name, or as *@example.net or *.example.net\n"
     const struct support_wrong rows[] = {
         {LIMIT "count_per = sender\nconnections = 2\n",

@@ -20,8 +20,21 @@ import model  # noqa: E402
 from bridges import Cluster, wait_for  # noqa: E402
 from judge import FindingError, Judge  # noqa: E402
 
-MAILS = [model.Mail(0, binding, *receiver, 1) for binding in model.BINDINGS for receiver in model.RECEIVERS]
-NODES = 3
+MAILS = [model.Mail(0, binding, *receiver, 1, sender)
+         for binding in model.BINDINGS for receiver in model.RECEIVERS for sender in model.SENDERS]
+NODES = model.NODES
+
+
+class AddressedCluster(Cluster):
+    """Each node has the addresses that the model gives it."""
+
+    def __init__(self, world, *arguments, **options):
+        self.world = world
+        super().__init__(*arguments, **options)
+
+    def config_of(self, node, *arguments, **options):
+        lines = self.world.node_text(self.nodes.index(node))
+        return super().config_of(node, *arguments, **options).replace("[cluster]", f"{lines}[cluster]")
 
 
 class Run:
@@ -31,10 +44,10 @@ class Run:
         self.random = random.Random(seed)
         self.world = world or model.random_world(self.random)
         self.ends = random.Random(seed)  # its use depends on races, so it must not affect the operator
-        self.story = [self.world.text()]
+        self.story = [self.world.text(), *map(self.world.node_text, range(NODES))]
         self.replied = None  # the counter that replies have lowered; False: that has ended
         # No session ends by itself, because the manual promises less then.
-        self.cluster = Cluster(text or self.world.text(), session="600", drain="30", owners=256, start=False)
+        self.cluster = AddressedCluster(self.world, text or self.world.text(), session="600", drain="30", owners=256, start=False)
         self.times = patience, glance
         self.judge = None
 
@@ -98,14 +111,28 @@ class Run:
             self.replied = False
             self.settle()
 
+    def section_of_connections(self):
+        return self.random.choice([section for section in self.world.sections if not section.is_for_senders()])
+
+    def move(self):
+        """Give a node another address."""
+        self.begin_change()
+        node = self.random.randrange(NODES)
+        self.world.addresses[node] = f"192.0.2.{self.random.randint(1, 4)}"
+        self.story.append(f"all: reload with {self.world.addresses}")
+        self.reload()
+
     def edit(self):
         self.begin_change()
-        section = self.random.choice(self.world.sections)
+        section = self.section_of_connections()
         if section.hours and section.names:
             section.hours = "open" if section.hours == "closed" else "closed"
         elif not section.warm_up:
             section.limits[model.OPEN] = (self.random.randint(1, 8), 0)
         self.story.append("all: reload " + section.text(self.world.began).replace("\n", "; "))
+        self.reload()
+
+    def reload(self):
         for node in self.cluster.nodes:
             node.write_config(self.cluster.config_of(node, self.world.text()))
             wait_for("a reload", lambda node=node: node.ask("reload", "--wait", "0")[0] in (0, 75))
@@ -114,7 +141,7 @@ class Run:
 
     def override(self):
         self.begin_change()
-        section = self.random.choice(self.world.sections)
+        section = self.section_of_connections()
         if section in self.world.overrides:
             del self.world.overrides[section]
             self.command("override", "clear", *section.options())
@@ -129,7 +156,7 @@ class Run:
         for counter in self.world.counters(mail):
             section = counter.section
             if section.name and section.count_per and counter.option == model.OPEN:
-                names = [*section.options(), *(w for part in section.count_per for w in (f"--{part}", getattr(mail, part)))]
+                names = [*section.options(), *(w for part in section.count_per for w in (f"--{part}", self.world.part(mail, part)))]
                 if self.world.throttles.pop(counter.key, None) is not None:
                     self.command("override", "clear", *names)
                 else:
@@ -202,7 +229,7 @@ class Run:
         for _ in range(steps):
             self.send()
             self.random.choice((self.edit, self.override, self.override_counter, self.override_counter, self.reply, self.reply,
-                                self.drain, self.restart))()
+                                self.drain, self.restart, self.move))()
         self.send()
 
 

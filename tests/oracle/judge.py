@@ -4,7 +4,7 @@
 The judge knows every connection that is open, so it knows whether the next one may open:
 
 OVER  a connection got a slot although one of its limits had no room
-IDLE  it got none although all had room, or a binding that goes first was passed
+IDLE  it got none although all had room, or mail that goes first was passed
 LIE   an explanation has other limits, or other connections in use, than there are
 
 No verdict depends on the speed of the machine. What must happen gets a long time, and a slow machine can only hide what must not.
@@ -29,6 +29,7 @@ class Attempt(threading.Thread):
         super().__init__()
         self.mail, self.seconds, self.slot = mail, seconds, None
         self.segment = slotshare.Segment(node.segment, node.directory)
+        self.counters = []  # when it got its slot; a node's address can change later
         self.asked = self.got = time.monotonic()
         self.closing = False
         self.start()
@@ -36,7 +37,8 @@ class Attempt(threading.Thread):
     def run(self):
         mail = self.mail
         try:
-            self.slot = self.segment.acquire(mail.binding, mail.domain, mail.host, wait=self.seconds, recipients=mail.recipients)
+            self.slot = self.segment.acquire(mail.binding, mail.domain, mail.host, wait=self.seconds, recipients=mail.recipients,
+                                             sender=mail.sender)
         except slotshare.Error:
             if not self.closing:
                 raise
@@ -71,7 +73,7 @@ class Judge:
             self.open.remove(attempt)
 
     def used(self, counter, attempts):
-        return sum(c.weight for a in attempts for c in self.world.counters(a.mail) if c.key == counter.key)
+        return sum(c.weight for a in attempts for c in a.counters if c.key == counter.key)
 
     def obstacles(self, mail, without=None):
         """Return the counters that have no room for the mail, however long it waits."""
@@ -92,6 +94,7 @@ class Judge:
             attempt.close()
             return False
         obstacles = self.obstacles(attempt.mail)
+        attempt.counters = self.world.counters(attempt.mail)
         self.open.append(attempt)
         self.sent.append(attempt)
         if obstacles or attempt.mail.node in drained:
@@ -137,8 +140,7 @@ class Judge:
             counters, obstacles = self.world.counters(mail), self.obstacles(mail)
             if len(obstacles) == 1 and not any(c.seconds for c in counters) and self.must_go(mail, holder):
                 full = obstacles[0]
-                listed = bool(full.section.first) and model.matches(mail.binding, full.section.first)
-                found.setdefault(full.key, {})[listed] = mail
+                found.setdefault(full.key, {})[full.section.goes_first(mail)] = mail
         return next(((pair[True], pair[False]) for pair in found.values() if len(pair) == 2), None)
 
     def goes_first(self, holder, first, other):
@@ -162,7 +164,7 @@ class Judge:
         raise FindingError("IDLE", f"{first} goes first, but {other} always got the slot")
 
     def explain(self, mail):
-        return self.segments[mail.node].explain(mail.binding, mail.domain, mail.host, recipients=mail.recipients)
+        return self.segments[mail.node].explain(mail.binding, mail.domain, mail.host, recipients=mail.recipients, sender=mail.sender)
 
     def shown(self, mail):
         why = self.explain(mail)

@@ -10,12 +10,14 @@ OPEN, NODE_OPEN = "cluster_max_outbound_connections", "max_outbound_connections"
 STARTS, MESSAGES, RECIPIENTS = (f"cluster_outbound_throttle_{what}" for what in ("connections", "messages", "recipients"))
 BINDINGS = ("tx", "bulk-1", "bulk-2")
 RECEIVERS = (("a.test", "mx1.big.test"), ("b.test", "mx2.big.test"), ("b.test", "mx.small.test"), ("c.test", "mx.small.test"))
+SENDERS = ("", "alice@shop.test", "bob@shop.test", "eve@acme.test")
+NODES = 3
 QUOTA_S = 3600
 # The scopes, in the order in which they apply. An exact name comes before a pattern.
 SCOPES = ({"binding": "tx", "host": "mx1.big.test"}, {"host": "mx2.big.test"}, {"host": "*.big.test"},
           {"binding": "bulk-1", "domain": "b.test"}, {"binding": "bulk-2"}, {"domain": "c.test"}, {})
 
-Mail = namedtuple("Mail", "node binding domain host recipients")
+Mail = namedtuple("Mail", "node binding domain host recipients sender", defaults=[""])
 # key: identifies the count. seconds: the window of a rate limit, else 0. weight: what this mail adds to the count.
 Counter = namedtuple("Counter", "key most seconds enforced weight section option")
 
@@ -29,7 +31,7 @@ def matches(name, patterns):
 @dataclasses.dataclass(eq=False)
 class Section:
     name: str        # of a [limit]; "": a scope
-    names: dict      # binding, domain or host -> its patterns
+    names: dict      # binding, sender, domain or host -> its patterns
     limits: dict     # option -> (most, seconds)
     count_per: tuple = ()
     enforce: bool = True
@@ -38,7 +40,14 @@ class Section:
     warm_up: int = 0
 
     def applies(self, mail):
-        return all(matches(getattr(mail, part), patterns) for part, patterns in self.names.items())
+        return (all(matches(getattr(mail, part), patterns) for part, patterns in self.names.items())
+                and (mail.sender or not {"sender", "sender_domain"} & {*self.count_per}))
+
+    def is_for_senders(self):
+        return bool({"sender", "sender_domain"} & {*self.names, *self.count_per})
+
+    def goes_first(self, mail):
+        return any(fnmatch.fnmatchcase(name, pattern) for name in (mail.binding, f"sender:{mail.sender}") for pattern in self.first)
 
     def parts(self, option):
         """Return the parts of a connection that have counts of their own."""
@@ -68,7 +77,9 @@ class Section:
 class World:
     """The file, and what operators and replies have changed."""
 
-    def __init__(self, sections):
+    def __init__(self, sections, addresses=("192.0.2.1",) * NODES, pool=""):
+        """addresses: that of each node. pool: the address of the bindings bulk-* on all nodes, if they have one"""
+        self.addresses, self.pool = addresses, pool
         self.sections = sections  # the scopes among them are in the order of SCOPES
         self.overrides = {}       # section -> limit
         self.throttles = {}       # key of a counter -> limit
@@ -78,10 +89,20 @@ class World:
     def text(self):
         return "".join(section.text(self.began) for section in self.sections)
 
+    def node_text(self, node):
+        """Return the lines for the [node] of a node."""
+        return f"source_address = {self.addresses[node]}\n" + (self.pool and f"source_address = {self.pool} for bulk-*\n")
+
+    def part(self, mail, part):
+        """Return what a word of count_per is for this mail."""
+        if part == "address":
+            return self.pool if self.pool and mail.binding.startswith("bulk-") else self.addresses[mail.node]
+        return mail.sender.partition("@")[2] if part == "sender_domain" else getattr(mail, part)
+
     def counter(self, section, option, mail):
         most, seconds = section.limits[option]
         key = (self.sections.index(section), option, mail.node if option == NODE_OPEN else None,
-               tuple(getattr(mail, part) for part in section.parts(option)))
+               tuple(self.part(mail, part) for part in section.parts(option)))
         enforced = section.enforce
         if option == OPEN and section in self.overrides:
             most, enforced = self.overrides[section], True
@@ -93,17 +114,21 @@ class World:
 
     def counters(self, mail):
         """Each [limit] that matches counts the mail. Of the scopes, the first one that sets an option does,
-        and in addition each one with names whose override does not raise its limit."""
-        found, scoped = [], set()
+        and in addition each one with names whose override does not raise its limit.
+        The scope of a binding does not displace one that counts by address."""
+        found, scoped, unbound = [], set(), set()
         for section in self.sections:
             for option in section.limits if section.applies(mail) else ():
                 lowers = option == OPEN and section.names and self.overrides.get(section, math.inf) <= section.limits[OPEN][0]
-                if lowers and not section.name and section.count_per and found and found[0].section.names == {"host": [mail.host]}:
-                    found[0] = found[0]._replace(most=min(found[0].most, self.overrides[section]))  # both count this host alone
-                elif section.name or option not in scoped or lowers:
+                alone = next((n for n, c in enumerate(found) if c.section.names == {"host": [mail.host]} and c.option == OPEN), None)
+                if lowers and not section.name and section.count_per == ("host",) and alone is not None:
+                    found[alone] = found[alone]._replace(most=min(found[alone].most, self.overrides[section]))  # both count this host
+                elif section.name or option not in scoped or lowers or ("address" in section.count_per and option not in unbound):
                     found.append(self.counter(section, option, mail))
                 if not section.name:
                     scoped.add(option)
+                if not section.name and "binding" not in section.names:
+                    unbound.add(option)
         return found
 
 
@@ -118,8 +143,8 @@ def random_limit(random, name):
         ("host", (["*.big.test"], ["*.test", "!mx2.big.test"], ["!mx.small.test"])),
         ("domain", (["b.test"], ["a.test", "c.test"]))) if random.random() < 0.35}
     section = Section(name, names, {OPEN: (random.randint(1, 7), 0)},
-                      count_per=random.choice(((), (), ("binding",), ("binding",), ("host",), ("binding", "domain"))),
-                      first=random.choice(((), ("tx",), ("tx",), ("bulk-*",))))
+                      count_per=random.choice(((), ("address",), ("address", "host"), ("binding",), ("host",), ("binding", "domain"))),
+                      first=random.choice(((), ("tx",), ("sender:alice@shop.test",), ("bulk-*", "sender:*@acme.test"))))
     kind = random.choice(("plain", "plain", "rate", "rate", "node", "hours", "observed", "warm_up"))
     if kind == "rate":
         section.limits.update(random_rate(random))
@@ -134,6 +159,13 @@ def random_limit(random, name):
     return section
 
 
+def random_limit_of_senders(random):
+    count_per = random.choice(((), ("sender",), ("sender",), ("sender_domain",), ("sender", "domain")))
+    senders = random.choice((["*@shop.test"], ["!alice@shop.test"], ["*.test", "!*@acme.test"], *[None] * len(count_per)))
+    rate = (random.randint(6, 20), QUOTA_S) if random.random() < 0.6 else (random.randint(6, 12), 1)
+    return Section("senders", {"sender": senders} if senders else {}, {random.choice((MESSAGES, RECIPIENTS)): rate}, count_per)
+
+
 def random_world(random):
     scopes = [Section("", {part: [name] for part, name in names.items()}, {OPEN: (random.randint(1, 8), 0)},
                       first=random.choice(((), ("tx",))))
@@ -141,6 +173,11 @@ def random_world(random):
     for scope in scopes:
         if list(scope.names) in ([], ["host"]) and "mx2.big.test" not in scope.names.get("host", ()) and random.random() < 0.4:
             scope.count_per = ("host",)
+        elif not scope.names and random.random() < 0.6:
+            scope.count_per = ("address", "domain")
         elif random.random() < 0.25:
             scope.limits[STARTS] = (random.randint(6, 12), 1)
-    return World(scopes + [random_limit(random, f"l{i}") for i in range(random.randint(1, 3))])
+    limits = [random_limit(random, f"l{i}") for i in range(random.randint(1, 3))]
+    limits += [random_limit_of_senders(random)] if random.random() < 0.6 else []
+    return World(scopes + limits, [f"192.0.2.{random.randint(1, 3)}" for _ in range(NODES)],
+                 random.choice(("", "192.0.2.1", "2001:db8::7")))

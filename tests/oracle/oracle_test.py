@@ -41,6 +41,23 @@ class Oracle(unittest.TestCase):
                 for mail in mails:
                     run.judge.check_explanation(mail)
 
+    def test_addresses_and_senders(self):
+        """Two nodes share an address. Neither priority nor the section of a binding adds to its connections."""
+        sections = [model.Section("", {"binding": ["bulk-2"]}, {model.OPEN: (5, 0)}),
+                    model.Section("", {}, {model.OPEN: (2, 0)}, count_per=("address", "domain"), first=("tx",)),
+                    model.Section("each", {}, {model.MESSAGES: (12, model.QUOTA_S)}, count_per=("sender",))]
+        with drive.Run(0, model.World(sections, ["192.0.2.1", "192.0.2.1", "192.0.2.3"])) as run:
+            for node in range(drive.NODES):
+                for binding, sender in zip(model.BINDINGS, model.SENDERS[1:], strict=True):
+                    run.judge.probe(TX._replace(node=node, binding=binding, sender=sender))
+            self.assertEqual([attempt.mail.node for attempt in run.judge.open], [0, 0, 2, 2])
+            run.judge.release(run.judge.open)
+            run.world.addresses[1] = "192.0.2.2"
+            run.reload()
+            for node in 2 * [*range(drive.NODES)]:
+                run.judge.probe(TX._replace(node=node))
+            self.assertEqual(len(run.judge.open), 6)
+
     def test_over_and_lie(self):
         with drive.Run(0, world(1), world(6).text(), glance=180) as run:
             run.judge.probe(TX)

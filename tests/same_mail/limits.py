@@ -15,7 +15,7 @@ class Limit:
     host: str = ""  # a name or a pattern
     domain: str = ""
     binding: str = ""  # in a [limit]; all mail of the site must have it
-    per: str = ""  # count_per: "host", "domain", "binding" or "sender", which the receiver knows by its address
+    per: str = ""  # count_per: "host", "domain", "address", "binding" or "sender", which the receiver knows by its address
     first: str = ""
     connections: int | None = None
     messages: tuple | None = None  # (N, seconds)
@@ -47,7 +47,8 @@ class Limit:
         if not (fnmatch.fnmatch(session.host, self.canonical or self.host or "*")
                 and fnmatch.fnmatch(session.domain, self.domain or "*")):
             return None
-        each = {"host": session.host, "domain": session.domain, "binding": session.source, "sender": "", "": ""}[self.per]
+        each = {"host": session.host, "domain": session.domain, "address": session.source, "binding": session.source,
+                "sender": "", "": ""}[self.per]
         return each or self.host or self.domain or "all"
 
     def excesses(self, ledger, began, sliding):

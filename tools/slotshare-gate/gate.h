@@ -80,7 +80,8 @@ void gate_unwatch_fd(int fd);
 /** Handle events for this time. */
 void gate_handle_events(int64_t for_ms);
 
-/** The binding is the address that receivers see, unless --bindings has "ADDRESS=NAME". */
+/** The binding is the address that receivers see, unless --bindings has "ADDRESS=NAME". Then
+ * the address follows the name, as in conf/base/sender.h. */
 void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BINDING_MAX + 1]);
 
 /** Write the path of a file next to the segment. */

@@ -57,6 +57,10 @@ static void write_counters(FILE *out, const struct conf_limit *limit) {
                 (limit->parts & CONF_PART_SENDER_DOMAIN) != 0 ? "domain of senders" : "sender");
         before = " and";
     }
+    if (conf_counts_per_address(limit)) {
+        fprintf(out, "%s source address", before);
+        before = " and";
+    }
     for (unsigned i = 0; i < sizeof names / sizeof *names; i++) {
         if ((limit->parts & ~named & 1u << i) != 0) {
             fprintf(out, "%s %s", before, names[i]);

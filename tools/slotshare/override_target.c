@@ -201,7 +201,7 @@ static int note_binding(const struct slotshare_counter_stat *counter, void *arg)
     struct binding_search *search = arg;
     struct name_parts parts;
     if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL &&
-        !counter_is_of_sender(counter->name)) {
+        *identity_split(parts.connection.binding).binding != '\0') {
         search->any = true;
         search->found = strcasecmp(parts.connection.binding, search->wanted) == 0;
     }

@@ -14,6 +14,19 @@ int sender_join_options(const struct command *self, const char *binding, const c
     return result == SLOTSHARE_OK ? EX_OK : command_fail(self->program, result, "");
 }
 
+int address_join_options(const struct command *self, const char *binding, const char *address,
+                         char out[SLOTSHARE_BINDING_MAX + 1]) {
+    char name[SOURCE_ADDRESS_SIZE] = SOURCE_ADDRESS_PRIVATE;
+    if (strcmp(address, name) != 0 && name_normalize_address(address, name) <= 0) {
+        return command_usage(self, "--address takes an IP address, or 'private'");
+    }
+    if (name_normalize_binding(binding, out, SLOTSHARE_BINDING_MAX) < 0) {
+        return command_fail(self->program, SLOTSHARE_ENAME, "");
+    }
+    identity_with_address(out, binding != NULL ? binding : "", name);
+    return EX_OK;
+}
+
 static bool is_unset_or_equal(const char *wanted, const char *name) {
     return wanted == NULL || strcmp(wanted, name) == 0;
 }

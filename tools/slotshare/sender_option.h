@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** The option --sender of the commands run, explain and override. */
+/** The options --sender and --address, which travel in the identity (conf/base/sender.h). */
 #include "tools/slotshare/commands.h"
 
 #define OPTION_ROW_SENDER(at)                                                                      \
@@ -10,6 +10,10 @@
  * @param out  the identity, as from slotshare_with_sender() */
 int sender_join_options(const struct command *self, const char *binding, const char *sender,
                         char out[SLOTSHARE_BINDING_MAX + 1]);
+
+/** Join the options --binding, which can be NULL or "", and --address in the same way. */
+int address_join_options(const struct command *self, const char *binding, const char *address,
+                         char out[SLOTSHARE_BINDING_MAX + 1]);
 
 /** The names of one sender's counter, for struct slotshare_section. */
 struct sender_counter {

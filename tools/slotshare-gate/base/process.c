@@ -7,6 +7,7 @@
 #include <sys/epoll.h>
 #include <sys/stat.h>
 
+#include "conf/base/sender.h"
 #include "tools/lib/report.h"
 #include "tools/slotshare-gate/gate.h"
 
@@ -46,7 +47,7 @@ void gate_binding_of_address(const union address *source, char out[SLOTSHARE_BIN
     for (size_t i = 0; i < settings.binding_count; i++) {
         name = strcmp(settings.binding[i].address, own) == 0 ? settings.binding[i].name : name;
     }
-    memcpy(out, name, strlen(name) + 1);
+    identity_with_address(out, name, name != own ? own : "");
 }
 
 void gate_file_path(const char *ending, char out[PATH_MAX]) {

@@ -6,6 +6,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "shm/system/clock.h"
 
 CDS_LIST_HEAD(flows);
@@ -99,7 +100,8 @@ void flow_log_end(const struct flow *flow, const char *reason) {
     static int64_t quiet_until;
     if (clock_ms() >= quiet_until) {
         quiet_until = clock_ms() + CHECK_MS;
-        service_log("%s to %s: %s", flow->binding, flow->names.host, reason);
+        service_log("%s to %s: %s", identity_split(flow->binding).binding, flow->names.host,
+                    reason);
     }
 }
 

@@ -7,6 +7,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 struct slotshare_connection route_names(const struct route *route) {
@@ -22,7 +23,9 @@ static int explain_route(struct route *route, unsigned recipients,
         route->limits = (struct limits_view){0};
         return segment.result;
     }
-    if (slotshare_with_sender(route->identity, route->binding, route->sender) != SLOTSHARE_OK) {
+    char binding[SERVICE_BYTES];
+    identity_with_address(binding, route->binding, settings_find_service(route->service)->address);
+    if (slotshare_with_sender(route->identity, binding, route->sender) != SLOTSHARE_OK) {
         route->limits = (struct limits_view){0};
         return SLOTSHARE_ENAME;
     }

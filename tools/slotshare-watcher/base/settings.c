@@ -12,9 +12,6 @@
 #include <sys/stat.h>
 #include <time.h>
 
-#define XXH_INLINE_ALL
-#include <xxhash.h>
-
 #include "shm/system/smtp_ports.h"
 #include "tools/lib/key_value.h"
 #include "tools/slotshare-watcher/watcher.h"
@@ -41,8 +38,7 @@ static const struct key_value_row rows[] = {
 
 /* ---- main.cf ---- */
 
-/* Return the value in the lines "NAME = VALUE", up to its newline; "": there is none. */
-static const char *find_postconf_value(const char *lines, const char *name) {
+const char *find_postconf_value(const char *lines, const char *name) {
     const size_t length = strlen(name);
     for (const char *at = lines; (at = strstr(at, name)) != NULL; at++) {
         if ((at == lines || at[-1] == '\n') && strncmp(at + length, " = ", 3) == 0) {
@@ -145,23 +141,17 @@ static void read_main_cf(const char *lines, struct settings *out) {
 /* ---- master.cf ---- */
 
 /* @return false: the line is not that of an SMTP client */
-static bool parse_master_cf_service(char *line, int64_t process_limit, struct service *out) {
+static bool parse_master_cf_service(const char *main_cf, char *line, int64_t process_limit,
+                                    struct service *out) {
     enum { NAME, PROCESS_LIMIT = 6, COMMAND };
     const char *field[COMMAND + 1] = {NULL};
     char *rest = NULL;
     size_t count = 0;
-    *out = (struct service){.source = 0};
-    for (const char *word = strtok_r(line, " ", &rest); word != NULL;
+    *out = (struct service){.leader = NULL};
+    service_read_addresses(main_cf, line, out);
+    for (const char *word = strtok_r(line, " ", &rest); word != NULL && count <= COMMAND;
          word = strtok_r(NULL, " ", &rest)) {
-        if (count <= COMMAND) {
-            field[count++] = word;
-        } else if (strstr(word, "smtp_bind_address") != NULL ||
-                   strstr(word, "inet_interfaces") != NULL) {
-            /* In the form "{ name = value }", the value is not in this word. */
-            const bool is_whole = word[0] != '{' && strchr(word, '=') != NULL;
-            const char *text = is_whole ? word : field[NAME];
-            out->source += XXH3_64bits(text, strlen(text));
-        }
+        field[count++] = word;
     }
     if (count <= COMMAND || strcmp(field[COMMAND], "smtp") != 0) {
         return false;
@@ -172,25 +162,18 @@ static bool parse_master_cf_service(char *line, int64_t process_limit, struct se
     return true;
 }
 
-static bool read_master_cf(char *lines, struct settings *out) {
+static bool read_master_cf(const char *main_cf, char *lines, struct settings *out) {
     size_t most = 1;
     for (const char *at = lines; *at != '\0'; at++) {
         most += *at == '\n';
     }
     out->service = calloc(most, sizeof *out->service);
     for (char *line; out->service != NULL && (line = strsep(&lines, "\n")) != NULL;) {
-        out->services +=
-            parse_master_cf_service(line, out->process_limit, &out->service[out->services]);
+        out->services += parse_master_cf_service(main_cf, line, out->process_limit,
+                                                 &out->service[out->services]);
     }
-    for (size_t i = 0; i < out->services; i++) {
-        struct service *service = &out->service[i];
-        for (const struct service *other = out->service; other < out->service + out->services;
-             other++) {
-            if (other->source == service->source &&
-                (service->leader == NULL || strcmp(other->name, "smtp") == 0)) {
-                service->leader = other;
-            }
-        }
+    if (out->service != NULL) {
+        services_choose_addresses(out);
     }
     return out->service != NULL;
 }
@@ -233,13 +216,17 @@ static bool load_settings(bool *has_moved) {
                                                      "defer_transports",
                                                      "connection_cache_ttl_limit",
                                                      "smtp_mx_address_limit",
+                                                     "smtp_bind_address",
+                                                     "smtp_bind_address6",
+                                                     "inet_interfaces",
+                                                     "inet_protocols",
                                                      NULL});
     char *master_cf = child_read((const char *const[]){"postconf", "-Mx", NULL});
     bool is_read = next != NULL && main_cf != NULL && master_cf != NULL;
     if (is_read) {
         next->wait_ms = WAIT_MS;
         read_main_cf(main_cf, next);
-        is_read = read_master_cf(master_cf, next);
+        is_read = read_master_cf(main_cf, master_cf, next);
     }
     free(main_cf);
     free(master_cf);

@@ -5,9 +5,12 @@
 #include <sysexits.h>
 #include <unistd.h>
 
+#include "conf/base/name.h"
+#include "conf/base/parser.h"
 #include "conf/base/value.h"
 #include "conf/check/truncation.h"
 #include "conf/cluster/member_url.h"
+#include "shm/util/text.h"
 #include "tools/slotshare/commands.h"
 #include "tools/slotshare/limit_words.h"
 
@@ -115,6 +118,52 @@ static void warn_of_empty_or_missing_files(const struct conf *conf, const char *
     }
 }
 
+/* Does the limit give each binding a count of its own at some receiver? */
+static bool splits_receiver_by_binding(const struct conf_limit *limit) {
+    return (limit->parts & ~section_name_kinds_of_scope(limit->scope) & CONF_PART_BINDING) != 0 &&
+           ((limit->parts | limit->listed) & CONF_PART_RECEIVER) != 0 && limit->limit > 0;
+}
+
+/* Does the file use bindings for something else than source addresses: priority, or customers? */
+static bool has_bindings_for_other_purpose(const struct conf *conf) {
+    bool any = false;
+    for (const char *at = conf->first; (at = strchr(at, ' ')) != NULL; at++) {
+        any = any || strncmp(at + 1, SENDER_PREFIX, strlen(SENDER_PREFIX)) != 0;
+    }
+    for (size_t i = 0; i < conf->limits; i++) {
+        const unsigned parts = conf->limit[i].parts | conf->limit[i].listed;
+        any = any || ((parts & CONF_PART_BINDING) != 0 && (parts & CONF_PART_RECEIVER) == 0);
+        any = any || (conf->limit[i].listed & (CONF_PART_BINDING | CONF_PART_PREFIX)) != 0;
+    }
+    return any;
+}
+
+/* Only the mail server knows the addresses of its bindings, so this is no warning of each reload.
+ */
+static void warn_of_split_address(const struct conf *conf) {
+    if (!has_bindings_for_other_purpose(conf)) {
+        return;
+    }
+    unsigned count = 0;
+    for (size_t i = 0; i < conf->limits; i++) {
+        char header[CONF_SECTION_TEXT];
+        if (!splits_receiver_by_binding(&conf->limit[i])) {
+            continue;
+        }
+        if (count++ == 0) {
+            fprintf(
+                stderr,
+                "warning: %s: this file treats some bindings differently. If they send from one "
+                "address, count_per = binding multiplies what the receiver sees. Write "
+                "count_per = address in ",
+                conf->file);
+        }
+        (void)conf_format_section_and_option(&conf->limit[i], header);
+        fprintf(stderr, "%s%s", count > 1 ? ", " : "", text_make_printable(header));
+    }
+    fputs(count > 0 ? "\n" : "", stderr);
+}
+
 /* @return NULL: this host has none */
 static const char *find_file_of_host(void) {
     for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
@@ -146,6 +195,7 @@ static int run_check(const struct command *self, int argc, char **argv) {
         if (!settings.bridge) { /* the bridge reports these itself */
             warn_of_empty_or_missing_files(conf, path);
         }
+        warn_of_split_address(conf);
         print_config_summary(conf);
         print_limits_in_words(conf);
         status = command_flush_stdout(self->program, EX_OK);
