@@ -57,6 +57,23 @@ class Docs(unittest.TestCase):
             limits = [counter["limit"] for counter in json.loads(found.stdout)["counters"]]
             self.assertEqual(min(number for number in limits if number not in (None, -1)), limit, host)
 
+    def test_no_recipe_multiplies_the_limit_of_an_address(self):
+        """The recipes for customers and for priority, together. With count_per = binding instead, `check` warns."""
+        blocks = dict(re.findall(r"<!-- file: (\S+) -->\n```ini\n(.*?)```", read("recipes.md"), re.S))
+        text = blocks["orange.ini"] + blocks["senders.ini"] + blocks["first.ini"]
+        with tempfile.NamedTemporaryFile("w", suffix=".ini") as file:
+            def run(text, command, *words):
+                file.truncate(0), file.seek(0), file.write(text), file.flush()
+                return subprocess.run([os.path.join(BUILD, "bin", "slotshare"), command, *words, file.name],
+                                      capture_output=True, text=True, check=True)
+            counters = {counter["counter"] for binding in ("smtp", "password-1", "cust-a") for sender in ("bob", "login@shop.example")
+                        for counter in json.loads(run(text, "explain", "--json", "--binding", binding, "--sender", sender, "--host",
+                                                      "smtp-in.orange.fr", "--config").stdout)["counters"] if counter["limit"] == 2}
+            self.assertEqual(len(counters), 1, counters)
+            self.assertEqual(run(text, "check").stderr, "")
+            self.assertRegex(run(text.replace("= address", "= binding"), "check").stderr,
+                             r'Write count_per = address in .*\[limit "orange"\]')
+
     def test_messages_are_those_of_the_programs(self):
         """Every message in the first column of reference/messages.md must be in a program."""
         said = []

@@ -80,7 +80,7 @@ def bindings_of_one_address(t):
 @site("gate")
 def named_addresses(t):
     """The host's SNAT gives one user another address, which --bindings names."""
-    t.receiver("relay.example", address=RELAY, message_s=0.3)
+    t.receiver(RELAY, message_s=0.3)
     t.limit(host=RELAY, scope=False, per="address", connections=2)
     t.start(script="nft 'add table ip nat; add chain ip nat out { type nat hook postrouting priority 100; };"
                    " add rule ip nat out meta skuid 65534 snat to {net}.3'",
