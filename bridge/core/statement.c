@@ -127,6 +127,7 @@ void statement_receive(struct statement *statement, uint64_t from,
         return;
     }
     statement->announced |= bit_of(statement, from);
+    statement->covered = statement->covered || message->covered;
     if (message->done) {
         statement->done |= bit_of(statement, from);
         statement->set_aside = message->set_aside;
@@ -149,7 +150,8 @@ struct statement_message statement_message(const struct statement *statement) {
                                       .takers = statement->takers,
                                       .taker = statement->taker,
                                       .done = statement->stage == STATEMENT_DONE,
-                                      .set_aside = statement->set_aside};
+                                      .set_aside = statement->set_aside,
+                                      .covered = statement->covered};
 }
 
 uint64_t statement_awaited_member(const struct statement *statement) {
@@ -193,23 +195,39 @@ static int32_t set_aside_above_reserves(const struct core *core, const struct ac
     return core_clamp((int32_t)sum);
 }
 
-/* Return true if the account covers all parts: it is within the limit, or no taker has more than
- * its part, so that none can send. */
+static bool is_holding_taker(const struct statement *statement, const struct peer *peer) {
+    return peer->holds && bit_of(statement, peer->hash) != 0;
+}
+
+/* Return true if each taker has reported its part. Before that, what one taker ceases to report
+ * would be granted to a member that takes no part. */
+static bool account_covers_parts(const struct statement *statement, struct core *core,
+                                 uint64_t now) {
+    const struct account *account = account_find_or_create(core, now, statement->key);
+
+    for (int i = 0; i < core->peers; i++) {
+        const struct peer *peer = &core->peer[i];
+        if (is_holding_taker(statement, peer) &&
+            (peer->lead.state != PEER_LIVE ||
+             account->entry[i].in_use < part_of(statement, core, peer->hash))) {
+            return false;
+        }
+    }
+    return true;
+}
+
+/* Return true if the account is within the limit, or if no taker has more than its part, so that
+ * none can send. */
 static bool settle_account(struct statement *statement, struct core *core, uint64_t now) {
     struct account *account = account_find_or_create(core, now, statement->key);
     bool spare = false;
 
     for (int i = 0; i < core->peers; i++) {
         const struct peer *peer = &core->peer[i];
-        const struct account_entry *entry = &account->entry[i];
-        if (!peer->holds || bit_of(statement, peer->hash) == 0) {
-            continue;
+        if (is_holding_taker(statement, peer) &&
+            account->entry[i].outstanding > part_of(statement, core, peer->hash)) {
+            spare = true;
         }
-        const int32_t part = part_of(statement, core, peer->hash);
-        if (peer->lead.state != PEER_LIVE || entry->in_use < part) {
-            return false;
-        }
-        spare = spare || entry->outstanding > part;
     }
     expire_earlier_usage(statement, core, now, account);
     statement->set_aside = set_aside_above_reserves(core, account);
@@ -234,8 +252,11 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
         end_statement(statement, STATEMENT_FAILED, now);
         return 0;
     }
-    if (statement->stage == STATEMENT_ANNOUNCED &&
-        (statement_awaited_member(statement) == 0 || statement->done != 0)) {
+    const bool decides = core_is_coordinator(core, now) &&
+                         statement_awaited_member(statement) == 0 &&
+                         account_covers_parts(statement, core, now);
+    statement->covered = statement->covered || decides;
+    if (statement->stage == STATEMENT_ANNOUNCED && statement->covered) {
         statement->stage = STATEMENT_DIVIDED;
         statement->hidden = statement->count - statement->part;
         return 0;
@@ -243,8 +264,7 @@ int32_t statement_tick(struct statement *statement, struct core *core, uint64_t 
     if (statement->stage != STATEMENT_DIVIDED) {
         return 0;
     }
-    if (statement->done == 0 &&
-        (!core_is_coordinator(core, now) || !settle_account(statement, core, now))) {
+    if (statement->done == 0 && (!decides || !settle_account(statement, core, now))) {
         return 0;
     }
     statement->done |= bit_of(statement, core->self);

@@ -6,16 +6,16 @@
  * number equally, and count their parts as if they had just sent them. So the ordinary rules guard
  * it from then on.
  *
- * Invariant: until the coordinator's account covers all parts, each taker counts the whole number
- * in its segment and on its disk, and only reports less. So a statement that is interrupted at any
- * point leaves too much counted, and never too little.
+ * Invariant: until the statement is done, each taker counts the whole number in its segment and on
+ * its disk. It reports less than before only when the coordinator's account covers all parts. So a
+ * statement that is interrupted at any point leaves too much counted, and never too little.
  *
  *     STORING    count at least the whole number
  *        | the driver has stored that
- *     ANNOUNCED  tell the other takers
- *        | all have announced it
+ *     ANNOUNCED  tell the other takers, and report at least the own part
+ *        | all have announced it, and the account covers all parts
  *     DIVIDED    report only the own part. The coordinator ends what it has set aside
- *        | the account covers all parts, or a taker says that it is DONE
+ *        | the account is within the limit, or a taker says that it is DONE
  *     DONE       count only the own part
  *
  * The first three become FAILED after three session times, an election or a commit. Like the core,
@@ -42,6 +42,7 @@ struct statement_message {
     const uint64_t *taker;
     bool done;
     int32_t set_aside; /**< with `done`: what stays set aside, apart from reserves */
+    bool covered;      /**< the coordinator's account covers all parts */
 };
 
 /** The latest statement on one node. An object with all fields 0 is none. */
@@ -54,6 +55,7 @@ struct statement {
     uint32_t takers;
     uint64_t taker[CORE_MEMBERS_MAX];
     uint64_t announced, done; /**< bit i: taker[i] has said so */
+    bool covered;             /**< as in the message */
     uint64_t began, ended;
     int32_t count;  /**< what the segment counted when this node began */
     int32_t part;   /**< of this node */

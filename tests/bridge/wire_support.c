@@ -198,7 +198,7 @@ void sample(enum wire_kind kind, struct name_table *table, struct wire_message *
         break;
     case WIRE_STATEMENT:
         out->statement =
-            (struct statement_message){"host:a,messages", 1, 2, 3, 4, 2, some, true, 5};
+            (struct statement_message){"host:a,messages", 1, 2, 3, 4, 2, some, true, 5, true};
         break;
     }
 }

@@ -380,3 +380,9 @@ void stated_day_begin(struct sim *sim, uint64_t seed) {
         plan(sim, at, CONTINUE, 0);
     }
 }
+
+void stated_again_begin(struct sim *sim, uint64_t seed) {
+    static const uint64_t rare[] = {138908, 244384, 347286, 373925, 484496, 640783, 803180, 925792};
+
+    stated_day_begin(sim, rare[seed % (sizeof rare / sizeof *rare)]);
+}

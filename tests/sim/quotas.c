@@ -71,6 +71,15 @@ void quotas_lose_disk(struct sim *sim, int node) {
     memset(&sim->node[node].disk, 0, sizeof sim->node[node].disk);
 }
 
+void quotas_lose_usage(struct sim *sim, int node) {
+    struct sim_node *n = &sim->node[node];
+
+    forget_starts(sim, node);
+    n->disk.lost_state = true;
+    n->disk.lost_under = n->config;
+    n->disk.assumes_until = sim->now + (sim_time)(sim->window_s * 1e6);
+}
+
 void quotas_assume(struct sim *sim, int node, int key, int32_t count) {
     if (is_quota(sim, key) && !sim->assumes_nothing) {
         add_starts(sim, node, key, count - sim->node[node].in_use[key], 0);

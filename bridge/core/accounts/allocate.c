@@ -579,12 +579,15 @@ static void regrant_unstored_shares(struct core *core, struct account *account,
     for (int i = 0; i < table->count; i++) {
         struct account_entry *entry = table->demand[i].entry;
         const struct coordinator_view *lead = &entry->peer->lead;
-        /* It can take less of a rate limit than its share, until it is granted that (42). */
-        bool less = rate && left >= 0 && entry->cap < core_min(entry->share, entry->wants);
+        /* It can take less of a rate limit than its share, until it is granted that (42). If the
+         * account exceeds the limit, it gets the part that fits. */
+        const int64_t fits = entry->share + (left < 0 ? left : 0);
+        bool less = rate && entry->cap < fits && entry->cap < entry->wants;
         if ((all && entry->grant <= lead->grant_proposed) ||
-            entry->grant_limit != account->grant_limit ||
-            (less && entry->confirmed && lead->proposed == 0)) {
+            entry->grant_limit != account->grant_limit) {
             queue_share_grant(core, account, entry, entry->share);
+        } else if (less && entry->confirmed && lead->proposed == 0) {
+            queue_share_grant(core, account, entry, (int32_t)fits);
         }
     }
 }

@@ -410,7 +410,8 @@ bool config_commit(struct core *core, uint64_t now, uint64_t epoch) {
         core->counter[key].limit = core->counter[key].pending;
     }
     recompute_from_configs(core, now);
-    repeat_leaving_join(core); /* the new epoch needs its report (55) */
+    core->member.scan = SCAN_NEEDED; /* the last one has omitted what is within the old reserves */
+    repeat_leaving_join(core);       /* the new epoch needs its report (55) */
     schedule_heartbeat_soon(core, now);
     return true;
 }

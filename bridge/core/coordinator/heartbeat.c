@@ -194,6 +194,10 @@ static void account_for_joining_member(struct core *core, uint64_t now,
                                   ? core_max(entry->outstanding, entry->base_share)
                                   : entry->base_share);
     }
+    if (!valid && heartbeat->epoch != core->committed.epoch &&
+        local_window_ms(account->counter) != 0) {
+        held = core_max(held, entry->outstanding); /* it omits what is within its old reserve */
+    }
     entry->recorded = false;
     if (entry->peer == NULL) {
         entry->peer = peer;
@@ -382,6 +386,9 @@ static void process_join_request(struct core *core, uint64_t now,
     count_held_in_all_accounts(core, now, heartbeat, peer, new_boot);
     note_quota_report(core, heartbeat, peer);
     offline_on_join(core, now, heartbeat);
+    if (heartbeat->lost_state) {
+        offline_note_ends_for_member(core, peer);
+    }
     if (peer->lead.joined == CORE_JOIN_NO) {
         peer->lead.joined = heartbeat->join;
         peer->lead.grants_only = heartbeat->grants_only;

@@ -321,6 +321,11 @@ static void commit_pending_config(struct core *core, uint64_t now) {
             keep_shares_at_commit(core, now, &core->lead.account[i]);
         }
     }
+    for (int i = 0; i < core->peers; i++) {
+        if (core->peer[i].pending_holds) {
+            offline_note_ends_for_member(core, &core->peer[i]);
+        }
+    }
     const bool committed = config_commit(core, now, epoch);
     for (int i = 0; i < core->peers; i++) {
         core->peer[i].leaves_with = 0;

@@ -207,6 +207,13 @@ bool offline_note_covers_member(const struct core *core, const struct peer *peer
            peer->lead.joined == CORE_JOIN_NO;
 }
 
+/* Rule 56. */
+void offline_note_ends_for_member(struct core *core, const struct peer *peer) {
+    if (peer->holds && offline_note_covers_member(core, peer)) {
+        core->quota.starts_known = false;
+    }
+}
+
 int64_t offline_member_since(const struct core *core, const struct peer *peer) {
     return offline_note_covers_member(core, peer)
                ? core->quota.inherited.since

@@ -13,6 +13,7 @@ enum {
     PAUSE,
     STOP,
     REINSTALL,
+    DAMAGE,
     CRASH,
     DEAD,
     CUT,
@@ -66,6 +67,9 @@ static void quota_story(struct sim *sim, uint64_t what, uint64_t which) {
     case REINSTALL:
         node_bury(sim, node);
         node_return(sim, node, number);
+        break;
+    case DAMAGE: /* the usage file of a host that is off */
+        quotas_lose_usage(sim, node);
         break;
     case CRASH:
         node_bridge_crash(sim, node, .1);
@@ -871,4 +875,95 @@ void offline_witness_begin(struct sim *sim, uint64_t seed) {
     step(sim, 26, REBOOT, A, 0);
     step(sim, 48, SEND, A, 60);
     step(sim, 52, SENT, A, 29);
+}
+
+/* C sends 22, and is off. A later coordinator knows that only from the offline note. */
+static void borrow_and_be_noted(struct sim *sim, uint64_t seed) {
+    sim->hands_over = true;
+    start_quota(sim, seed, 100);
+    step(sim, 6, SEND, C, 22);
+    step(sim, 9, SEND, C, 0);
+    step(sim, 10, OFF, C, 0);
+    step(sim, 22, RESTART, COORDINATOR, 0);
+}
+
+/* C returns with an empty disk and a higher quota. Its commit ends the note before C can join. */
+void noted_replaced_begin(struct sim *sim, uint64_t seed) {
+    const int32_t higher = 45;
+
+    borrow_and_be_noted(sim, seed);
+    sim_add_config(sim, 7, &higher);
+    step(sim, 38, LOAD, A, 1);
+    step(sim, 39, SEND, A, 60);
+    step(sim, 42, REINSTALL, C, 1);
+    step(sim, 52, COMMITTED, A, 1);
+    step(sim, 56, SENT, A, 45);
+}
+
+/* C returns without its usage, but with its configuration, so it joins at once. */
+void noted_damaged_begin(struct sim *sim, uint64_t seed) {
+    borrow_and_be_noted(sim, seed);
+    step(sim, 40, DAMAGE, C, 0);
+    step(sim, 42, ON, C, 0);
+    step(sim, 48, SEND, A, 60);
+    step(sim, 52, SENT, A, 30);
+}
+
+/* B has not learned that the quota is contended, and leaves before it learns of the commit. */
+static double old_reserve_intercept(struct sim *sim, int from, int to,
+                                    struct sim_message *message) {
+    if (to == B && sim->committed == 1) {
+        node_bridge_leave(sim, B, 1000);
+        return -1;
+    }
+    if (from == B && message->type == CORE_SEND_HEARTBEAT && message->heartbeat.leaving) {
+        message->heartbeat.records = 0;
+    }
+    return 0;
+}
+
+/* B has sent its reserve of 7, which no join lists. C is added, and that makes the reserve 5. */
+void old_reserve_begin(struct sim *sim, uint64_t seed) {
+    const int32_t limit = 30;
+
+    sim->witnesses = 1 << C;
+    start_quota(sim, seed, 100);
+    sim->intercept = old_reserve_intercept;
+    sim->witnesses = 0;
+    sim_add_config(sim, 7, &limit);
+    step(sim, 6, SEND, B, 7);
+    step(sim, 8, SEND, A, 60);
+    step(sim, 12, LOAD, A, 1);
+    step(sim, 18, COMMITTED, A, 1);
+}
+
+/* As while another quota is exceeded, C may use only what it is granted. */
+static double grants_only_intercept(struct sim *sim, int from, int to,
+                                    struct sim_message *message) {
+    (void)sim, (void)from;
+    if (to == C && message->type == CORE_SEND_ALLOCATION) {
+        message->allocation.starts_known = false;
+    }
+    return 0;
+}
+
+/* A has sent 15 when the quota falls to 18. C gets the other 3, although its share is 9. */
+void lowered_rest_begin(struct sim *sim, uint64_t seed) {
+    const int32_t lower = 18;
+
+    sim->hands_over = true;
+    sim->crowded = 1;
+    sim->witnesses = 1 << B;
+    start_quota(sim, seed, 100);
+    sim->intercept = grants_only_intercept;
+    sim_add_config(sim, 7, &lower);
+    step(sim, 16, SEND, A, 15);
+    step(sim, 18, SEND, A, 0);
+    step(sim, 30, LOAD, A, 1);
+    for (int node = A; node <= C; node++) {
+        struct sim_step *hungry = plan_step(sim, 34, STEP_DEMAND);
+        hungry->node = node;
+        hungry->demand[0] = 60;
+    }
+    step(sim, 40, SENT, A, 18);
 }
