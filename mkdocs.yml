@@ -45,6 +45,7 @@ nav:
       - Platforms: docs/reference/platforms.md
       - Glossary: docs/reference/glossary.md
       - Compatibility: docs/reference/compatibility.md
+      - Earlier releases: docs/reference/earlier-releases.md
       - Changelog: CHANGELOG.md
       - The C API: docs/mta/your-own.md
       - The Python API: tools/adapters/python/README.md

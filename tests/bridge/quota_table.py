@@ -776,7 +776,7 @@ def upgrade_by_reboot(site: Site) -> None:
 
 @row(kind="old pods")
 def upgrade_pods(site: Site) -> None:
-    """upgrade pods whose state is on no volume yet, as upgrading.md says"""
+    """upgrade pods whose state is on no volume yet, as earlier-releases.md says"""
     site.send_each(100)
     site.joins = False
     site.load(site.limits)
