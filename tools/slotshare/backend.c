@@ -343,7 +343,8 @@ void print_what_change_waits_for(const json_t *pending) {
     json_t *item;
     print_wrapped(LABEL_WIDTH, "  waits for  %s", *waits != '\0' ? waits : "the coordinator");
     if (field_is_true(pending, "raised")) {
-        puts("  raised     the other members use the higher limits already");
+        puts("  raised     the other members use the higher limits already,\n"
+             "             except what is set aside of a quota");
     }
     json_array_foreach(json_object_get(pending, "drains"), i, item) {
         print_line(stdout, "  drains     %s, %" PRId64 " in use here", field_text(item, "counter"),
