@@ -9,7 +9,7 @@
 #include <string.h>
 #include <unistd.h>
 
-#include "tools/adapters/exim/exim.h"
+#include "tools/adapters/exim/frozen/exim.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/recipient_count.h"
 #include "tools/lib/sender_word.h"

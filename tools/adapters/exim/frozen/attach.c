@@ -11,7 +11,7 @@
 #include <time.h>
 #include <unistd.h>
 
-#include "tools/adapters/exim/exim.h"
+#include "tools/adapters/exim/frozen/exim.h"
 #include "tools/lib/safe_call.h"
 
 /* Exim exports one of these for its local_scan(), depending on its version. */

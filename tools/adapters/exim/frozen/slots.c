@@ -23,7 +23,7 @@
 
 #include "shm/system/clock.h"
 #include "shm/system/fd_passing.h"
-#include "tools/adapters/exim/exim.h"
+#include "tools/adapters/exim/frozen/exim.h"
 #include "tools/lib/attempt.h"
 #include "tools/lib/tcp_state.h"
 

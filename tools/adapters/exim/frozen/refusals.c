@@ -16,7 +16,7 @@
 #include <unistd.h>
 
 #include "shm/system/clock.h"
-#include "tools/adapters/exim/exim.h"
+#include "tools/adapters/exim/frozen/exim.h"
 #include "tools/lib/refused_hosts.h"
 
 enum { DAY_S = 24 * 60 * 60 }; /* no delivery takes longer */
