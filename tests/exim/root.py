@@ -22,18 +22,17 @@ GROUP = f"root:x:0:\nuucp:x:10:\nmail:x:8:\nDebian-exim:x:{EXIM_GID}:\n"
 GROUP += f"slotshare:x:{SLOTSHARE_GID}:Debian-exim\n"
 
 
-def install(folder, unpacked, build, flavour):
+def install(folder, unpacked, build):
     """Copy Exim, slotshare, and the libraries that they need, below `folder`."""
     folders = [os.path.join(unpacked, path)
                for path in (f"usr/{LIBRARIES}", LIBRARIES, "usr/lib", "lib")]
     exim = os.path.join(unpacked, "usr/sbin/exim4")
     own = [os.path.join(build, "bin", name)
            for name in ("slotshare-bridge", "slotshare-socket", "slotshare", "shmstat")]
-    adapter = os.path.join(build, "lib", "slotshare-exim.so")
     for path in ("usr/sbin", "usr/bin", LIBRARIES):
         os.makedirs(os.path.join(folder, path))
     needed = set()
-    for program in [exim, *own, *([adapter] if flavour == "heavy" else [])]:
+    for program in [exim, *own]:
         needed |= libraries(program, folders)
     for library in needed:
         # Programs name the loader by its path: in /lib64 or /lib, depending on the processor.
@@ -42,17 +41,13 @@ def install(folder, unpacked, build, flavour):
         shutil.copy(library, os.path.join(folder, where, os.path.basename(library)))
     for program in own:
         shutil.copy(program, os.path.join(folder, "usr/bin"))
-    if flavour == "heavy":
-        modules = os.path.join(folder, LIBRARIES, "slotshare")
-        os.mkdir(modules)
-        shutil.copy(adapter, modules)
     shutil.copy(exim, os.path.join(folder, "usr/sbin/exim4"))
     os.chmod(os.path.join(folder, "usr/sbin/exim4"), 0o4755)
 
 
-def make(folder, unpacked, build, flavour):
+def make(folder, unpacked, build):
     """Make the root directory of one node in `folder`, which is created."""
-    install(folder, unpacked, build, flavour)
+    install(folder, unpacked, build)
     for path in ("etc/exim4", "dev", "tmp", "root", "run/slotshare", "var/lib/slotshare", "var/log/exim4",
                  "var/spool/exim4/db", "var/mail"):
         os.makedirs(os.path.join(folder, path))

@@ -24,13 +24,11 @@ def beside_deferring_host(t, preference=20, **settings):
     t.until("the other host has the mail", lambda: t.missing(sent) == len(sent))
     time.sleep(4)  # for another queue run
     t.facts["attempts at the receiver that said later"] = sum("@later" in recipient for recipient, _ in t.ledger.refusals)
-    t.facts["recipients that a host has deferred twice"] = len(t.ledger.refusals) - len(set(t.ledger.refusals))
 
 
 @site(*EXIM)
 def primary_defers(t):
-    """The primary MX host defers a recipient, and the backup has no slot. The mail waits for the slot, not for Exim's next retry,
-    and the primary is not asked again."""
+    """The primary MX host defers a recipient, and the backup has no slot. The mail waits for the slot, not for Exim's next retry."""
     beside_deferring_host(t)
 
 
@@ -78,11 +76,10 @@ def beside_closed_backup(t, rules, deferrals):
 
 @site(*EXIM)
 def own_retry_rule(t):
-    """While the backup stays closed, the primary is asked at the intervals of the operator's rule for its reply."""
-    attempts, _ = beside_closed_backup(t, "one.example rcpt_450 F,10s,15s; F,4d,25s\n* * F,4d,1h\n", deferrals=2)
+    """While the backup stays closed, the primary is asked again, and takes the mail."""
+    beside_closed_backup(t, "one.example rcpt_450 F,10s,15s; F,4d,25s\n* * F,4d,1h\n", deferrals=2)
     t.options.patience = max(t.options.patience, 120)
     t.finish()
-    t.facts["the intervals are kept"] = [later - earlier > least - 1 for earlier, later, least in zip(attempts, attempts[1:], (15, 25))]
 
 
 @site(*EXIM)
@@ -113,8 +110,8 @@ def deferred_until_bounce(t):
 
 @site(*EXIM)
 def second_address_after_deferral(t):
-    """One address of the primary greylists each message, and then there is no slot for its other address. Later deliveries pass
-    over the first address, but must not skip the second one for the backup. Exim picks the order at random, hence ten messages."""
+    """One address of the primary greylists each message, and then there is no slot for its other address. Later deliveries
+    must not skip either for the backup. Exim picks the order at random, hence ten messages."""
     rule, count = greylist(), 10
 
     def close():
@@ -143,19 +140,18 @@ def backup_skipped_after_deferral(t):
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
     t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
     closed = t.limit(host="mx2.one.example", connections=2, closed=True)
-    t.start(macros="queue_only = true\nremote_max_parallel = 1\nremote_sort_domains = two.example\nSLOTSHARE_OWN_ROUTERS = yes\n",
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\nremote_sort_domains = two.example\n",
             transport="  connection_max_messages = 1\n")  # or a new Exim would use its open connection to the backup
     t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(8)])
     t.until("the mail is deferred", lambda: len(t.ledger.refusals) >= 8)
     time.sleep(2)
     t.open(closed)
     t.finish()
-    t.facts["deferrals"] = len(t.ledger.refusals)
 
 
 @site(*EXIM)
 def deferred_in_large_message(t):
-    """Most of the 102 recipients of a message are accepted elsewhere. The primary that has deferred two is not asked again."""
+    """Most of the 102 recipients of a message are accepted elsewhere. The two that the primary has deferred wait for the backup."""
     t.receiver("mx1.one.example", "one.example", refuse=lambda _: "451 4.3.0 try again later")
     t.receiver("mx2.one.example", "one.example", preference=20)
     t.receiver("mx.two.example", "two.example")
@@ -166,7 +162,6 @@ def deferred_in_large_message(t):
         time.sleep(20)  # for a retry that still finds no slot
     t.open(closed)
     t.finish()
-    t.facts["deferrals"] = len(t.ledger.refusals)
 
 
 @site(*EXIM)
@@ -185,7 +180,7 @@ def deferred_phone_number(t):
 
 def beside_full_mailbox(t, recipients, max_rcpt):
     """A message leaves in parts. The primary defers only the first recipient, whose backup is closed, and then has no slot for
-    the other parts. These belong at the primary, also while deliveries pass over it for the first recipient."""
+    the other parts. These belong at the primary."""
     full = []
 
     def refuse(recipient):
@@ -197,7 +192,7 @@ def beside_full_mailbox(t, recipients, max_rcpt):
     t.receiver("mx2.one.example", "one.example", preference=20)
     primary = t.limit(host="mx1.one.example", connections=1)
     backup = t.limit(host="mx2.one.example", connections=2, closed=True)
-    t.start(macros="queue_only = true\nremote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+    t.start(macros="queue_only = true\nremote_max_parallel = 1\n",
             transport=f"  max_rcpt = {max_rcpt}\n  connection_max_messages = 1\n")
     t.send([(SENDER, [f"u{n}@one.example" for n in range(recipients)])])
     t.until("the first recipient is deferred", lambda: t.ledger.refusals)
@@ -232,17 +227,15 @@ def close_during_first_connection(t, host):
 
 
 def before_second_address(t, **behaviour):
-    """The IPv6 address of a host, which Exim tries first, defers the mail, and the limit closes meanwhile. The next slot is for the
-    other address. Otherwise a low rate of connections would never let the mail leave."""
+    """The IPv6 address of a host, which Exim tries first, defers the mail, and the limit closes meanwhile. The mail leaves when it opens."""
     t.receiver("mx.one.example", address=t.address("mx.one.example", ipv6=True), greeting_s=3, **behaviour)
     t.receiver("mx.one.example", "one.example")
     close_during_first_connection(t, "mx.one.example")
-    t.facts["sessions"] = len(t.ledger.sessions)
 
 
 @site(*EXIM)
 def second_address_after_greeting(t):
-    """One address of a host answers 421, and there is no slot for the other. The first is not asked again."""
+    """One address of a host answers 421, and there is no slot for the other."""
     before_second_address(t, greeting="421 4.3.2 busy")
 
 
@@ -255,7 +248,7 @@ def second_address_after_text(t):
 @site(*EXIM)
 def refused_before_dead_address(t):
     """TLS fails with the only working address of the primary, and there is no slot for the connection in the clear. That address
-    has deferred nothing, so the next delivery must not pass over it for the backup."""
+    has deferred nothing, so the next delivery must not skip it for the backup."""
     t.receiver("mx1.one.example", "one.example", address=t.address("mx1.one.example", ipv6=True), greeting_s=3, tls="broken")
     t.address("mx1.one.example")
     t.receiver("mx2.one.example", "one.example", preference=20)

@@ -32,8 +32,7 @@ def slot_for_deferring_address(t):
     t.receiver("mx1.one.example", address=deferring, refuse=lambda _: "451 4.3.0 try again later")
     t.receiver("mx2.one.example", "one.example", preference=20)
     closed = t.limit(host="mx1.one.example", connections=10, closed=True)
-    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n",
-            transport="  interface = ${if eq{$host_address}{" + deferring + "}{${run{/bin/sleep 5}{}{}}}}\n")
+    t.start(transport="  interface = ${if eq{$host_address}{" + deferring + "}{${run{/bin/sleep 5}{}{}}}}\n")
     t.send(to("one.example", 10))
     time.sleep(2)
     t.open(closed)
@@ -46,7 +45,7 @@ def parts_before_fallback(t, max_rcpt):
     t.receiver("mx1.one.example", "one.example")
     t.receiver("mx2.one.example")
     closed = t.limit(host="mx1.one.example", connections=2, closed=True)
-    t.start(macros="remote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+    t.start(macros="remote_max_parallel = 1\n",
             transport=f"  max_rcpt = {max_rcpt}\n  fallback_hosts = mx2.one.example\n  connection_max_messages = 1\n")
     sent = t.send([(SENDER, [f"u{n}@one.example" for n in range(count)]) for count in (3, 4, 5)])
     until_refused(t, sent)
@@ -66,16 +65,17 @@ def fallback_for_pairs(t):
     parts_before_fallback(t, max_rcpt=2)
 
 
-@site("exim-heavy")
+@site(*EXIM)
 def logged_wait(t):
-    """The adapter logs that mail waits for a rate limit. The delivery survives that, or the mail would go to the fallback host."""
+    """The main log names the limit that mail waits for."""
     t.receiver("mx1.one.example", "one.example")
     t.receiver("mx2.one.example")
     t.limit(host="mx1.one.example", messages=(2, 5))
-    t.start(macros=NO_WAIT + "SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n")
+    t.start(macros=NO_WAIT, transport="  fallback_hosts = mx2.one.example\n")
     t.send(to("one.example", 4))
     t.finish()
-    t.require("slotshare: mail waits for " in t.servers[0].host.read("/var/log/exim4/mainlog"), "the wait is not in the log")
+    log = t.servers[0].host.read("/var/log/exim4/mainlog")
+    t.require('slotshare: mail waits for [host "mx1.one.example"]: ' in log, "the limit is not in the log")
 
 
 SPLIT_ROUTERS = {  # Debian's own router would copy its route to the whole domain
@@ -119,7 +119,7 @@ def fallback_for_other_domain(t):
                refuse_text=lambda recipients: "451 4.7.1 greylisted" if "u@two.example" in recipients else None)
     t.receiver("fallback.example")
     t.limit(host="mx.one.example", messages=(1, 8))
-    t.start(macros=NO_WAIT + "SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n",
+    t.start(macros=NO_WAIT + "remote_max_parallel = 1\n",
             transport="  fallback_hosts = fallback.example\n  max_rcpt = 1\n  connection_max_messages = 1\n")
     t.send([(SENDER, ["u@two.example", "u@one.example"])])
     t.finish()
@@ -132,7 +132,7 @@ def backup_beside_closed_domain(t):
     t.address("mx1.one.example")
     t.receiver("mx2.one.example", "one.example", "two.example", preference=20)
     closed = t.limit(domain="one.example", connections=2, closed=True)
-    t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\nSLOTSHARE_OWN_ROUTERS = yes\n",
+    t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\n",
             transport="  connection_max_messages = 1\n")
     sent = t.send([(SENDER, ["u@one.example", "u@two.example"])])
     t.until("the open domain has its mail", lambda: t.missing(sent) <= 1)
@@ -147,7 +147,7 @@ def fallback_in_next_delivery(t):
     t.address("mx1.one.example")
     t.receiver("mx2.one.example")
     closed = t.limit(host="mx1.one.example", connections=2, closed=True)
-    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n", queue_runs=False)
+    t.start(transport="  fallback_hosts = mx2.one.example\n", queue_runs=False)
     sent = t.send([(SENDER, ["u@one.example", "v@one.example"])])
     until_refused(t, sent)
     t.open(closed)
@@ -190,7 +190,7 @@ def fallback_for_full_mailbox(t):
     t.address("mx2.one.example")
     t.receiver("fallback.example")
     t.limit(host="mx1.one.example", messages=(1, 6))
-    t.start(macros=NO_WAIT + "remote_max_parallel = 1\nSLOTSHARE_OWN_ROUTERS = yes\n",
+    t.start(macros=NO_WAIT + "remote_max_parallel = 1\n",
             transport="  max_rcpt = 1\n  fallback_hosts = fallback.example\n  connection_max_messages = 1\n")
     time.sleep(7)  # a new segment has no room in a rate
     t.send([(SENDER, ["full@one.example", "u@one.example"])])
@@ -204,7 +204,7 @@ def open_beside_closed_domain(t):
     count = 20
     t.receiver("mx.one.example", "one.example", "two.example", message_s=0)
     closed = t.limit(domain="one.example", connections=2, closed=True)
-    t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\nSLOTSHARE_OWN_ROUTERS = yes\nqueue_only = true\n",
+    t.start(macros="remote_max_parallel = 1\nremote_sort_domains = one.example\nqueue_only = true\n",
             transport="  connection_max_messages = 1\n", queue_runs=False)
     sent = t.send([(SENDER, [f"u{n}@one.example", f"u{n}@two.example"]) for n in range(count)])
     t.servers[0].host.run("exim4", "-q")
@@ -234,7 +234,7 @@ def broken_hints(t):
     t.receiver("mx.one.example", "one.example")
     t.receiver("fallback.example")
     closed = t.limit(host="mx.one.example", connections=2, closed=True)
-    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = fallback.example\n")
+    t.start(transport="  fallback_hosts = fallback.example\n")
     t.servers[0].host.run("sh", "-ec", "cd /var/spool/exim4; mkdir -p db; seq 9999 >db/seen; chown -R Debian-exim: db")
     waiting = t.send(to("one.example", 1))
     t.until_arrived(t.send(to("dead.example", 1)), "the fallback host has its mail")
@@ -281,7 +281,7 @@ def restart_before_fallback(t):
     t.receiver("mx2.one.example")
     slow = t.receiver("mx.slow.example", "slow.example")
     closed = t.limit(host="mx1.one.example", connections=2, closed=True)
-    t.start(macros="SLOTSHARE_OWN_ROUTERS = yes\n", transport="  fallback_hosts = mx2.one.example\n")  # so the transport refuses
+    t.start(transport="  fallback_hosts = mx2.one.example\n")
     slow.flowing.clear()
     time.sleep(3 - time.time() % 1)
     t.send([(SENDER, ["u@one.example", "u@slow.example"])])

@@ -63,7 +63,7 @@ def burst_refused_days_ago(t):
     """The same with a burst that the transport refuses. With SQLite, Exim drops concurrent writes to its hints databases."""
     t.receiver("mx.one.example", "one.example", message_s=0)
     limit = t.limit(host="mx.one.example", connections=10, closed=True)
-    t.start(days_ago=5, macros="SLOTSHARE_OWN_ROUTERS = yes\nsmtp_accept_queue_per_connection = 0\n")
+    t.start(days_ago=5, macros="smtp_accept_queue_per_connection = 0\n")
     for count in (1, 150):
         if count > 1:
             t.close(limit)
@@ -135,7 +135,7 @@ def expired_host(t, rules="* * F,4d,2s\n", macros="", **limit):
     t.mx("mx.one.example", ["one.example"])
     address = t.address("mx.one.example")
     limit = t.limit(**({"host": "mx.one.example"} | limit))
-    t.start(days_ago=5, macros=f"SLOTSHARE_OWN_ROUTERS = yes\nremote_max_parallel = 1\n{macros}",
+    t.start(days_ago=5, macros=f"remote_max_parallel = 1\n{macros}",
             files={"conf.d/retry/30_exim4-config": rules}, transport="  connection_max_messages = 1\n")
     time.sleep(limit.messages[1] if limit.messages else 0)  # a new segment sends nothing for one window
     until_deferred(t, t.send(to("one.example", 1)))
@@ -288,7 +288,7 @@ def named_host_is_busy(t):
 @site(*EXIM)
 def busy_host_in_named_queue(t):
     """The same in a named queue, which has its own directory for the logs of messages."""
-    sent = busy_before_closed_host(t, "MAIN_ACL_CHECK_RCPT = accept queue = bulk\nSLOTSHARE_OWN_ROUTERS = yes\n")
+    sent = busy_before_closed_host(t, "MAIN_ACL_CHECK_RCPT = accept queue = bulk\n")
     t.until("the mail arrives", lambda: not t.missing(sent), nudge=lambda: t.servers[0].host.run("exim4", "-qGbulk"))
     t.facts["sessions"] = len(t.ledger.sessions)
 
@@ -319,3 +319,23 @@ def first_address_is_busy(t):
     t.send(to("one.example", 1))
     t.finish()
     t.facts["sessions"] = len(t.ledger.sessions)
+
+
+@site(*EXIM)
+def recovered_own_host(t):
+    """The first host that a transport names has failed, is back and due, and is closed. Each refusal renews its retry record for a
+    second, which sends no mail to the second host."""
+    address = t.address("a.relay.example")
+    t.receiver("b.relay.example", tls="none", message_s=0)
+    limit = t.limit(host="a.relay.example", connections=2)
+    t.start(quick_retries=True, macros="smtp_accept_queue_per_connection = 0\n", files=TO_TRANSPORT,
+            transport="  hosts = a.relay.example : b.relay.example\n")
+    t.send(to("one.example", 1))
+    t.finish()
+    t.receiver("a.relay.example", address=address, tls="none", message_s=0)
+    if t.with_slotshare:
+        t.close(limit)
+    time.sleep(4)  # for its retry time
+    until_refused(t, t.send(to("one.example", 20)))
+    t.open(limit)
+    t.finish()

@@ -8,7 +8,7 @@ import unittest
 
 from support import BUILD
 
-SETTINGS = {"BINDING", "BURST_S", "MODULE", "MXS", "QUEUE", "SERVICE", "SETTINGS", "WAIT_S"}
+SETTINGS = {"BINDING", "SERVICE", "SETTINGS"}
 FOR_COPIES = {"BEGIN", "EVENT", "IN_PARTS", "LOOK", "REFUSED", "RETRY_KEY"}
 
 
@@ -31,10 +31,12 @@ class MacrosTest(unittest.TestCase):
 
     def test_each_private_name_is_defined(self):
         """Exim would take any other for text."""
-        for flavour in "light", "heavy":
-            main = read(f"slotshare-{flavour}.main")
-            used = set(re.findall(r"Slotshare_[a-z_]+", main + read("*.transport") + read("*.retry")))
-            self.assertEqual(used - defined(main), set(), flavour)
+        main = read("slotshare.main")
+        used = set(re.findall(r"Slotshare_[a-z_]+", main + read("*.transport") + read("*.retry")))
+        self.assertEqual(used - defined(main), set())
+
+    def test_the_adapter_runs_no_program(self):
+        self.assertNotRegex(read("slotshare.*"), r"\$\{(run|dlfunc)")
 
 
 if __name__ == "__main__":

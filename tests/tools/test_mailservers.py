@@ -54,7 +54,7 @@ class EximTest(Case):
 
     def turn_on(self, *paths: str) -> None:
         configuration = self.command.Configuration(list(paths))
-        configuration.add_parts("slotshare-light.main")
+        configuration.add_parts("slotshare.main")
         self.command.write(configuration.texts())
 
     def effective(self, path: str) -> str:
@@ -67,10 +67,11 @@ class EximTest(Case):
         self.turn_on(path)
         self.assertEqual(
             self.effective(path),
-            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' +slotshare-light.main "
+            "domainlist local_domains = @ SLOTSHARE_MORE_RUNNERS='yes' +slotshare.main "
             "begin routers out: driver = dnslookup transport = plain "
-            "begin transports plain: driver = smtp +slotshare.transport .ifdef SMARTHOST relay: driver=smtp "
-            "+slotshare.transport headers_add = X-Note: \\ initgroups .endif mailbox: driver = smtp protocol = lmtp "
+            "begin transports plain: driver = smtp +slotshare.transport message_size_limit = Slotshare_reserve "
+            ".ifdef SMARTHOST relay: driver=smtp +slotshare.transport message_size_limit = Slotshare_reserve "
+            "headers_add = X-Note: \\ initgroups .endif mailbox: driver = smtp protocol = lmtp "
             "program: driver = pipe initgroups begin retry +slotshare.retry * * F,4d,1h")
 
     def test_off_restores_each_byte(self) -> None:
@@ -96,12 +97,12 @@ class EximTest(Case):
     def test_included_files(self) -> None:
         other = self.write("other", "bulk:\n  driver = smtp\n.include other\n")
         self.turn_on(self.write("exim.conf", f"{MAIN}begin transports\n.include_if_exists {other}\n.include /missing\n{RETRY}"))
-        self.assertEqual(self.effective(other), "bulk: driver = smtp +slotshare.transport .include other")
+        self.assertEqual(self.effective(other), "bulk: driver = smtp +slotshare.transport message_size_limit = Slotshare_reserve .include other")
 
     def test_what_cannot_be_combined_changes_nothing(self) -> None:
         for old, new, reason in (("# hold", "hold", "exim.conf:2: .* hold_domains"),
                                  ("  multi_domain", "  event_action = x", "exim.conf:15: .* event_action"),
-                                 (RETRY, "", "begin retry"), (MAIN, "", "domainlist local_domains")):
+                                 (RETRY, "", "begin retry")):
             text = CONFIGURATION.replace(old, new)
             with self.assertRaisesRegex(self.command.Failure, reason):
                 self.turn_on(self.write("exim.conf", text))
@@ -109,7 +110,7 @@ class EximTest(Case):
 
     def test_deliveries_without_root_change_nothing(self) -> None:
         path = self.write("exim.conf", CONFIGURATION)
-        self.command.loads_modules, self.command.source_files = lambda: True, lambda: [path]
+        self.command.loads_modules, self.command.source_files = lambda: False, lambda: [path]
         for option in ("deliver_drop_privilege", "mua_wrapper"):
             self.command.setting = lambda name, option=option: name if name == option else f"no_{name}"
             with self.assertRaisesRegex(self.command.Failure, f"with {option}, "):
@@ -117,7 +118,7 @@ class EximTest(Case):
             self.assertEqual(self.command.read(path), CONFIGURATION)
 
     def test_files_that_were_copied_by_hand(self) -> None:
-        for line, expected in (("", False), (f".include {self.command.PARTS}/slotshare-light.main\n", True)):
+        for line, expected in (("", False), (f".include {self.command.PARTS}/slotshare.main\n", True)):
             configuration = self.command.Configuration([self.write("exim.conf", line + CONFIGURATION)])
             self.assertEqual(configuration.is_set_up_by_hand(), expected)
 
@@ -136,18 +137,19 @@ class EximTest(Case):
     def test_the_operator_keeps_their_number_of_queue_runners(self) -> None:
         path = self.write("exim.conf", f"queue_run_max = 3\n{CONFIGURATION}")
         self.turn_on(path)
-        self.assertTrue(self.effective(path).startswith("queue_run_max = 3 domainlist local_domains = @ +slotshare-light.main"))
+        self.assertTrue(self.effective(path).startswith("queue_run_max = 3 domainlist local_domains = @ +slotshare.main"))
 
-    def test_routers_that_the_first_check_does_not_know(self) -> None:
-        remote = {"domains": "! +local_domains", "more": ""}
-        by_mx, relay = {"driver": "dnslookup", **remote}, {"driver": "manualroute", "route_list": "* r.example byname", **remote}
-        other = {"driver": "accept", "more": "true"}
-        for relays, routers, expected in (
-                ("", [{"driver": "manualroute", "route_data": self.command.HUBBED_HOSTS}, by_mx, other], ""),
-                ("", [{**other, "domains": "+local_domains"}, {**other, "verify_only": "true"}, by_mx], ""),
-                ("", [other, by_mx], "0"), ("", [{**by_mx, "senders": "*@a.example"}, other], "1"), ("", [relay], "0"),
-                ("r.example", [relay, other], ""), ("r.example", [by_mx, relay], "0"), ("s.example", [relay], "0")):
-            self.assertEqual(self.command.own_router({str(n): router for n, router in enumerate(routers)}, relays), expected)
+    def test_a_size_limit_of_the_operator_follows_the_reservation(self) -> None:
+        for own, merged in (("message_size_limit=20M", "message_size_limit = Slotshare_reserve 20M"),
+                            ('message_size_limit = "1\\\n 0K"', 'message_size_limit = "Slotshare_reserve 10K"'),
+                            (".ifdef A\nmessage_size_limit = 1\n.else\nmessage_size_limit = 2\n.endif",
+                             ".ifdef A message_size_limit = Slotshare_reserve 1 .else message_size_limit = Slotshare_reserve 2 .endif")):
+            text = f"message_size_limit = 50M\nbegin transports\nout:\n  driver = smtp\n{own}\n{RETRY}"
+            path = self.write("exim.conf", text)
+            for _ in range(2):
+                self.turn_on(path)
+                self.assertRegex(self.effective(path), rf"^message_size_limit = 50M .* \+slotshare.transport {merged} begin retry")
+            self.assertEqual(self.command.restored(self.command.read(path)), text)
 
     def test_the_hosts_of_routers_and_transports(self) -> None:
         path = self.write("hubs.txt", "# no.example: no.example\nkey.example: One.example::587:two.example byname\n"

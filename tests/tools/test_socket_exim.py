@@ -1,0 +1,97 @@
+# SPDX-License-Identifier: MIT
+# Labels: quick
+"""The decisions of slotshare-socket about Exim's deliveries. One process is both the parent and the transport of one.
+tests/same_mail has the real Exim."""
+import multiprocessing
+import os
+import socket
+import unittest
+
+from support import BUILD, CONFIG, HOST, SLOTSHARE, Case, eventually
+
+LIMITS = CONFIG + '[host "shut.example"]\nconnections = 0\n[host "one.example"]\nconnections = 1\n'
+CLOSED = 'no mail waits for [host "shut.example"]: the limit is 0: closed'
+
+
+def request(path, text):
+    """As ${readsocket does it."""
+    with socket.socket(socket.AF_UNIX) as client:
+        if client.connect_ex(path) != 0:
+            return None
+        if text:
+            client.sendall(text.encode())
+            client.shutdown(socket.SHUT_WR)
+        with client.makefile(encoding="utf-8") as answer:
+            return answer.read().rstrip("\n")
+
+
+class EximTest(Case):
+    def setUp(self):
+        super().setUp()
+        os.mkdir(self.path("run"))
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("run/socket"), "--config", self.config(LIMITS))
+        eventually("the service listens", lambda: request(self.path("run/socket"), "hello"))
+        self.delivery = multiprocessing.get_context("fork").Pool(1)  # it must be younger than the service
+        self.addCleanup(self.delivery.terminate)
+
+    def ask(self, event, host="", more="", message="m"):
+        words = f"message={message} queued=3600 recipients=1 domain=d.example host={host} address=192.0.2.1 port=25 single wait=0"
+        return self.delivery.apply(request, (self.path("run/socket"), f"exim {words} event={event} {more}"))
+
+    def pattern(self):
+        return self.delivery.apply(request, (self.path("run-open/socket"), ""))
+
+    def is_free(self, host):
+        return request(self.path("run/socket"), f"look host={host}") == "yes"
+
+    def test_the_transport_gets_the_reserved_slot(self):
+        self.assertRegex(self.ask("routed", "one.example"), "^ok")
+        self.ask("host", "one.example")
+        self.assertRegex(self.ask("tcp:connect", "one.example"), "^ok")
+        self.assertRegex(self.ask("routed", "one.example", message="other"), r'^no mail waits for \[host "one.example"\]: ')
+        self.ask("tcp:close")
+        self.assertTrue(self.is_free("one.example"))
+
+    def test_a_reservation_expires(self):
+        self.assertRegex(self.ask("routed", "one.example"), "^ok")
+        eventually("the slot is free", lambda: self.is_free("one.example"))
+
+    def test_mail_is_held_only_while_its_host_has_no_slot(self):
+        self.assertEqual(self.ask("address"), "ok")
+        self.assertEqual(self.ask("routed", "shut.example"), CLOSED)
+        self.assertRegex(self.ask("address"), "^no")
+        self.assertEqual(self.ask("address", message="other"), "ok")
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "--host", "shut.example", "1", "--for", "1h")[0], 0)
+        self.assertEqual(self.ask("address"), "ok")
+
+    def test_postponed_mail_stays_off_the_fallback_host(self):
+        self.ask("routed", "shut.example")
+        self.assertEqual(self.ask("routed", HOST, "address="), CLOSED)
+
+    def test_a_refusal_refuses_the_further_hosts_and_gets_the_retry_rule(self):
+        self.ask("routed", HOST)
+        self.assertEqual(self.pattern(), "")
+        self.assertEqual(self.ask("host", "shut.example"), "ok")
+        self.assertEqual(self.ask("tcp:connect", "shut.example"), CLOSED)
+        self.assertEqual(self.ask("host", "backup.example"), "no")
+        self.assertEqual(self.ask("tcp:connect", "backup.example"), CLOSED)
+        self.assertEqual({item for item in self.pattern().split(" : ") if item.startswith("*")}, {"*@shut.example", "*@backup.example"})
+
+    def test_an_unknown_or_unusual_delivery_gets_the_rule_for_all_hosts(self):
+        self.assertEqual(self.ask("check"), "ok")
+        self.assertEqual(self.pattern(), "*")
+        self.ask("routed", HOST)
+        self.ask("host", "a:b", "refused")
+        self.assertEqual(self.pattern(), "*")
+
+    def test_a_connection_from_before_a_restart_sends_no_message(self):
+        self.assertRegex(self.ask("smtp:connect", HOST), "^no .*restarted")
+
+    def test_only_check_minds_an_invalid_setting(self):
+        self.assertRegex(self.ask("check", more="mark=/x wiat=3"), "^no the setting 'wiat=3'")
+        self.assertRegex(self.ask("routed", HOST, "mark=/x wiat=3"), "^ok")
+        self.assertRegex(self.ask("routed", HOST, "name=other"), "^no .*--name")
+
+
+if __name__ == "__main__":
+    unittest.main()

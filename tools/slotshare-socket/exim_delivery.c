@@ -1,0 +1,147 @@
+/* SPDX-License-Identifier: MIT */
+/* What the parent and the transports of a delivery have in common. The tables have fixed sizes, and
+ * to lose an entry costs only time. */
+#include "tools/slotshare-socket/exim_delivery.h"
+
+#include <stdio.h>
+#include <string.h>
+
+#define XXH_INLINE_ALL
+#include <xxhash.h>
+
+enum { PARTS = 1 << 15, WAYS = 4, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
+
+uint64_t exim_hash(const char *text, uint64_t seed) {
+    text = text != NULL ? text : "";
+    return XXH3_64bits_withSeed(text, strlen(text), seed);
+}
+
+struct part *part_of(const struct request *request) {
+    static struct part parts[PARTS];
+    const uint64_t key = exim_hash(request->to.domain, exim_hash(request->message, 0));
+    struct part *set = &parts[key % (PARTS / WAYS) * WAYS], *part = set;
+    for (int i = 1; i < WAYS && part->key != key; i++) {
+        if (set[i].key == key || set[i].used_at < part->used_at) {
+            part = &set[i];
+        }
+    }
+    if (part->key != key) {
+        *part = (struct part){.key = key};
+    }
+    part->used_at = service_clock();
+    return part;
+}
+
+/* Routing can name another host next time, so it is repeated at growing intervals. */
+void part_postpone(const struct request *request) {
+    struct part *part = part_of(request);
+    const int64_t hold_ms = request->queued_ms / 4;
+    const char *host = request->to.host != NULL ? request->to.host : "";
+    part->is_postponed = true;
+    part->stopped_host = exim_hash(host, 0);
+    part->held_until = service_clock() + (hold_ms < HOLD_MAX_MS ? hold_ms : HOLD_MAX_MS);
+    (void)snprintf(part->host, sizeof part->host, "%s", host);
+}
+
+struct host_notes *notes_of_host(const char *host) {
+    static struct host_notes hosts[HOSTS];
+    const uint64_t key = exim_hash(host, 0);
+    struct host_notes *notes = &hosts[key % HOSTS];
+    if (notes->key != key) {
+        *notes = (struct host_notes){.key = key};
+    }
+    return notes;
+}
+
+struct exim_process *exim_find_process(const struct service *service, pid_t pid) {
+    for (struct process *process = service->processes; process != NULL; process = process->next) {
+        if (process->pid == pid && process->pidfd >= 0) {
+            return process->exim;
+        }
+    }
+    return NULL;
+}
+
+struct parent *parent_of(const struct service *service, const struct request *request) {
+    const uint64_t message = exim_hash(request->message, 0);
+    for (struct process *process = service->processes; process != NULL; process = process->next) {
+        if (process->exim != NULL && process->exim->parent.message == message) {
+            return &process->exim->parent; /* the newest comes first */
+        }
+    }
+    return NULL;
+}
+
+/* ---- slots ---- */
+
+int64_t estimate_recipients(const struct facts *facts, int64_t least) {
+    const unsigned in_domain = part_of(&facts->request)->recipients;
+    if (facts->is_single) {
+        return 1;
+    }
+    int64_t count = in_domain != 0 ? in_domain : facts->request.recipients;
+    count = count > least ? count : least;
+    count = facts->max_rcpt != 0 && facts->max_rcpt < count ? facts->max_rcpt : count;
+    return clamp_recipient_count((unsigned)count);
+}
+
+void take_slot(struct service *service, struct client *client, const struct request_hooks *hooks) {
+    client->request.hooks = hooks;
+    client->request.until_exit = client->request.attempt = true;
+    client->deadline = service_clock() + client->request.wait_ms;
+    answer_take_slot(service, client);
+}
+
+uint64_t key_of_limits(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (explain_request(service, request, &why, &limits) != SLOTSHARE_OK ||
+        limits_find_closed(&limits) != NULL) {
+        return 0;
+    }
+    return (limits.key + 2 * limits.message_key) | 1;
+}
+
+void describe_lease(struct service *service, const struct client *client, struct lease *lease) {
+    lease->exim.limits = key_of_limits(service, &client->request);
+    lease->exim.message_key = client->limits.message_key;
+    lease->exim.recipients = client->request.recipients;
+}
+
+/* ---- refusals ---- */
+
+bool result_holds_mail(const struct request *request, int result) {
+    return slotshare_must_hold(result) || request->needs_limits;
+}
+
+/* If each limit admits by now, or others have reserved it, name the last one. */
+static void answer_limit(struct service *service, struct client *client) {
+    struct slotshare_explanation why;
+    struct limits_view limits;
+    if (explain_request(service, &client->request, &why, &limits) != SLOTSHARE_OK ||
+        limits.count == 0) {
+        client_append(client, "no mail waits for a slot\n");
+    } else if (why.would_admit) {
+        client_append(client, "no mail waits for %s: other mail comes first\n",
+                      why.counter[limits.bound[limits.count - 1].index].section);
+    } else {
+        const struct slotshare_limit *limit = &why.counter[why.decisive];
+        client_append(client, "no mail waits for %s: %s\n",
+                      limit->section[0] != '\0' ? limit->section : limit->counter, why.reason);
+    }
+}
+
+void answer_no_slot(struct service *service, struct client *client, int result) {
+    if (result == SLOTSHARE_FULL) {
+        answer_limit(service, client);
+    } else if (result == SLOTSHARE_ERECIPIENTS) {
+        char reason[2 * REASON_BYTES];
+        explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
+        client_append(client, "no mail waits: %s\n", reason);
+    } else if (result_holds_mail(&client->request, result)) {
+        service_handle_error(service, result);
+        client_append(client, "no mail waits: %s\n", service_error_text(service, result));
+    } else {
+        client_append(client, "ok there is no segment\n");
+    }
+}

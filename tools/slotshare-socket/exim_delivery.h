@@ -1,0 +1,138 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** What the service knows of Exim's deliveries (exim_delivery.c), and the steps of one: see exim.h.
+ */
+#include "tools/slotshare-socket/exim.h"
+#include "tools/slotshare-socket/line_protocol.h"
+
+/** The words of a request. */
+struct facts {
+    struct request request; /**< without a step's changes; `recipients` is of the whole message */
+    struct segment_location place;
+    const char *event, *missing, *mark;
+    const char *address; /**< of the host */
+    int64_t burst_ms, max_rcpt, port;
+    /* nonzero: yes */
+    int64_t is_runner;    /**< a queue runner waits for this delivery */
+    int64_t is_connected; /**< the process has a connection, or has inherited one */
+    int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
+    int64_t is_single;    /**< the connection has one recipient */
+    int64_t is_callout;
+};
+
+/** The addresses of one message in one domain. If it is forgotten, Exim routes them once more. */
+struct part {
+    uint64_t key;
+    int64_t used_at, held_until; /**< in ms */
+    char host[HOST_BYTES];       /**< the last one that has had no slot */
+    /* The rest is about one delivery. */
+    pid_t parent;
+    unsigned recipients;   /**< 0: unknown, because the delivery is forced */
+    bool is_postponed;     /**< some of its addresses have had no slot */
+    uint64_t stopped_host; /**< hash of the first host of batches that are postponed at once */
+    /** A batch whose first host has failed before, until it is greeted, refused, or has ended. */
+    struct probe {
+        uint64_t host; /**< its hash; 0: there is no probe */
+        int64_t until;
+        pid_t transport; /**< 0: it has not asked yet */
+    } probe;
+};
+
+enum name_kind { POSTPONED_HOST, REFUSED_HOST, REFUSED_DOMAIN };
+
+/** What is known of a process of Exim. */
+struct exim_process {
+    struct parent {
+        uint64_t message;    /**< hash of its ID; 0: this is no parent */
+        struct name *names;  /**< what has had no slot (exim_retry_rule.c) */
+        bool is_incomplete;  /**< `names` may lack some */
+        bool waited_in_vain; /**< for one of its batches */
+        bool is_in_fallback; /**< it has turned to the fallback hosts */
+    } parent;
+    struct transport {
+        enum {
+            TRANSPORT_UNKNOWN,   /**< its earlier requests went to another service */
+            TRANSPORT_CHOOSING,  /**< it has no connection */
+            TRANSPORT_CONNECTING /**< it may connect, or has done so */
+        } step;
+        enum {
+            HOST_ALLOWED,
+            HOST_DOUBTFUL, /**< Exim may skip it, because it was refused for another batch */
+            HOST_RENEWED,  /**< refused just now, which renews its retry record if it has one */
+            HOST_REFUSED   /**< and so are all further ones */
+        } verdict;
+        uint64_t address; /**< hash of the last one that Exim has considered; 0: none */
+        bool pipelines;   /**< it sends commands before the greeting (hosts_pipe_connect) */
+        char counted[sizeof "0123456789abcdef"]; /**< key of the limits that have its message */
+    } transport;
+};
+
+/** What was last seen of a host. A collision of hashes forgets it. */
+struct host_notes {
+    uint64_t key;
+    bool has_failed; /**< in its last attempt, so Exim may skip it */
+    bool has_alias;  /**< it is Debian's smarthost */
+};
+
+/* ---- exim_delivery.c ---- */
+
+/** @param text  NULL: "" */
+uint64_t exim_hash(const char *text, uint64_t seed);
+
+/** Find the part of a request. An unknown one replaces one that has not been used for long. */
+struct part *part_of(const struct request *request);
+
+/** Note that the host of a request has had no slot. */
+void part_postpone(const struct request *request);
+
+struct host_notes *notes_of_host(const char *host);
+
+/** @return NULL: it is unknown, or has ended */
+struct exim_process *exim_find_process(const struct service *service, pid_t pid);
+
+/** Find the parent that delivers the message of a request. @return NULL: it is unknown */
+struct parent *parent_of(const struct service *service, const struct request *request);
+
+/** Estimate the recipients of a connection, because Exim names them only if there is one. */
+int64_t estimate_recipients(const struct facts *facts, int64_t least);
+
+/** Wait for a slot that lasts until the client's process ends. */
+void take_slot(struct service *service, struct client *client, const struct request_hooks *hooks);
+
+/** Note in a new lease which limits it has. */
+void describe_lease(struct service *service, const struct client *client, struct lease *lease);
+
+/** @return a hash of the limits of a request; 0: one of them is closed, or they are unknown */
+uint64_t key_of_limits(struct service *service, const struct request *request);
+
+/** Answer why there is no slot. On a host without limits, the answer can be "ok". */
+void answer_no_slot(struct service *service, struct client *client, int result);
+
+/** Must mail wait after this result? */
+bool result_holds_mail(const struct request *request, int result);
+
+/* ---- exim_parent.c ---- */
+
+void before_routing(struct service *service, struct client *client, const struct facts *facts);
+void after_routing(struct service *service, struct client *client, const struct facts *facts,
+                   struct parent *parent);
+
+/* ---- exim_transport.c ---- */
+
+void before_host(struct service *service, struct client *client, const struct facts *facts,
+                 struct process *process);
+void before_connection(struct service *service, struct client *client, const struct facts *facts,
+                       struct process *process);
+void at_greeting(struct service *service, struct client *client, const struct facts *facts,
+                 struct transport *transport);
+void after_connection(struct service *service, struct process *process);
+
+/* ---- exim_retry_rule.c ---- */
+
+bool parent_has_name(const struct parent *parent, enum name_kind kind, const char *text);
+
+/** @param parent  NULL: do nothing */
+void parent_add_name(struct parent *parent, enum name_kind kind, const char *text);
+
+/** Listen on the open socket, unless the service does already. A failure is logged. */
+void ensure_open_socket(struct service *service);

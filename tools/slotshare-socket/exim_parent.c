@@ -1,0 +1,174 @@
+/* SPDX-License-Identifier: MIT */
+/* The parent of a delivery: hold mail before routing, and reserve a slot for each batch after it.
+ */
+#include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <unistd.h>
+
+#include "tools/slotshare-socket/exim_delivery.h"
+
+enum {
+    /* Exim forks a transport only when one of its processes is free (deliver.c:4621), which is
+     * after the reservation. So that expires. */
+    RESERVED_MS = 5000,
+    COUNTED_MS = 2000, /* what a rate limit has counted must not happen much later */
+    PROBE_MS = 5000
+};
+
+/* Another process means another delivery. */
+static struct part *part_in_delivery(const struct client *client) {
+    struct part *part = part_of(&client->request);
+    if (part->parent != client->pid) {
+        part->parent = client->pid;
+        part->recipients = 0;
+        part->is_postponed = false;
+        part->stopped_host = part->probe.host = 0;
+    }
+    return part;
+}
+
+/* The parent has no $transport_name, so only a transport can tell to which host the alias belongs.
+ */
+static void drop_alias_of_other_host(struct request *request) {
+    if (request->alias != NULL && !notes_of_host(request->to.host)->has_alias) {
+        request->alias = NULL;
+    }
+}
+
+/* hold_domains, once for each address. */
+void before_routing(struct service *service, struct client *client, const struct facts *facts) {
+    struct request *request = &client->request;
+    struct part *part = part_in_delivery(client);
+    bool holds = false;
+    part->recipients++;
+    if (part->held_until > service_clock() && !facts->is_connected) {
+        request->to.host = part->host[0] != '\0' ? part->host : NULL;
+        drop_alias_of_other_host(request);
+        request->wait_ms =
+            request->wait_ms > 0 ? request->wait_ms : 1; /* 0 asks only for waiters */
+        holds = look_for_slot(service, request) == SLOTSHARE_FULL;
+    }
+    client_append(client, holds ? "no mail waits for the same limit as before\n" : "ok\n");
+}
+
+/* ---- the reservation ---- */
+
+static void on_reservation(struct service *service, const struct client *client,
+                           struct lease *lease) {
+    const bool is_counted = limits_enforce_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
+                            (client->limits.message_key != 0 && client->counting == COUNT_NOW);
+    describe_lease(service, client, lease);
+    lease->exim.part = part_of(&client->request)->key;
+    lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
+}
+
+static void on_no_reservation(struct service *service, struct client *client, int result) {
+    const struct request *request = &client->request;
+    struct parent *parent = parent_of(service, request);
+    if (parent != NULL && client->counter[0] != '\0') {
+        parent->waited_in_vain = true;
+    }
+    if (result == SLOTSHARE_ERECIPIENTS) { /* the transport knows better how many there are */
+        client_append(client, "ok\n");
+        return;
+    }
+    if (result_holds_mail(request, result)) {
+        part_postpone(request);
+        parent_add_name(parent, POSTPONED_HOST, request->to.host);
+    }
+    answer_no_slot(service, client, result);
+}
+
+/* If the first host has failed, only a transport can tell whether Exim skips it. So one batch goes
+ * ahead without a slot, as a probe. If all hosts have expired and that batch is refused, Exim would
+ * bounce the later ones without an attempt (smtp.c:5798). So these wait for its outcome. */
+static void reserve(struct service *service, struct client *client) {
+    static const struct request_hooks hooks = {on_reservation, on_no_reservation};
+    const struct request *request = &client->request;
+    struct part *part = part_of(request);
+    const uint64_t host = exim_hash(request->to.host, 0);
+    const bool follows_probe =
+        part->probe.host == host &&
+        (part->probe.transport == 0 || exim_find_process(service, part->probe.transport) != NULL);
+    client->request.hooks = &hooks;
+    client->deadline = part->probe.until;
+    if (part->stopped_host == host) {
+        answer_no_slot(service, client, SLOTSHARE_FULL);
+    } else if (follows_probe) {
+        if (!schedule_request_retry(service, client, reserve)) {
+            part->is_postponed = true;
+            client_append(client, "no mail waits until %s has taken other recipients\n",
+                          request->to.host != NULL ? request->to.host : "the host");
+        }
+    } else if (notes_of_host(request->to.host)->has_failed) {
+        part->probe = (struct probe){.host = host, .until = service_clock() + PROBE_MS};
+        client_append(client, "ok\n");
+    } else {
+        take_slot(service, client, &hooks);
+    }
+}
+
+/* @return when a process has started, in ticks since the boot; 0: unknown */
+static unsigned long long start_time(pid_t pid) {
+    enum { FIELDS_AFTER_NAME = 20 };
+    char text[1024];
+    (void)snprintf(text, sizeof text, "/proc/%d/stat", (int)pid);
+    FILE *file = fopen(text, "re");
+    if (file == NULL) {
+        return 0;
+    }
+    const char *field = fgets(text, sizeof text, file) != NULL ? strrchr(text, ')') : NULL;
+    (void)fclose(file);
+    for (int i = 0; field != NULL && i < FIELDS_AFTER_NAME; i++) {
+        field = strchr(field + 1, ' ');
+    }
+    return field != NULL ? strtoull(field, NULL, 10) : 0;
+}
+
+/* Could an earlier service have refused this process? With /proc mounted as hidepid, that is only
+ * known to be impossible after a while. */
+static bool may_be_older_than_service(const struct service *service, pid_t pid) {
+    enum { LONG_DELIVERY_MS = 10 * 60 * 1000 };
+    static unsigned long long own;
+    const unsigned long long started = start_time(pid);
+    own = own != 0 ? own : start_time(getpid());
+    return started != 0 ? started < own : service_clock() - service->started_at < LONG_DELIVERY_MS;
+}
+
+/* message_size_limit, for each batch. The host is the first one on its list. Exim gives every
+ * deferred address to the fallback hosts (deliver.c:3783), also one that was only postponed. */
+void after_routing(struct service *service, struct client *client, const struct facts *facts,
+                   struct parent *parent) {
+    struct request *request = &client->request;
+    const struct part *part = part_in_delivery(client);
+    const bool is_first = parent->message == 0;
+    if (facts->is_refused || (is_first && may_be_older_than_service(service, client->pid))) {
+        parent->is_incomplete = true;
+    }
+    parent->message = exim_hash(request->message, 0);
+    parent->is_in_fallback = request->to.host != NULL && facts->address == NULL;
+    if (parent->is_in_fallback && (part->is_postponed || parent->is_incomplete)) {
+        if (part->host[0] != '\0') {
+            request->to.host = part->host;
+        }
+        drop_alias_of_other_host(request);
+        answer_no_slot(service, client, SLOTSHARE_FULL);
+        return;
+    }
+    if (facts->is_connected) {
+        client_append(client, "ok\n");
+        return;
+    }
+    /* A wait blocks the later batches. So only the last has a long one, and one is in vain. */
+    if (is_first && part->recipients < request->recipients && request->recipients > 1) {
+        request->burst = false;
+        request->wait_ms = facts->request.wait_ms;
+    }
+    if (parent->waited_in_vain || (request->waiters == 0 && !request->burst)) {
+        request->wait_ms = 0;
+    }
+    request->recipients = estimate_recipients(facts, 1);
+    drop_alias_of_other_host(request);
+    reserve(service, client);
+}

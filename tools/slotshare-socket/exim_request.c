@@ -1,0 +1,167 @@
+/* SPDX-License-Identifier: MIT */
+/* Parse the request "exim", and pass it to its step. Exim's files are upgraded before the service
+ * restarts, so unknown words are ignored. Only the event "check" reports them. */
+#include <stddef.h>
+#include <stdlib.h>
+#include <string.h>
+
+#include "tools/lib/key_value.h"
+#include "tools/lib/sender_word.h"
+#include "tools/slotshare-socket/exim_delivery.h"
+
+#define AT(field) offsetof(struct facts, field)
+static const struct key_value_row rows[] = {
+    {"event=", KEY_VALUE_TEXT, AT(event), 1, LINE_BYTES, 0},
+    {"message=", KEY_VALUE_TEXT, AT(request.message), 0, MESSAGE_BYTES - 1, 0},
+    {"queued=", KEY_VALUE_NUMBER, AT(request.queued_ms), INT32_MIN, INT32_MAX, 1000},
+    {"recipients=", KEY_VALUE_NUMBER, AT(request.recipients), 0, INT32_MAX, 1},
+    {"binding=", KEY_VALUE_TEXT, AT(request.to.binding), 0, LINE_BYTES, 0},
+    {"sender=", KEY_VALUE_TEXT, AT(request.sender), 0, LINE_BYTES, 0},
+    {"domain=", KEY_VALUE_TEXT, AT(request.to.domain), 0, LINE_BYTES, 0},
+    {"host=", KEY_VALUE_TEXT, AT(request.to.host), 0, LINE_BYTES, 0},
+    {"address=", KEY_VALUE_TEXT, AT(address), 0, LINE_BYTES, 0},
+    {"port=", KEY_VALUE_NUMBER, AT(port), -1, UINT16_MAX, 1},
+    {"alias=", KEY_VALUE_TEXT, AT(request.alias), 0, LINE_BYTES, 0},
+    {"ends=", KEY_VALUE_TEXT, AT(request.ends), 0, LINE_BYTES, 0},
+    {"max_rcpt=", KEY_VALUE_NUMBER, AT(max_rcpt), 0, INT32_MAX, 1},
+    {"runner", KEY_VALUE_FLAG, AT(is_runner), 0, 0, 1},
+    {"connected", KEY_VALUE_FLAG, AT(is_connected), 0, 0, 1},
+    {"refused", KEY_VALUE_FLAG, AT(is_refused), 0, 0, 1},
+    {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
+    {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
+    /* SLOTSHARE_SETTINGS */
+    {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
+    {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
+    {"waiters=", KEY_VALUE_NUMBER, AT(request.waiters), 0, 1000000, 1},
+    {"missing=", KEY_VALUE_TEXT, AT(missing), 1, LINE_BYTES, 0},
+    {"mark=", KEY_VALUE_TEXT, AT(mark), 0, LINE_BYTES, 0}, /* has no effect */
+    {"name=", KEY_VALUE_TEXT, AT(place.name), 1, LINE_BYTES, 0},
+    {"directory=", KEY_VALUE_TEXT, AT(place.directory), 1, LINE_BYTES, 0},
+    {"config=", KEY_VALUE_TEXT, AT(place.config), 1, LINE_BYTES, 0},
+    {0}};
+#undef AT
+
+/* @return the receiver's reply in Exim's text about a failure; NULL: it has none */
+static const char *find_reply(const char *text) {
+    while (text != NULL && (text = strstr(text, ": ")) != NULL) {
+        text += 2;
+        if ((text[0] == '4' || text[0] == '5') && strspn(text, "0123456789") == 3) {
+            break;
+        }
+    }
+    return text;
+}
+
+/* @return NULL; or the first invalid word */
+static const char *parse_facts(struct facts *facts, char *words) {
+    enum { WAIT_MS = 5000, BURST_MS = 60000, WAITERS = 2 };
+    struct request *request = &facts->request;
+    *facts = (struct facts){.request = {.verb = "exim", .wait_ms = -1, .waiters = WAITERS},
+                            .event = "",
+                            .burst_ms = -1};
+    char *data = strstr(words, " data="); /* it lasts to the end of the line */
+    if (data != NULL) {
+        *data++ = '\0';
+    }
+    const char *wrong = key_value_parse(rows, facts, words, " \t\r");
+    if (facts->burst_ms < 0) { /* a wait that is set alone applies to all deliveries */
+        facts->burst_ms = request->wait_ms < 0 ? BURST_MS : 0;
+    }
+    if (request->wait_ms < 0) {
+        request->wait_ms = WAIT_MS;
+    }
+    request->reply = find_reply(data);
+    request->needs_limits = facts->place.config != NULL ||
+                            (facts->missing != NULL && strcmp(facts->missing, "hold") == 0);
+    return wrong;
+}
+
+/* A new message with one or two recipients delays no other mail, so it can wait longer. */
+static void set_request(struct client *client, const struct facts *facts) {
+    struct request *request = &client->request;
+    *request = facts->request;
+    if (request->reply == NULL) { /* a reply is not about a sender */
+        request->to.binding =
+            sender_word_join(request->to.binding, request->sender, request->identity);
+    }
+    request->sender = NULL;
+    request->burst = !facts->is_runner && request->recipients <= 2 && facts->burst_ms != 0;
+    if (request->burst) {
+        request->wait_ms = facts->burst_ms;
+    }
+    client->counter[0] = '\0';
+}
+
+static bool differs(const char *asked, const char *own, const char *usual) {
+    return asked != NULL && strcmp(asked, own != NULL ? own : usual) != 0;
+}
+
+static bool is_for_other_segment(const struct service *service, const struct facts *facts) {
+    return differs(facts->place.name, service->place.name, "slotshare") ||
+           differs(facts->place.directory, service->place.directory, "/run/slotshare");
+}
+
+static void answer_check(struct service *service, struct client *client, const char *wrong) {
+    if (wrong != NULL) {
+        client_append(client, "no the setting '%.200s' is invalid: see docs/mta/exim.md\n", wrong);
+    } else {
+        ensure_open_socket(service);
+        client_append(client, "ok\n");
+    }
+}
+
+/* The events about a failure. A refusal has such events, too. */
+static void report_failure(struct service *service, struct client *client,
+                           const struct facts *facts) {
+    const struct exim_process *process = exim_find_process(service, client->pid);
+    const bool was_refused =
+        facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
+    if (strcmp(facts->event, "msg:host:defer") == 0 && !was_refused) {
+        notes_of_host(facts->request.to.host)->has_failed = true;
+    }
+    answer_report_request(service, client);
+}
+
+static void answer_step(struct service *service, struct client *client, const struct facts *facts) {
+    struct process *process = watch_for_process_exit(service, client->pid);
+    if (process != NULL && process->exim == NULL) {
+        process->exim = calloc(1, sizeof *process->exim);
+    }
+    if (process == NULL || process->exim == NULL) {
+        client_append(client, "no mail waits: slotshare-socket cannot see this process. Run it in "
+                              "Exim's PID namespace, or in a parent of that\n");
+    } else if (strcmp(facts->event, "routed") == 0) {
+        ensure_open_socket(service);
+        after_routing(service, client, facts, &process->exim->parent);
+    } else if (strcmp(facts->event, "host") == 0) {
+        before_host(service, client, facts, process);
+    } else if (strcmp(facts->event, "tcp:connect") == 0) {
+        before_connection(service, client, facts, process);
+    } else if (strcmp(facts->event, "tcp:close") == 0) {
+        after_connection(service, process);
+        client_append(client, "ok\n");
+    } else if (strcmp(facts->event, "smtp:connect") == 0 ||
+               strcmp(facts->event, "smtp:ehlo") == 0) {
+        at_greeting(service, client, facts, &process->exim->transport);
+    } else {
+        client_append(client, "ok\n"); /* a later Exim can have further events */
+    }
+}
+
+void exim_answer(struct service *service, struct client *client, char *words) {
+    struct facts facts;
+    const char *wrong = parse_facts(&facts, words);
+    set_request(client, &facts);
+    if (strcmp(facts.event, "address") == 0) {
+        before_routing(service, client, &facts);
+    } else if (is_for_other_segment(service, &facts)) {
+        client_append(client, "no mail waits: give slotshare-socket the --name and --directory "
+                              "that SLOTSHARE_SETTINGS has\n");
+    } else if (strcmp(facts.event, "check") == 0) {
+        answer_check(service, client, wrong);
+    } else if (strncmp(facts.event, "msg:", strlen("msg:")) == 0) {
+        report_failure(service, client, &facts);
+    } else {
+        answer_step(service, client, &facts);
+    }
+}

@@ -1,0 +1,228 @@
+/* SPDX-License-Identifier: MIT */
+/* A transport of a delivery: give it the reserved slot or another one, and count its message. Once
+ * it has been refused a host, it is refused all further ones, so that mail stays off a backup. */
+#include <inttypes.h>
+#include <stdio.h>
+#include <string.h>
+
+#include "tools/slotshare-socket/exim_delivery.h"
+
+enum { WAIT_MS = 60000, GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
+
+/* If a refused address has a retry record that is due, Exim renews that one (smtp.c:5767). Other
+ * mail would skip the address for a second, and go to the backup. So it is refused until this time,
+ * in ms. */
+static int64_t renewed_until[ADDRESSES];
+
+static bool is_refused(const struct transport *transport) {
+    return transport->verdict >= HOST_RENEWED;
+}
+
+static void refuse(struct service *service, const struct request *request,
+                   struct transport *transport) {
+    struct parent *parent = parent_of(service, request);
+    struct part *part = part_of(request);
+    transport->verdict = HOST_REFUSED;
+    part->is_postponed = true;
+    if (part->probe.host != 0) {
+        part->stopped_host = part->probe.host;
+    }
+    parent_add_name(parent, REFUSED_HOST, request->to.host);
+    parent_add_name(parent, REFUSED_DOMAIN, request->to.domain);
+    if (parent != NULL && parent->is_in_fallback) { /* Exim has regrouped the addresses */
+        parent->is_incomplete = true;
+    }
+}
+
+static void on_refusal(struct service *service, struct client *client, int result) {
+    struct exim_process *process = exim_find_process(service, client->pid);
+    if (result_holds_mail(&client->request, result) && process != NULL) {
+        part_postpone(&client->request);
+        refuse(service, &client->request, &process->transport);
+        process->transport.verdict = HOST_RENEWED;
+        renewed_until[process->transport.address % ADDRESSES] = service_clock() + RENEWED_MS;
+    }
+    answer_no_slot(service, client, result);
+}
+
+static const struct request_hooks delivery_hooks = {describe_lease, on_refusal};
+static const struct request_hooks callout_hooks = {NULL, answer_no_slot};
+
+/* ---- choosing a host ---- */
+
+/* Batches of one part can have different hosts, so prefer a reservation with the same limits. */
+static void claim_reservation(struct service *service, const struct request *request,
+                              const struct process *process) {
+    const uint64_t part = part_of(request)->key, limits = key_of_limits(service, request);
+    struct lease *best = NULL;
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        if (!lease->over && lease->exim.part == part &&
+            (best == NULL || best->exim.limits != limits || lease->exim.limits == limits)) {
+            best = lease;
+        }
+    }
+    if (best != NULL) {
+        best->exim.part = 0;
+        best->process = process;
+    }
+}
+
+/* retry_include_ip_address. Exim expands it before it tries or skips an address, and again after a
+ * failure if the address has had no retry record. */
+void before_host(struct service *service, struct client *client, const struct facts *facts,
+                 struct process *process) {
+    const struct request *request = &client->request;
+    struct transport *transport = &process->exim->transport;
+    struct parent *parent = parent_of(service, request);
+    const uint64_t address = exim_hash(facts->address, exim_hash(request->to.host, 0));
+    const bool is_new = address != transport->address;
+    if (transport->address == 0) {
+        struct probe *probe = &part_of(request)->probe;
+        probe->transport = probe->transport != 0 ? probe->transport : client->pid;
+        claim_reservation(service, request, process);
+    }
+    if (transport->verdict == HOST_RENEWED && !is_new) {
+        renewed_until[address % ADDRESSES] = 0;
+    }
+    /* Exim silently skips a host that was refused for another batch (retry.c:161), unless it has
+     * another key. If it skips a doubtful host even so, that is a refusal for this batch, too. */
+    if (transport->verdict != HOST_ALLOWED || facts->is_refused ||
+        (is_new && renewed_until[address % ADDRESSES] > service_clock())) {
+        refuse(service, request, transport);
+    } else if (is_new && (parent == NULL || parent->is_incomplete ||
+                          parent_has_name(parent, REFUSED_HOST, request->to.host))) {
+        transport->verdict = HOST_DOUBTFUL;
+        part_of(request)->is_postponed = true;
+        parent_add_name(parent, REFUSED_DOMAIN, request->to.domain);
+    }
+    transport->address = address;
+    transport->step = TRANSPORT_CHOOSING;
+    client_append(client, transport->verdict == HOST_ALLOWED ? "ok\n" : "no\n");
+}
+
+/* ---- a connection ---- */
+
+/* A lease that is tied keeps its slot as long as the connection lasts. */
+static void end_leases(struct service *service, struct process *process) {
+    struct transport *transport = &process->exim->transport;
+    for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
+        if (lease->process != process) {
+            continue;
+        }
+        if (lease->exim.message_key != 0 && !booking_is_reserved(&lease->booking) &&
+            lease->until > service_clock()) {
+            (void)snprintf(transport->counted, sizeof transport->counted, "%" PRIx64,
+                           lease->exim.message_key);
+        }
+        lease_end(lease);
+    }
+    (void)lease_sweep(service, &service->leases);
+}
+
+/* Count the message of a lease, unless that has been done. */
+static void count_message(struct service *service, struct client *client,
+                          const struct lease *lease) {
+    if (lease == NULL || !booking_is_reserved(&lease->booking)) {
+        client_append(client, "ok\n");
+        return;
+    }
+    memcpy(client->lease_id, lease->id, sizeof client->lease_id);
+    client->request.id = client->lease_id;
+    client->request.recipients = lease->exim.recipients;
+    client->request.hooks = &delivery_hooks;
+    client->deadline = service_clock() + GREETED_MS;
+    answer_send_request(service, client);
+}
+
+/* Is this the reservation for such a connection, or the slot of an unreachable address? */
+static bool lease_fits(struct service *service, const struct lease *lease,
+                       const struct request *request) {
+    return lease != NULL && lease->until > service_clock() &&
+           lease->segment == service->segment.generation &&
+           lease->exim.recipients >= request->recipients && lease->exim.limits != 0 &&
+           lease->exim.limits == key_of_limits(service, request);
+}
+
+/* Can the message be counted at the greeting? With TLS on connect, that has no event. If Exim
+ * pipelines, it ignores a refusal there (smtp.c:760). */
+static bool greeting_can_refuse(const struct facts *facts, const struct transport *transport) {
+    enum { SMTP = 25, SUBMISSION = 587, OTHER = 2525 };
+    return !facts->is_callout && !transport->pipelines &&
+           (facts->port == SMTP || facts->port == SUBMISSION || facts->port == OTHER);
+}
+
+/* tcp:connect */
+void before_connection(struct service *service, struct client *client, const struct facts *facts,
+                       struct process *process) {
+    struct request *request = &client->request;
+    struct transport *transport = &process->exim->transport;
+    struct lease *lease = find_own_lease(service, client);
+    request->recipients = estimate_recipients(facts, 2);
+    request->sends = !greeting_can_refuse(facts, transport);
+    request->waiters = request->burst = 0;
+    if (facts->is_callout) {
+        end_leases(service, process);
+        request->wait_ms = facts->request.wait_ms;
+        take_slot(service, client, &callout_hooks);
+        return;
+    }
+    if (is_refused(transport) || facts->is_refused) {
+        const struct part *part = part_of(request);
+        end_leases(service, process);
+        refuse(service, request, transport);
+        request->to.host = part->host[0] != '\0' ? part->host : request->to.host;
+        answer_no_slot(service, client, SLOTSHARE_FULL);
+        return;
+    }
+    struct host_notes *notes = notes_of_host(request->to.host);
+    notes->has_failed = false;
+    notes->has_alias = request->alias != NULL;
+    transport->verdict = HOST_ALLOWED;
+    transport->step = TRANSPORT_CONNECTING;
+    if (lease_fits(service, lease, request)) {
+        lease->until = INT64_MAX;
+        lease->exim.recipients = request->recipients;
+        count_message(service, client, request->sends ? lease : NULL);
+        return;
+    }
+    end_leases(service, process);
+    request->counted = transport->counted;
+    request->wait_ms = WAIT_MS;
+    take_slot(service, client, &delivery_hooks);
+}
+
+/* Without this, the slot lasts until tcp:close, or until the process ends. */
+static void tie_to_connection(struct lease *lease, const char *text) {
+    struct connection_ends ends;
+    if (lease != NULL && text != NULL && connection_parse_endpoints(&ends, text) &&
+        connection_state(&ends) != CONNECTION_UNKNOWN) {
+        lease->tied = true;
+        lease->ends = ends;
+    }
+}
+
+/* smtp:connect and smtp:ehlo */
+void at_greeting(struct service *service, struct client *client, const struct facts *facts,
+                 struct transport *transport) {
+    struct lease *lease = find_own_lease(service, client);
+    const bool is_banner = !facts->is_callout && strcmp(facts->event, "smtp:connect") == 0;
+    if (is_banner && transport->step == TRANSPORT_UNKNOWN) { /* so its message was not counted */
+        refuse(service, &client->request, transport);
+        client_append(client, "no mail waits, because slotshare-socket has just restarted\n");
+    } else if (is_banner && transport->step == TRANSPORT_CHOOSING) {
+        transport->pipelines = true; /* only then does this event precede tcp:connect */
+        client_append(client, "ok\n");
+    } else {
+        struct probe *probe = &part_of(&client->request)->probe;
+        probe->host = probe->transport == client->pid ? 0 : probe->host;
+        tie_to_connection(lease, client->request.ends);
+        count_message(service, client, lease);
+    }
+}
+
+/* tcp:close */
+void after_connection(struct service *service, struct process *process) {
+    process->exim->transport.step = TRANSPORT_CHOOSING;
+    process->exim->transport.pipelines = false;
+    end_leases(service, process);
+}

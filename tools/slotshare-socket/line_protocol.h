@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** The steps of the line protocol, for code that builds on it (exim.h). Those named answer_* take
+ * client->request, and either append an answer or make the client wait. */
+#include "tools/slotshare-socket/service.h"
+
+/** What becomes of a request that the service has made up for a client. */
+struct request_hooks {
+    /** It has got this lease, and the answer "ok". NULL: nothing */
+    void (*granted)(struct service *, const struct client *, struct lease *);
+    /** Answer it, because it has got no slot, or its message cannot be counted. */
+    void (*refused)(struct service *, struct client *, int result);
+};
+
+void answer_take_slot(struct service *service, struct client *client);
+void answer_send_request(struct service *service, struct client *client);
+void answer_report_request(struct service *service, struct client *client);
+
+/** Let retry_waiting_requests() call `resume` soon. @return false: the client's time is over */
+bool schedule_request_retry(struct service *service, struct client *client,
+                            void (*resume)(struct service *, struct client *));
+
+/** Read the limits of a request. @return as limits_read() */
+int explain_request(struct service *service, const struct request *request,
+                    struct slotshare_explanation *why, struct limits_view *limits);
+
+/** Is a slot for this request free, or worth waiting for? @return as slotshare_acquire() */
+int look_for_slot(struct service *service, const struct request *request);
+
+/** Find a lease of this client or its process. Without an id in the request, that is the newest one
+ * that is not tied. @return NULL: none */
+struct lease *find_own_lease(const struct service *service, const struct client *client);
