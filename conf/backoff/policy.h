@@ -2,14 +2,22 @@
 #pragma once
 /**
  * The back-off policy: which counter to throttle when a receiver complains, how far, and how it
- * recovers. Receivers do not publish their limits, so slotshare finds them by multiplicative
- * decrease, followed by a binary search.
+ * rises again. Receivers do not publish their limits, and change them.
  *
- * A throttled counter stays at its lower limit for the time that the option back_off sets. The
- * limit then rises by one step every quarter of that time, until it is back at its old value. If a
- * step provokes new complaints, the limit returns to the previous step, and further steps bisect
- * the interval between the two. The search thus ends close to the number that the receiver accepts.
- * The limit stays there for the whole back-off time, and then probes a little higher.
+ * A throttle *holds* at the number that the receiver has accepted, and *probes* above it from time
+ * to time. A probe begins with one more. Each further step is twice the last, but at most half of
+ * the limit. If one is refused, the throttle returns to the step before. If the probe has gained
+ * nothing, the next hold is longer.
+ *
+ * By default, the throttle *learns*: it holds at the connections that were open and not refused. A
+ * probe begins only when the limit is in use, so a quiet night proves nothing, and loses nothing.
+ * No host of a cluster knows at once what the others have open. So such a throttle first
+ * *measures*: each host keeps to what was accepted of its own connections (throttle.h), and after
+ * BACK_OFF_SUM_MS the sum of all hosts is the limit.
+ *
+ * `back_off = N% for TIME` is a penalty instead, and so is the default after "too fast", where the
+ * open connections say nothing. The throttle holds at N% of them for TIME. Its steps come by the
+ * clock, every quarter of TIME, and are as large as possible until one is refused.
  *
  * A throttle is represented as a struct conf_override of one counter, and is stored by
  * shm/table/throttle.h. Older releases overrode whole sections instead. Such overrides are still
@@ -60,16 +68,67 @@ static inline bool back_off_applies_to_window(uint32_t seconds, struct conf_back
 unsigned back_off_score_limit_to_throttle(const struct ruleset *rules,
                                           const struct ruleset_match *match, bool fast);
 
-/** Return how long the current recovery step of a throttle lasts. */
-uint64_t back_off_recovery_step_ms(const struct conf_override *override);
+enum {
+    BACK_OFF_SUM_MS = 2500, /**< after which a host knows what the others have open */
+    BACK_OFF_LEARNS_PERCENT = 99,
+    BACK_OFF_LEARNS_S = 3 * 86400, /**< until a number that is not used is forgotten */
+};
 
-/** Return whether the current step probes above the highest limit that is known to be accepted. */
-bool back_off_is_probing_higher_limit(const struct conf_override *override);
+/** The default of back_off. Releases that do not learn read it as "one fewer, for three days". */
+static inline struct conf_back_off back_off_default(void) {
+    return (struct conf_back_off){BACK_OFF_LEARNS_PERCENT, BACK_OFF_LEARNS_S};
+}
 
-/** Lower a throttle, or the configured limit that it starts from, because the receiver found `open`
- * connections too many (UINT32_MAX: as many as the limit). Its times do not change. */
-void back_off_decrease(struct conf_override *override, uint32_t open);
+static inline bool back_off_learns(struct conf_back_off by) {
+    return by.percent == BACK_OFF_LEARNS_PERCENT && by.seconds == BACK_OFF_LEARNS_S;
+}
 
-/** At the end of a recovery step, raise the throttle to the next step, which begins at that time.
- * @return false: the next step is the former limit, so the override ends; it is unchanged. */
-bool back_off_recover_step(struct conf_override *override);
+/** Return the setting for a reply that tells no number of connections. */
+static inline struct conf_back_off back_off_as_penalty(struct conf_back_off by) {
+    return back_off_learns(by) ? (struct conf_back_off){50, 3600} : by;
+}
+
+/** Return whether the limit is provisional, because the sum of all hosts is not known yet. */
+static inline bool back_off_is_measuring(const struct conf_override *throttle) {
+    return back_off_learns(throttle->lowered.by) && throttle->lowered.good == 0;
+}
+
+/** Return whether the limit is above the highest one that is known to be accepted. */
+static inline bool back_off_is_probing(const struct conf_override *throttle) {
+    return throttle->lowered.good > 0 && throttle->lowered.good < throttle->limit;
+}
+
+/** Return whether a throttle that learns is at a step that is not worth a line in a log. */
+static inline bool back_off_is_provisional(const struct conf_override *throttle) {
+    return back_off_learns(throttle->lowered.by) && throttle->lowered.good != throttle->limit;
+}
+
+/** Return how long the current step of a throttle lasts, unless a reply or its use ends it. */
+uint64_t back_off_step_ms(const struct conf_override *throttle);
+
+/** Return when the current step began, on the clock of `ms`. It can be before that clock's 0. */
+static inline int64_t back_off_step_began_ms(const struct conf_override *throttle) {
+    return (int64_t)throttle->ms - (int64_t)back_off_step_ms(throttle);
+}
+
+/** A refusal that counts, and what is known at that moment. */
+struct back_off_refusal {
+    struct conf_back_off by;
+    uint32_t open;     /**< on all hosts, with the refused connections */
+    uint32_t accepted; /**< of this host's connections */
+    bool shared;       /**< other hosts use the counter, too */
+    uint64_t now;      /**< on the clock of `ms` */
+};
+
+/** Lower a throttle, or the configured limit that it starts from. `until` does not change.
+ * @return false: the refusal tells nothing new */
+bool back_off_lower(struct conf_override *throttle, const struct back_off_refusal *refusal);
+
+/** Let a throttle that learns see how many connections are open on all hosts. That can end its
+ * measurement, begin a probe, or make it `over`. `until` does not change.
+ * @return whether it has changed */
+bool back_off_observe_use(struct conf_override *throttle, uint32_t open, uint64_t now);
+
+/** When the time of a step is up, raise the throttle to the next step, which begins at that time.
+ * @return false: there is none, so the throttle ends; it is unchanged. */
+bool back_off_recover_step(struct conf_override *throttle);

@@ -7,12 +7,12 @@
 #include "conf/backoff/classify_reply.h"
 #include "conf/base/name.h"
 #include "shm/api/handle.h"
-#include "shm/api/readonly_view.h"
 #include "shm/api/report_blocked.h"
 #include "shm/limits/caps.h"
 #include "shm/limits/recount.h"
 #include "shm/segment/atomic_copy.h"
 #include "shm/table/counter.h"
+#include "shm/table/slot.h"
 #include "shm/wait/wait.h"
 
 enum {
@@ -20,19 +20,12 @@ enum {
     FEW = 5, /* connections, of which REFUSED_OF_FEW are enough */
     REFUSED_OF_FEW = 2,
     WITHIN_MS = 300000,
-    SUM_MS = 2500,    /* after which this node knows what the others have open */
     PAUSE_MS = 60000, /* at most */
     QUICK = 4,
     SLOWEST = 12,
 };
 
 /* ---- deciding ---- */
-
-/* Return how many connections the counter has on all hosts, as far as this one knows. */
-static uint32_t count_open_connections(const struct segment *segment, uint32_t index) {
-    const struct counter *counter = &segment->counters[index];
-    return (uint32_t)readonly_cluster_in_use(counter, counter_in_use(segment, counter));
-}
 
 /* Return whether enough connections of this counter were refused since then.
  * @param open  of the counter now; it becomes the most that were open */
@@ -59,12 +52,36 @@ static bool has_enough_refusals_to_throttle(const struct segment *segment, uint6
     return tags >= (*open <= FEW ? REFUSED_OF_FEW : REFUSED);
 }
 
+/* Return how many of this node's connections to the counter the receiver has not refused. */
+static uint32_t count_accepted_here(const struct segment *segment, uint32_t index,
+                                    const struct report *latest, int32_t limit) {
+    uint32_t record[REPORTS + 1] = {latest->record};
+    uint32_t refused = latest->record != 0;
+    for (uint32_t i = 0; i < REPORTS; i++) {
+        struct report note;
+        bool counts =
+            atomic_copy_load_row(&note, segment->reports[i].word, sizeof note) != 0 &&
+            note.counter == latest->counter && note.at + WITHIN_MS > latest->at &&
+            slot_is_held(segment, (slotshare_slot){.record = note.record - 1, .tag = note.tag});
+        for (uint32_t r = 0; r < refused; r++) {
+            counts = counts && record[r] != note.record;
+        }
+        if (counts) {
+            record[refused++] = note.record;
+        }
+    }
+    const uint32_t here = (uint32_t)counter_in_use(segment, &segment->counters[index]);
+    if (refused == 0 && here >= (uint32_t)limit) {
+        refused = 1; /* its slot was released, and the next connection has taken it */
+    }
+    return here > refused ? cap_min(here - refused, CONF_LIMIT_MAX) : 0;
+}
+
 /* Return since when replies count after this throttle. */
 static uint64_t end_of_throttle_hold_down(const struct conf_override *found, bool observed) {
-    const uint64_t step =
-        found->over ? throttle_tombstone_ms(found) : back_off_recovery_step_ms(found);
+    const uint64_t step = found->over ? throttle_tombstone_ms(found) : back_off_step_ms(found);
     const uint64_t began = found->ms > step ? found->ms - step : 0;
-    if (found->over || back_off_is_probing_higher_limit(found)) {
+    if (found->over || back_off_is_probing(found) || back_off_learns(found->lowered.by)) {
         return began + (observed ? PAUSE_MS : 0);
     }
     const uint32_t times = found->lowered.times < SLOWEST ? found->lowered.times : SLOWEST;
@@ -122,29 +139,28 @@ bool back_off_apply(const struct segment *segment, uint32_t index,
 
 /* Store a reply to a counter, and throttle that counter if there are enough. Of a limit that is
  * only observed, store a throttle that is over, for the log. @param node  that got the reply */
-static void record_reply_and_throttle(const struct segment *segment,
+static void record_reply_and_throttle(const struct segment *segment, const struct ruleset *rules,
                                       const struct ruleset_match *match, uint32_t index,
-                                      const char *node, struct report *note) {
+                                      const char *node, bool fast, struct report *note) {
     struct conf_override next;
     const bool known = throttle_read(segment, index, &next);
     const bool again = known && !next.over;
     const uint64_t now = clock_boot();
     const uint64_t pause_end = known ? end_of_throttle_hold_down(&next, match->observed) : 0;
+    const bool counts_open = !fast && !conf_is_rate_limit(match->option);
+    struct back_off_refusal refusal = {
+        .by = counts_open ? match->back_off : back_off_as_penalty(match->back_off),
+        .open = throttle_count_open(segment, index),
+        .shared = ruleset_summary(rules).clustered && !conf_is_per_node(match->option) &&
+                  !match->observed,
+        .now = now};
+    /* Such a throttle needs no further proof, so the node that gets a reply acts on it. */
+    const bool learning = again && back_off_learns(next.lowered.by) && back_off_learns(refusal.by);
     /* A closed limit says nothing about what was open before it closed. */
     if (match->overridden || match->limit == 0 || match->back_off.seconds == 0 ||
-        (again && !conf_is_back_off(&next)) || note->at < pause_end) {
+        (again && !conf_is_back_off(&next)) || note->at < pause_end ||
+        (learning && note->node != 0)) {
         caps_apply_throttle(segment, index); /* if its process has died before it did so */
-        return;
-    }
-    uint32_t open = count_open_connections(segment, index);
-    open = note->in_use = note->in_use > open ? note->in_use : open;
-    note->counter = counter_unique_id(segment, index);
-    const uint64_t number = claim_row_in_reply_ring(segment, now);
-    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
-    doorbell_ring(segment->header);
-    if (!has_enough_refusals_to_throttle(segment, note->counter,
-                                         now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end,
-                                         &open)) {
         return;
     }
     if (!again) {
@@ -152,19 +168,33 @@ static void record_reply_and_throttle(const struct segment *segment,
     }
     next.limit =
         cap_decode_limit(cap_min(cap_encode_limit(next.limit), cap_encode_limit(match->limit)));
-    next.lowered.before = next.limit;
-    next.lowered.by = match->back_off;
-    next.lowered.goal = match->limit;
-    /* A limit that was lowered before follows from what was open then. */
-    back_off_decrease(&next, again ? UINT32_MAX : cap_min(open, CONF_LIMIT_MAX));
+    refusal.open = note->in_use = note->in_use > refusal.open ? note->in_use : refusal.open;
+    note->counter = counter_unique_id(segment, index);
+    refusal.accepted = count_accepted_here(segment, index, note, next.limit);
+    if (refusal.shared && back_off_learns(refusal.by) && note->node == 0) {
+        note->accepted = refusal.accepted + 1;
+    }
+    const uint64_t number = claim_row_in_reply_ring(segment, now);
+    atomic_copy_store_row(segment->reports[number % REPORTS].word, number, note, sizeof *note);
+    doorbell_ring(segment->header);
+    const uint64_t since = now > pause_end + WITHIN_MS ? now - WITHIN_MS : pause_end;
+    const bool proven =
+        learning || has_enough_refusals_to_throttle(segment, note->counter, since, &refusal.open);
+    refusal.open = cap_min(refusal.open, CONF_LIMIT_MAX);
+    if (!proven || !back_off_lower(&next, &refusal)) {
+        caps_apply_throttle(segment, index); /* for note->accepted */
+        return;
+    }
     next.over = match->observed;
+    next.lowered.goal = match->limit;
     next.lowered.at = (uint64_t)time(NULL);
-    next.ms = now + back_off_recovery_step_ms(&next);
-    next.until = next.lowered.at + back_off_recovery_step_ms(&next) / 1000;
+    next.until = next.lowered.at + back_off_step_ms(&next) / 1000;
     (void)snprintf(next.lowered.node, sizeof next.lowered.node, "%.*s", SLOTSHARE_BINDING_MAX,
                    node);
     memcpy(next.lowered.reply, note->reply, sizeof note->reply);
-    (void)back_off_apply(segment, index, &next, false);
+    if (!back_off_apply(segment, index, &next, false)) {
+        caps_apply_throttle(segment, index);
+    }
 }
 
 bool back_off_correct_throttle(const struct segment *segment, const struct throttle_entry *found) {
@@ -180,13 +210,20 @@ bool back_off_correct_throttle(const struct segment *segment, const struct throt
         next = (struct conf_override){.over = true, .last = next.last};
         return back_off_apply(segment, found->index, &next, false);
     }
+    if (back_off_learns(next.lowered.by)) {
+        const bool changed = throttle_observe_use(segment, found->index);
+        if (changed) {
+            caps_apply_throttle(segment, found->index);
+        }
+        return changed;
+    }
     const bool recent = next.lowered.times == 1 && next.lowered.bad == 0 &&
-                        next.ms + SUM_MS > clock_boot() + back_off_recovery_step_ms(&next);
+                        (int64_t)clock_boot() < back_off_step_began_ms(&next) + BACK_OFF_SUM_MS;
     if (!recent) {
         return false;
     }
     const uint32_t open =
-        cap_min(count_open_connections(segment, found->index), cap_encode_limit(match.limit));
+        cap_min(throttle_count_open(segment, found->index), cap_encode_limit(match.limit));
     next.limit = (int32_t)((uint64_t)open * next.lowered.by.percent / 100);
     return next.limit > found->override.limit &&
            back_off_apply(segment, found->index, &next, false);
@@ -248,15 +285,16 @@ static int throttle_for_reply(const struct segment *segment,
         if (best[i] != NULL && rank[i] >= rank[1 - i] &&
             counter_find(segment, best[i]->counter, best[i]->length, &index, &generation) ==
                 SLOTSHARE_OK) {
-            record_reply_and_throttle(segment, best[i], index, ruleset_summary(&rules).node, &copy);
+            record_reply_and_throttle(segment, &rules, best[i], index, ruleset_summary(&rules).node,
+                                      fast, &copy);
         }
     }
     return SLOTSHARE_OK;
 }
 
-/* tag: differs between connections. @return as slotshare_report_closed() */
+/* note: has the fields that tell connections apart. @return as slotshare_report_closed() */
 static int report_reply(slotshare *handle, const struct slotshare_connection *connection,
-                        uint64_t tag, const char *reply) {
+                        struct report note, const char *reply) {
     if (connection == NULL || reply == NULL) {
         return SLOTSHARE_EINVAL;
     }
@@ -268,7 +306,7 @@ static int report_reply(slotshare *handle, const struct slotshare_connection *co
     /* If two reloads replace this rule set meanwhile, one reply is misread. */
     const enum reply_meaning means = reply_classify(&now, reply, NULL);
     const bool fast = means == REPLY_TOO_FAST;
-    struct report note = {.tag = tag, .at = clock_boot()};
+    note.at = clock_boot();
     back_off_sanitize_reply(note.reply, reply);
     struct ruleset_matches names; /* resolved only to check them */
     const int result = fast || means == REPLY_TOO_MANY
@@ -291,8 +329,9 @@ int slotshare_report(slotshare *handle, slotshare_slot slot, const char *reply) 
     if (handle == NULL) {
         return SLOTSHARE_EINVAL;
     }
+    const struct report note = {.tag = slot.tag, .record = (uint32_t)slot.record + 1};
     return read_connection_names(&handle->segment, slot, text, &connection)
-               ? report_reply(handle, &connection, slot.tag, reply)
+               ? report_reply(handle, &connection, note, reply)
                : SLOTSHARE_ESTALE;
 }
 
@@ -304,7 +343,7 @@ int slotshare_report_closed(slotshare *handle, const struct slotshare_connection
     /* relaxed: any number that no other report has */
     const uint64_t tag =
         atomic_load_explicit(&handle->segment.header->reports, memory_order_relaxed);
-    return report_reply(handle, connection, tag, reply);
+    return report_reply(handle, connection, (struct report){.tag = tag}, reply);
 }
 
 /* ---- in a cluster ---- */
@@ -346,6 +385,8 @@ void back_off_add_report(const struct segment *segment, uint32_t index, const ch
     back_off_sanitize_reply(note.reply, report->reply);
     if (ruleset_resolve_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
         back_off_score_limit_to_throttle(&rules, &match, true) > 0) {
-        record_reply_and_throttle(segment, &match, index, node, &note);
+        /* Only the beginning of the reply is known here. */
+        const bool fast = reply_classify(&rules, note.reply, NULL) == REPLY_TOO_FAST;
+        record_reply_and_throttle(segment, &rules, &match, index, node, fast, &note);
     }
 }

@@ -235,7 +235,9 @@ static void find_throttle_ceiling(const struct segment *segment, const struct ru
     setup->lowered = cap_min((uint32_t)lowered.limit, cap_encode_limit(match->limit)) + 1;
     setup->until = lowered.until;
     memcpy(setup->reply, lowered.lowered.reply, sizeof setup->reply);
-    const uint32_t most = cap_min(setup->lowered - 1, throttle_get_ceiling(segment, index)) + 1;
+    const uint32_t here =
+        cap_min(throttle_get_ceiling(segment, index), throttle_accepted_here(segment, index));
+    const uint32_t most = cap_min(setup->lowered - 1, here) + 1;
     setup->ceiling = setup->ceiling != 0 ? cap_min(setup->ceiling, most) : most;
 }
 

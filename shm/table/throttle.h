@@ -2,9 +2,9 @@
 #pragma once
 /**
  * A *throttle* is a temporary lower limit of one counter, caused by a receiver's reply or set by an
- * operator. It is a row of a table in the segment, to which the counter points. The steps by which
- * it recovers are computed from the clock (conf/backoff/policy.h), so no process has to raise or
- * end it.
+ * operator. It is a row of a table in the segment, to which the counter points. Its steps
+ * (conf/backoff/policy.h) are computed from the clock, or taken by a process that finds the counter
+ * full, so they need no daemon.
  *
  * A throttle is not part of the configuration and never exceeds the configured limit, so it needs
  * no agreement. Bridges gossip their throttles, and the last writer wins. Each node enforces a
@@ -55,6 +55,19 @@ bool throttle_store(const struct segment *segment, uint32_t index,
  * be sent. Then call caps_apply_throttle(). */
 void throttle_raise_to_fit_message(const struct segment *segment, uint32_t index,
                                    uint32_t recipients);
+
+/** Return how many connections the counter has on all hosts, as far as this one knows. */
+uint32_t throttle_count_open(const struct segment *segment, uint32_t index);
+
+/** Apply back_off_observe_use() to the throttle of a counter, if it has one.
+ * @return true: it has changed, so call caps_apply_throttle() */
+bool throttle_observe_use(const struct segment *segment, uint32_t index);
+
+/** Return how many of this node's connections the receiver kept, if it has just refused one of a
+ * shared counter; otherwise UINT32_MAX. The node opens no more than that until the cluster has the
+ * new limit. So it does not replace refused connections, and the sum of all nodes is what the
+ * receiver accepts. */
+uint32_t throttle_accepted_here(const struct segment *segment, uint32_t index);
 
 /** Return how much of a throttled counter this node may use, whatever its share is: see
  * shm/control/ceiling.h. UINT32_MAX: all of it. */

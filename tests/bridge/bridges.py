@@ -107,7 +107,7 @@ class Worker:
         return ended, left
 
     def report(self, count):
-        """The receiver says to so many of its connections that too many are open."""
+        """The receiver says to so many of its latest connections that too many are open."""
         self.ask(f"report {count}")
 
     def explain(self):

@@ -90,7 +90,7 @@ static int shed(struct holder *holder) {
 
 static int report(const struct holder *holder, long count) {
     for (long i = 0; i < count; i++) {
-        int result = slotshare_report(holder->handle, holder->slot[i],
+        int result = slotshare_report(holder->handle, holder->slot[holder->held - 1 - i],
                                       "421 4.7.0 Too many concurrent connections");
         if (result <= SLOTSHARE_REPLY_OTHER) {
             return broken("report", result);

@@ -141,7 +141,7 @@ class InACluster(Case):
 
     def test_replies_and_single_counters(self) -> None:
         each = '[limit "each"]\nhosts = *.example.org\ncount_per = host\ncluster_max_outbound_connections = 9\n'
-        with Cluster(limits=limits() + each) as cluster:
+        with Cluster(limits=limits() + each + "[defaults]\nback_off = 50% for 1h\n") as cluster:
             a, b, _ = nodes = cluster.nodes
             worker = cluster.worker(1)
             cluster.take_until([worker], 12, 12)

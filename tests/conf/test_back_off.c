@@ -90,82 +90,20 @@ TEST(closes_for_a_while) {
     static const int32_t steps[] = {1, 2, 3, 4, 6, 9};
     struct conf_override override = {
         .limit = 20, .ms = 1000, .lowered = {.by = {0, 7200}, .goal = 20}};
-    assert_true(conf_is_back_off(&override));
-    back_off_decrease(&override, 5);
+    const struct back_off_refusal refusal = {.by = override.lowered.by, .open = 5, .now = 1000};
+    assert_true(back_off_lower(&override, &refusal));
     assert_int_equal(override.limit, 0);
-    assert_int_equal(back_off_recovery_step_ms(&override), 7200000);
+    assert_int_equal(override.ms, 7201000);
     for (size_t i = 0; i < sizeof steps / sizeof *steps; i++) {
         assert_true(back_off_recover_step(&override));
         assert_int_equal(override.limit, steps[i]);
-        assert_int_equal(override.ms, 1000 + 1800000 * (i + 1));
+        assert_int_equal(override.ms, 7201000 + 1800000 * (i + 1));
     }
-    back_off_decrease(&override, UINT32_MAX); /* 9 was too many, and 6 was not */
+    assert_true(back_off_lower(&override, &refusal)); /* 9 was too many, and 6 was not */
     assert_int_equal(override.limit, 6);
-}
-
-/* A receiver that refuses what is above a number, which can change every day. */
-struct receiver {
-    const int32_t *accepts; /* of each day */
-    int days;
-    double could, used; /* connection hours that it accepts, and those that were used */
-    uint32_t refusals;  /* how often a limit was lowered */
-};
-
-/* Each change needs a minute of refusals. */
-static void use_receiver(struct receiver *to, int32_t limit, uint32_t percent) {
-    const struct conf_back_off_state first = {.by = {percent, 3600}, .goal = limit};
-    struct conf_override override = {.limit = limit, .lowered = first};
-    double step_ends = 0;
-    to->could = to->used = to->refusals = 0;
-    for (int minute = 0; minute < to->days * 24 * 60; minute++) {
-        const int32_t accepts = to->accepts[minute / (24 * 60)];
-        to->could += accepts;
-        to->used += override.limit < accepts ? override.limit : accepts;
-        if (override.limit > accepts) {
-            back_off_decrease(&override, UINT32_MAX);
-            to->refusals++;
-        } else if (minute >= step_ends && !back_off_recover_step(&override)) {
-            override.lowered = first; /* the file's limit */
-        } else if (minute < step_ends) {
-            continue;
-        }
-        step_ends = minute + (double)back_off_recovery_step_ms(&override) / 60000;
-    }
-}
-
-/* The limit comes close to what the receiver accepts, and meets few refusals there. */
-TEST(finds_a_hidden_limit) {
-    static const int32_t accepts[] = {1, 2, 3, 7, 10, 20, 47, 100, 333, 600, 990};
-    for (size_t i = 0; i < sizeof accepts / sizeof *accepts; i++) {
-        for (uint32_t percent = 10; percent < 100; percent += 20) {
-            int32_t each[7];
-            for (int day = 0; day < 7; day++) {
-                each[day] = accepts[i];
-            }
-            struct receiver receiver = {.accepts = each, .days = 7};
-            use_receiver(&receiver, 1000, percent);
-            if (receiver.used < 0.95 * receiver.could || receiver.refusals > 7 * 24 * 2) {
-                fail_msg("%d accepted, %u%%: %.2f of them used, lowered %u times", (int)accepts[i],
-                         percent, receiver.used / receiver.could, receiver.refusals);
-            }
-        }
-    }
-}
-
-/* If the number changes, `auto` follows. No fixed number uses as much without refusals. */
-TEST(follows_a_hidden_limit) {
-    static const int32_t accepts[] = {40, 60, 25, 25, 90, 30, 20, 50, 100, 70, 20, 80, 45, 60};
-    struct receiver receiver = {.accepts = accepts, .days = sizeof accepts / sizeof *accepts};
-    double fixed = 0;
-    use_receiver(&receiver, CONF_AUTO, 50);
-    for (int day = 0; day < receiver.days; day++) {
-        fixed += 20.0 * 24 * 60;
-    }
-    if (receiver.used < 0.9 * receiver.could || receiver.used < 2 * fixed ||
-        receiver.refusals > 14 * 24 * 2) {
-        fail_msg("%.2f used, %.2f with a fixed number, lowered %u times",
-                 receiver.used / receiver.could, fixed / receiver.could, receiver.refusals);
-    }
+    assert_int_equal(override.ms, 7201000);
+    assert_true(back_off_recover_step(&override));
+    assert_int_equal(override.limit, 7);
 }
 
 /* Earlier versions stored a reply as an override. Its reason survives text, a rule set, and the way

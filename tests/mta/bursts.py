@@ -16,7 +16,7 @@ def write_limit(limit: int) -> str:
 
 
 def make_cluster(limit: int) -> Cluster:
-    return Cluster(write_limit(limit), session="6", drain="2")
+    return Cluster(write_limit(limit) + "back_off = 50% for 1h\n", session="6", drain="2")
 
 
 def start_workers(cluster: Cluster) -> list[Worker]:

@@ -87,7 +87,7 @@ class World:
         self.began = time.time()
 
     def text(self):
-        return "".join(section.text(self.began) for section in self.sections)
+        return "[defaults]\nback_off = 50% for 1h\n" + "".join(section.text(self.began) for section in self.sections)
 
     def node_text(self, node):
         """Return the lines for the [node] of a node."""

@@ -11,22 +11,29 @@
 
 #define MAX "cluster_max_outbound_connections = "
 #define GOOGLE "[limit \"g\"]\nhosts = mx\ncount_per = binding\n" MAX "4\n"
+#define HALF "[defaults]\nback_off = 50% for 1h\n"
 #define RELAY "[limit \"r\"]\nhosts = mx\ncluster_outbound_throttle_recipients = 99/61\n"
 #define MANY "421 4.7.0 too many concurrent connections"
 #define FAST "421 4.7.0 unusual rate"
 
-static time_t clock_offset; /* in s, on all clocks */
+static time_t clock_offset;      /* in s, on all clocks */
+static uint64_t clock_stands_at; /* in s since the boot; 0: it runs */
 
 /* This replaces the function of the C library. */
 int clock_gettime(clockid_t id, struct timespec *out) {
     const int result = (int)syscall(SYS_clock_gettime, id, out);
     out->tv_sec += clock_offset;
+    if (clock_stands_at != 0 && id != CLOCK_REALTIME) {
+        *out = (struct timespec){.tv_sec = (time_t)clock_stands_at};
+    }
     return result;
 }
 
+/* Its default is a penalty, which does not depend on how many connections are refused. */
 static slotshare *open_with(struct place *place, const char *limits) {
-    char text[8192];
-    (void)snprintf(text, sizeof text, "[node]\nname = mta1\nowners = 16\nslots = 256\n%s", limits);
+    char text[16384];
+    (void)snprintf(text, sizeof text, "[node]\nname = mta1\nowners = 16\nslots = 256\n%s%s", HALF,
+                   limits);
     (void)unlink(place->segment);
     place_config(place, text);
     slotshare *handle = place_open(place);
@@ -188,6 +195,84 @@ PLACE_TEST(rises_by_the_clock, NULL) {
     assert_lowered(handle, "");
 }
 
+/* Open up to `most` connections at once to a receiver that refuses those above `accepts`, and
+ * close all. @return the number of refusals */
+static int burst(slotshare *handle, int most, int accepts) {
+    const struct slotshare_connection to = from("a");
+    slotshare_slot slot[32];
+    int count = 0;
+    while (count < most && slotshare_acquire(handle, &to, &slot[count]) == SLOTSHARE_OK) {
+        count++;
+    }
+    for (int i = accepts; i < count; i++) {
+        assert_int_equal(slotshare_report(handle, slot[i], MANY), SLOTSHARE_REPLY_TOO_MANY);
+    }
+    for (int i = 0; i < count; i++) {
+        assert_int_equal(slotshare_release(handle, slot[i]), SLOTSHARE_OK);
+    }
+    return count > accepts ? count - accepts : 0;
+}
+
+/* Without a bridge, the process that finds the limit full tries one more. */
+PLACE_TEST(learns_what_is_accepted, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
+    slotshare *handle = place_open(place);
+    clock_stands_at = clock_boot() / 1000 + 1;
+    assert_int_equal(burst(handle, 30, 7), 23);
+    assert_lowered(handle, "host:mx=7 ");
+    clock_stands_at += 86400;
+    assert_int_equal(burst(handle, 5, 7), 0);
+    assert_lowered(handle, "host:mx=7 ");
+    assert_int_equal(burst(handle, 30, 7) + burst(handle, 30, 7), 1);
+    assert_lowered(handle, "host:mx=7 ");
+    clock_stands_at += 11;
+    assert_int_equal(burst(handle, 30, 2), 5);
+    assert_lowered(handle, "host:mx=2 ");
+    for (int i = 0; i < 60; i++) {
+        clock_stands_at += 10;
+        (void)burst(handle, 30, 12);
+        (void)burst(handle, 30, 12);
+    }
+    assert_lowered(handle, "host:mx=12 ");
+    clock_stands_at += UINT64_C(4) * 86400;
+    assert_lowered(handle, "");
+    clock_stands_at = 0;
+}
+
+PLACE_TEST(learns_below_a_number, NODE_SMALL GOOGLE) {
+    slotshare *handle = place_open(place);
+    assert_int_equal(burst(handle, 30, 2), 2);
+    assert_lowered(handle, "limit:g,binding:a=2 ");
+}
+
+PLACE_TEST(too_fast_halves_by_default, NODE_SMALL GOOGLE) {
+    slotshare *handle = place_open(place);
+    assert_int_equal(send_all(handle, from("a"), 9, FAST), 4);
+    clock_offset += 3000;
+    assert_int_equal(send_all(handle, from("a"), 9, NULL), 2);
+    clock_offset += 700;
+    assert_int_equal(send_all(handle, from("a"), 9, NULL), 3);
+}
+
+/* A member does not replace refused connections, and then takes the sum of all as the limit. */
+PLACE_TEST(a_cluster_measures, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    struct throttle_entry found;
+    uint32_t next = 0;
+    session_until(control, UINT64_MAX);
+    clock_stands_at = clock_boot() / 1000 + 1;
+    assert_int_equal(burst(handle, 4, 1), 3);
+    assert_int_equal(send_all(handle, from("a"), 9, NULL), 1);
+    assert_true(control_next_throttle(control, &next, &found));
+    control_set_cluster_in_use(control, found.index, 6);
+    assert_false(control_correct_reply_throttle(control, &found));
+    clock_stands_at += 4;
+    assert_true(control_correct_reply_throttle(control, &found));
+    assert_lowered(handle, "host:mx=6 ");
+    assert_int_equal(send_all(handle, from("a"), 4, NULL), 4);
+    clock_stands_at = 0;
+}
+
 PLACE_TEST(closed_for_its_time, NULL) {
     slotshare *handle = open_with(place, GOOGLE "back_off = 0% for 2h\n");
     assert_int_equal(send_all(handle, from("bad"), 9, FAST), 4);
@@ -226,7 +311,7 @@ PLACE_TEST(no_reply_stops_a_large_message, NULL) {
 
 /* In a burst, the reply comes before this node knows what the others have open. They keep their
  * half, too. A sum that comes much later says nothing about the reply. */
-PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
+PLACE_TEST(the_sum_comes_later, NODE_SMALL CLUSTER_OF_TWO HALF "[host \"mx\"]\n" MAX "40\n") {
     struct control *control = bridge_open(place);
     slotshare *handle = place_join(place);
     struct throttle_entry found;
@@ -372,7 +457,7 @@ PLACE_TEST(damaged_rows, NODE_SMALL GOOGLE) {
 }
 
 /* A counter that nobody uses is not retired while it is lowered. */
-PLACE_TEST(outlasts_other_names, NODE_SMALL "counters_max = 64\n" GOOGLE) {
+PLACE_TEST(outlasts_other_names, NODE_SMALL "counters_max = 64\n" HALF GOOGLE) {
     slotshare *handle = place_open(place);
     assert_int_equal(send_all(handle, from("bad"), 9, MANY), 4);
     for (int i = 0; i < 1000; i++) {

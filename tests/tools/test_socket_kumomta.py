@@ -349,7 +349,7 @@ class LimitTest(KumoCase):
             self.open_and_close("b", 7)
             self.open_and_close("a", 7)
             return "begin slowly" in self.log()
-        self.serve(limit(1000))
+        self.serve(limit(1000) + "back_off = 50% for 1h\n")
         self.open_and_close("a", 400, refusals=3)
         eventually("the queue waits", waits)
         self.assertEqual(re.findall(r'waits for "slotshare binding=(\w)', self.log()), ["a"])

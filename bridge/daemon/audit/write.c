@@ -245,7 +245,8 @@ void daemon_audit_stated_usage(struct daemon *daemon, const struct ruleset_match
 
 void daemon_audit_throttle(struct daemon *daemon, const struct conf_override *throttle) {
     /* An older one was found at the start, or is too old for the audit log. */
-    if (!throttle->over && throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
+    if (!throttle->over && !back_off_is_provisional(throttle) &&
+        throttle->last.version + RECENT_S >= (uint64_t)time(NULL)) {
         json_t *entry = audit_override_entry(daemon, throttle);
         set_json_field(entry, "from", json_integer(throttle->lowered.before));
         append_audit_entry(daemon, entry);

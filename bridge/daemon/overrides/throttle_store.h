@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Keep the throttled counters of a cluster in the state directory, so that they survive a boot of
+/** Keep the throttled counters in the state directory, so that they survive a boot of
  * all nodes. */
 #include "bridge/daemon/internal.h"
 
