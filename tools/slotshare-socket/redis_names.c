@@ -8,17 +8,31 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
-static size_t key_length(const char *name) {
-    const char *skip =
-        strncmp(name, "slotshare ", strlen("slotshare ")) == 0 ? strstr(name, " skip=") : NULL;
-    return skip != NULL ? (size_t)(skip - name) : strlen(name);
+enum { KEY_BYTES = NAME_LENGTH_MAX + 2 }; /* a name that is too long stays so */
+
+/* Return the part of a name that identifies it: see find_name(). */
+static const char *key_of_name(const char *name, char room[KEY_BYTES]) {
+    if (strncmp(name, "slotshare ", strlen("slotshare ")) != 0) {
+        return name;
+    }
+    const char *domain = strstr(name, " domain="), *skip = strstr(name, " skip=");
+    const char *host = domain != NULL ? strstr(domain, " host=") : NULL;
+    const char *idle = host != NULL ? strstr(host, " idle=") : NULL;
+    if (idle != NULL) {
+        (void)snprintf(room, KEY_BYTES, "%.*s%.*s idle=", (int)(domain - name), name,
+                       (int)(idle - host), host);
+    } else {
+        (void)snprintf(room, KEY_BYTES, "%.*s", skip != NULL ? (int)(skip - name) : KEY_BYTES,
+                       name);
+    }
+    return room;
 }
 
 struct limited **find_name(struct service *service, const char *name) {
-    const size_t length = key_length(name);
-    struct limited **link = &service->limited[XXH3_64bits(name, length) % NAME_HASHES];
-    while (*link != NULL &&
-           (strncmp((*link)->name, name, length) != 0 || (*link)->name[length] != '\0')) {
+    char room[KEY_BYTES];
+    const char *key = key_of_name(name, room);
+    struct limited **link = &service->limited[XXH3_64bits(key, strlen(key)) % NAME_HASHES];
+    while (*link != NULL && strcmp((*link)->name, key) != 0) {
         link = &(*link)->next;
     }
     return link;
@@ -26,10 +40,12 @@ struct limited **find_name(struct service *service, const char *name) {
 
 struct limited *find_or_add_name(struct service *service, const char *name) {
     struct limited **link = find_name(service, name);
-    const size_t length = key_length(name);
+    char room[KEY_BYTES];
+    const char *key = key_of_name(name, room);
+    const size_t length = strlen(key);
     if (*link == NULL && service->limited_count < NAMES_MAX && length <= NAME_LENGTH_MAX &&
         (*link = calloc(1, sizeof **link + length + 1)) != NULL) {
-        memcpy((*link)->name, name, length);
+        memcpy((*link)->name, key, length);
         service->limited_count++;
     }
     return *link;

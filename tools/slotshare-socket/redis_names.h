@@ -25,8 +25,9 @@ struct limited {
     char name[];
 };
 
-/** Return the link to this name; it leads to NULL if there is none. Names that differ only in
- * skip= are the same, because they belong to the same connections. */
+/** Return the link to this name; it leads to NULL if there is none. A refresh of a ready queue
+ * renames its lease under open connections, with any domain of its site. So skip= is ignored, and
+ * a name with idle= is identified by its binding and site alone. */
 struct limited **find_name(struct service *service, const char *name);
 
 /** @return NULL: out of memory, too many names, or the name is too long. */

@@ -47,8 +47,25 @@ static int count_message(slotshare *handle, struct limited *limited, const struc
     return result;
 }
 
+/* Return a lease whose slots can count a message. Those of one process have the same limits for
+ * messages, so prefer one of the client. NULL: there is none. */
+static const struct lease *find_counting_lease(const struct service *service,
+                                               const struct lease *leases, pid_t pid) {
+    const struct lease *other = NULL;
+    for (const struct lease *at = leases; at != NULL; at = at->next) {
+        if (at->segment != service->segment.generation) {
+            continue;
+        }
+        if (!at->over && at->process->pid == pid) {
+            return at;
+        }
+        other = other != NULL ? other : at;
+    }
+    return other;
+}
+
 /* KumoMTA asks this before each message, if the name is that of a slot. It appends the rate limit
- * to the name. All slots of this name have the same limits for messages.
+ * to the name.
  * @return false: it is another name */
 static bool count_messages(struct service *service, struct client *client, const char *asked,
                            double quantity) {
@@ -80,10 +97,9 @@ static bool count_messages(struct service *service, struct client *client, const
         return true;
     }
     struct limited *limited = *find_name(service, name);
-    const struct lease *lease = kind == NAME_SLOT && limited != NULL ? limited->leases : NULL;
-    while (lease != NULL && lease->segment != service->segment.generation) {
-        lease = lease->next;
-    }
+    const struct lease *lease = kind == NAME_SLOT && limited != NULL
+                                    ? find_counting_lease(service, limited->leases, client->pid)
+                                    : NULL;
     /* Answer no errors from here on, because KumoMTA would count a failed delivery. */
     if (service->segment.handle == NULL) {
         append_cl_throttle_reply(client, true, 1, 0, AWAY_S, AWAY_S);
