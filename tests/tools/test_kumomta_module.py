@@ -38,6 +38,22 @@ package.loaded.redis = { open = function() return { query = query } end }
 dofile(arg[1]).setup()
 handlers.%(event)s({ queue_name = function() return 'd.example' end, id = function() return '%(id)s' end }, '', {}, %(is_attempt)s)
 """
+PATHS = """
+local function same(value) return value end
+kumo = { make_egress_path = same, make_queue_config = same, make_throttle = print, memoize = same, on = same, log_error = print }
+package.loaded.kumo = kumo
+package.loaded.redis = { open = function() return { query = function() return { { 'closed' } } end } end }
+local settings = %s
+local handler = dofile(arg[1]).setup { shaper = settings and function() return settings end }
+function path(site) return handler('d.example', 'source', site or 'mx.example') end
+%s
+"""
+
+
+def with_settings(settings, code):
+    """Return the words that Lua prints, in which path() configures a path for a shaper that returns these settings."""
+    return subprocess.run(["lua5.4", "-", MODULE], input=PATHS % (settings, code), stdout=subprocess.PIPE, text=True,
+                          check=True).stdout.split()
 
 
 def fire(event, **changes):
@@ -67,6 +83,34 @@ class Module(unittest.TestCase):
 
     def test_a_service_that_is_away_is_asked_again(self):
         self.assertEqual(configure_path("error 'connection refused'"), [SHORT, "Ttl"])
+
+    def test_own_limits_do_not_go_to_the_service(self):
+        settings = """{ connection_limit = 10, max_message_rate = 'local:9/s', additional_connection_limits = { provider = '5' },
+                        additional_source_selection_rates = { warm = '5/d' }, additional_message_rate_throttles = { ['slotshare binding=b'] = '9/s' } }"""
+        self.assertEqual(with_settings(settings, """local p = path()
+            print(p.connection_limit, p.max_message_rate, p.additional_connection_limits.provider, p.additional_source_selection_rates.warm,
+                  p.additional_message_rate_throttles['slotshare binding=b'])
+            print(kumo.make_queue_config { max_message_rate = '7/s' }.max_message_rate)
+            kumo.make_throttle('tenant', '8/s')"""),
+            ["local:10", "local:9/s", "local:5", "local:5/d", "9/s", "local:7/s", "tenant", "local:8/s"])
+
+    def test_the_table_of_the_shaper_is_not_changed(self):
+        self.assertEqual(with_settings("{ additional_connection_limits = {} }",
+                                       "path() print(next(settings.additional_connection_limits), settings.idle_timeout)"), ["nil", "nil"])
+
+    def test_a_connection_outwaits_an_own_rate_if_it_would_without_slotshare(self):
+        for rate, idle in (("max_message_rate = '100/s'", "2s"), ("max_message_rate = '10/min'", "7s"),
+                           ("max_connection_rate = 'local:1,200/2hr,max_burst=1'", "7s"), ("max_message_rate = '100/day'", "2s"),
+                           ("additional_message_rate_throttles = { provider = '3/m' }", "21s")):
+            self.assertEqual(with_settings(f"{{ idle_timeout = '1m', {rate} }}", "print(path().idle_timeout)"), [idle], rate)
+
+    def test_a_log_hook_keeps_its_idle_timeout_and_needs_no_slot(self):
+        self.assertEqual(with_settings("{ idle_timeout = '1m' }", "local p = path 'a.log_hook' print(p.idle_timeout, p.additional_connection_limits)"),
+                         ["1m", "nil"])
+
+    def test_a_missing_shaper_is_logged(self):
+        self.assertIn("has got no shaper", " ".join(with_settings("nil", "path()")))
+        self.assertEqual(with_settings("{}", "path()"), [])
 
     def test_mail_enters_a_ready_queue_only_if_the_service_knows_its_domain(self):
         event = "throttle_insert_ready_queue"

@@ -400,6 +400,13 @@ class ReadyQueueTest(KumoCase):
             self.pool.ask("CL.THROTTLE", f"{self.NAME}:1:1:1", 1, 1, 1, 10 ** 9)
         self.assertEqual(self.delay(), -1)
 
+    def test_a_refresh_renames_the_lease_under_its_connections(self) -> None:
+        self.serve(limit(5) + limit("2/600", 'limit "rate"', "outbound_throttle_messages"))
+        self.pool.ask("START")
+        self.announce("a.example")
+        self.connect(self.NAME.replace("a.example", "b.example").replace("idle=2", "idle=7"))
+        self.assertEqual([self.delay() == -1 for _ in range(3)], [True, True, False])
+
     def test_a_closed_domain_is_flushed_and_stays_outside(self) -> None:
         self.serve(limit(5) + limit(5, 'limit "b"') + "domains = b.example\n")
         self.pool.ask("START")
@@ -700,8 +707,7 @@ class StartTest(Case):
     def test_the_policy(self) -> None:
         with open(os.path.join(HERE, "../../docs/mta/kumomta.md"), encoding="utf-8") as page:
             policy = re.findall(r"^```lua\n(.*?)^```", page.read(), re.MULTILINE | re.DOTALL)[0].replace("/usr/share/slotshare", ADAPTER)
-        for shaper, own, recent in (("shape", "local:7", "true"), ("{ get_egress_path_config = shape }", "local:7", "false"),
-                                    ("nil", "nil", "true")):
+        for shaper, own, recent in (("shape", "local:7", "true"), ("{ get_egress_path_config = shape }", "local:7", "false")):
             mock = MOCK.replace("SHAPER", shaper).replace("POLICY", policy).replace("RECENT", recent)
             status, out, errors = self.call("lua5.4", "-e", mock)
             self.assertEqual((status, errors), (0, ""))
@@ -713,6 +719,16 @@ class StartTest(Case):
             self.assertEqual(out.splitlines()[1:], [
                 *first, "REPORT\tS\tQ\tP\t421 4.7.0 later",
                 "REPORT\tS\tQ\tP\t421 4.7.0 KumoMTA internal: Response {"])
+        undefined = MOCK.replace("SHAPER", "nil").replace("POLICY", policy)
+        self.assertIn("shaper is not defined", self.call("lua5.4", "-e", undefined)[2])
+
+    def test_the_options_of_a_single_host(self) -> None:
+        """Nothing else creates the segment there."""
+        with open(os.path.join(HERE, "../../docs/mta/kumomta.md"), encoding="utf-8") as page:
+            options = re.findall(r'SLOTSHARE_SOCKET_OPTIONS="(.*)"', page.read())[0].split()
+        paths = {"/run/slotshare/redis": self.path("redis"), "/etc/slotshare/slotshare.ini": self.config(limit(1))}
+        self.start(SERVICE, "--socket", self.path("socket"), *(paths.get(word, word) for word in options))
+        eventually("the segment exists", lambda: self.call(SLOTSHARE, "reload", paths["/etc/slotshare/slotshare.ini"])[0] == 0)
 
     def test_the_drop_in(self) -> None:
         """It starts kumod after the service, and with the group that can use the socket."""
