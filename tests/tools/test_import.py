@@ -772,6 +772,42 @@ cluster_max_outbound_connections = 2
         for (line, message), found in itertools.zip_longest(named, errors.splitlines()):
             self.assertIn(f"shaping.toml:{line}: {message}", found)
 
+    def test_tenants_of_kumomta(self):
+        status, out, errors = self.translate("""\
+default_tenant = "Shop"
+[tenant.Shop]
+egress_pool = "pool"
+overall_max_message_rate = "100/s"
+[tenant.news]
+max_message_rate = "local:5/s"
+[tenant."two words"]
+overall_max_message_rate = "1/s"
+[queue.default]
+max_message_rate = "9/s"
+[queue."gmail.com"]
+max_age = "22 hours"
+[queue."gmail.com".Shop]
+max_message_rate = "10/min"
+[queue."gmail.com".Shop.spring]
+max_message_rate = "1/min"
+""", "queues.toml")
+        self.assertEqual(out, """
+[limit "Shop"]
+senders = shop
+cluster_outbound_throttle_messages = 100/1
+
+[limit "news"]
+senders = news
+count_per = domain
+outbound_throttle_messages = 5/1
+
+[limit "Shop-2"]
+domains = gmail.com
+senders = shop
+cluster_outbound_throttle_messages = 10/60
+""")
+        self.assertEqual((status, re.findall(r"(?m)^queues.toml:(\d+)", errors)), (PARTLY, ["6", "8", "10", "14", "16"]))
+
     def test_providers_of_kumomta(self):
         """Each file adds some hosts. The total holds besides the default. Names must be as KumoMTA finds them."""
         first = self.write("first.toml", '["default"]\nmax_message_rate = "10/s"\n[provider."p"]\n'
@@ -964,7 +1000,7 @@ domain-macro two b.net, \\
                 ("shaping.toml", '[["a.net".sources]]\nconnection_limit = 5\n'),
                 ("shaping.toml", "[provider]\nconnection_limit = 5\n"),
                 ("shaping.toml", '["a.net"]\nmax_message_rate = "100/s,max_burst=10"\nmx_rollup = false\n'),
-                ("queues.toml", '[tenant."shop"]\noverall_max_message_rate = "5/h"\n'),
+                ("queues.toml", '[tenant."shop".campaigns."spring"]\noverall_max_message_rate = "5/h"\n'),
                 ("config", "<domain a.net>\nmax-message-rate 5/h\n</domain>\n"),
                 ("config", "<virtual-mta-pool p>\nmax-smtp-out 5\n</virtual-mta-pool>\n"),
                 ("ecelerity.conf", "Binding_Group g {\nCluster_Server_Max_Outbound_Connections = 5\n}\n")):
