@@ -30,13 +30,19 @@ package.loaded.kumo = {
   dns = { lookup_mx = function() return { site_name = 'mx.example' } end },
   time = { parse_duration = function(text) return { seconds = tonumber(text:match '%%d+') } end },
   invoke_get_queue_config = function() return { protocol = { %(protocol)s = { mx_list = {} } }, max_age = '100000s' } end }
-local function query(_, verb)
+local function query(_, verb, ...)
   if verb == 'CL.THROTTLE' then return %(throttle)s end
+  if verb == 'SENDER' then print(...) return %(sender)s end
   %(service)s
 end
 package.loaded.redis = { open = function() return { query = query } end }
 dofile(arg[1]).setup()
-handlers.%(event)s({ queue_name = function() return 'd.example' end, id = function() return '%(id)s' end }, '', {}, %(is_attempt)s)
+local meta = { tenant = %(tenant)s }
+for _, attempts in ipairs { %(attempts)s } do
+  handlers.%(event)s({ queue_name = function() return 'd.example' end, id = function() return '%(id)s' end,
+    num_attempts = function() return attempts end, get_meta = function(_, name) return meta[name] end,
+    set_meta = function(_, name, value) meta[name] = value end }, '', {}, %(is_attempt)s)
+end
 """
 PATHS = """
 local function same(value) return value end
@@ -59,7 +65,7 @@ def with_settings(settings, code):
 def fire(event, **changes):
     """Return what the handler of an event does with a message. changes: other Lua for the fields of EVENT."""
     fields = {"event": event, "service": "return { { 'closed' } }", "throttle": "{ 0 }", "protocol": "smtp",
-              "id": "", "is_attempt": "false", **changes}
+              "id": "", "is_attempt": "false", "tenant": "'shop'", "sender": "3600", "attempts": "0", **changes}
     return subprocess.run(["lua5.4", "-", MODULE], input=EVENT % fields, stdout=subprocess.PIPE, text=True, check=True).stdout
 
 
@@ -120,6 +126,14 @@ class Module(unittest.TestCase):
         self.assertEqual(fire(event, throttle="{ 1 }"), "held\n")
         self.assertEqual(fire(event, throttle="error 'timeout'"), "held\n")
         self.assertNotIn("held", fire(event, service="return verb == 'COMMAND' and {} or error 'unknown command'"))
+
+    def test_a_message_counts_for_its_tenant_once_for_each_attempt(self):
+        event, new, counted = "throttle_insert_ready_queue", *(f"shop\td.example\tmx.example\t{n}\n" for n in (0, 1))
+        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0, 1"), new + counted + new)
+        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0", sender="0"), new + new)
+        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", attempts="0, 0", sender="-1"), f"{new}held\n" * 2)
+        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", sender="error 'timeout'"), f"{new}held\n")
+        self.assertEqual(fire(event, throttle="{ 0, 1, 1 }", tenant="nil") + fire(event, throttle="{ 0, 1, 0 }"), "")
 
     def test_webhooks_do_not_wait_for_the_service(self):
         self.assertEqual(fire("throttle_insert_ready_queue", service="error 'timeout'", protocol="custom_lua"), "")

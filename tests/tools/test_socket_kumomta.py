@@ -401,11 +401,12 @@ class ReadyQueueTest(KumoCase):
         self.assertEqual(self.delay(), -1)
 
     def test_a_refresh_renames_the_lease_under_its_connections(self) -> None:
-        self.serve(limit(5) + limit("2/600", 'limit "rate"', "outbound_throttle_messages"))
+        self.serve(limit(5) + limit("2/1", 'limit "rate"', "outbound_throttle_messages"))
         self.pool.ask("START")
         self.announce("a.example")
         self.connect(self.NAME.replace("a.example", "b.example").replace("idle=2", "idle=7"))
-        self.assertEqual([self.delay() == -1 for _ in range(3)], [True, True, False])
+        eventually("a message passes", lambda: self.delay() == -1)
+        self.assertEqual(self.counter("limit:rate,messages")["takes"], 1)
 
     def test_a_closed_domain_is_flushed_and_stays_outside(self) -> None:
         self.serve(limit(5) + limit(5, 'limit "b"') + "domains = b.example\n")
@@ -434,6 +435,26 @@ class ReadyQueueTest(KumoCase):
         self.announce("b.example")
         self.connect()
         self.assertLessEqual([self.delay() for _ in range(5)].count(-1), 2)
+
+    def test_a_tenant_counts_only_for_the_limits_of_senders(self) -> None:
+        rate = "outbound_throttle_messages"
+        self.serve(limit("3/1", 'limit "all"', rate) + limit("1/2", 'limit "each"', rate) + f"count_per = sender\nhosts = {HOST}\n")
+        self.pool.ask("START")
+
+        def count(tenant: str, counted: int = 0, site: str = "(backup|mx).one.example") -> int:
+            return int(self.pool.ask("SENDER", tenant, "a.example", site, counted))
+        self.assertEqual(self.pool.ask("CL.THROTTLE", f"slotshare-mail domain=a.example host={HOST}:1:1:1", 1, 1, 1, 1)[2], 1)
+        eventually("a message passes", lambda: count("Shop") == 2)
+        self.assertEqual([count("shop", 1), count("shop", site="mx.two.example")], [2, 0])
+        self.assertEqual(self.counter("limit:each,sender:shop,messages")["takes"], 1)
+        eventually("a message waits", lambda: -1 in (count("shop"), count("shop")))
+        self.assertIn("waits for its tenant shop", self.log())
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "shop", "--for", "1d")[0], 0)
+        self.assertEqual(count("shop", 1), -1)
+        eventually("another tenant passes", lambda: count("a,b\n" * 500) == 2)
+        self.connect()
+        eventually("a message is sent", lambda: self.delay() == -1)
+        self.assertEqual(self.counter("limit:all,messages")["takes"], 1)
 
     def test_a_round_does_not_try_all_refused_sites(self) -> None:
         """Thousands of them would leave the service no time for other mail. Each try counts as a refusal."""

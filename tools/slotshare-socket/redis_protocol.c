@@ -8,6 +8,7 @@
 #include <strings.h>
 #include <time.h>
 
+#include "conf/base/sender.h"
 #include "shm/system/clock.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/safe_call.h"
@@ -168,6 +169,31 @@ static void answer_domain_command(struct service *service, struct client *client
     client_append(client, "+OK\r\n");
 }
 
+/* Answer SENDER TENANT DOMAIN SITE COUNTED: a message is about to enter a ready queue, in which
+ * its tenant is no longer known. The answer is -1 if it must wait, and otherwise the seconds for
+ * which it counts. */
+static void answer_sender(struct service *service, struct client *client, char **word) {
+    char identity[SLOTSHARE_BINDING_MAX + 1];
+    const struct slotshare_connection to = {identity, kumomta_read_domain(word[2]), word[3]};
+    int64_t window_ms = 0;
+    (void)slotshare_with_sender(identity, NULL, word[1]);
+    int result = service_ensure_segment_open(service);
+    if (result == SLOTSHARE_OK) {
+        result =
+            site_count_sender(service->segment.handle, &to, strcmp(word[4], "1") == 0, &window_ms);
+        service_handle_error(service, result);
+    }
+    if (result != SLOTSHARE_OK) {
+        struct slotshare_explanation why;
+        char text[REASON_BYTES];
+        (void)snprintf(text, sizeof text, "mail of KumoMTA waits for its tenant %s: %s",
+                       identity_split(identity).sender, explain_refusal(service, result, &why));
+        log_once(service, "\ntenants",
+                 text); /* one name for all, or tenants could fill the table */
+    }
+    client_append(client, ":%" PRId64 "\r\n", result == SLOTSHARE_OK ? window_ms / 1000 : -1);
+}
+
 /* Answer START: this kumod has no mail in its ready queues yet. */
 static void answer_kumod_started(struct service *service, struct client *client, char **word) {
     (void)word;
@@ -285,6 +311,7 @@ static const struct {
                 {"SELECT", 2, 2, NULL, "+OK\r\n"},
                 {"CLIENT", 2, 4, NULL, "+OK\r\n"},
                 {"DOMAIN", 3, 3, answer_domain_command, NULL},
+                {"SENDER", 5, 5, answer_sender, NULL},
                 {"START", 1, 1, answer_kumod_started, NULL},
                 {"CLOSED", 5, 5, answer_closed_hosts_query, NULL},
                 {"BLOCKED", 1, 1, answer_blocked_requests_query, NULL},

@@ -89,7 +89,11 @@ static bool count_messages(struct service *service, struct client *client, const
                        "the domain is closed or has exhausted a rate limit, so its mail stays in "
                        "the scheduled queue");
         }
-        append_cl_throttle_reply(client, waits, 1, 0, waits ? AWAY_S : -1, waits ? AWAY_S : 0);
+        /* The remaining capacity tells the module whether it must send SENDER for each message. */
+        slotshare *handle = service->segment.handle;
+        const bool has_senders = handle == NULL || slotshare_uses_senders(handle) != 0;
+        append_cl_throttle_reply(client, waits, 1, has_senders, waits ? AWAY_S : -1,
+                                 waits ? AWAY_S : 0);
         return true;
     }
     if (quantity > QUANTITY_MAX) {

@@ -23,10 +23,39 @@ static void keep_only_recipient_limits(const slotshare *handle, slotshare_counte
     counters->rates = (uint16_t)kept;
 }
 
+/* Leave out the rate limits that also count a message without a sender. */
+static int keep_only_sender_limits(slotshare *handle, const struct slotshare_connection *connection,
+                                   slotshare_counters *counters) {
+    const struct identity identity = identity_split(connection->binding);
+    const struct slotshare_connection without = {identity.binding, connection->domain,
+                                                 connection->host};
+    slotshare_counters others;
+    const int result = find_message_counters(handle, &without, 1, &others);
+    if (result != SLOTSHARE_OK) {
+        return result;
+    }
+    uint32_t kept = 0;
+    for (uint32_t i = 0; i < counters->count; i++) {
+        bool is_own = true;
+        for (uint32_t other = 0; other < others.count; other++) {
+            is_own = is_own && others.counter[other].index != counters->counter[i].index;
+        }
+        if (is_own) {
+            counters->counter[kept++] = counters->counter[i];
+        }
+    }
+    counters->count = kept;
+    counters->rates = (uint16_t)kept;
+    return SLOTSHARE_OK;
+}
+
+/* Which of the limits for a message count it. */
+enum counted_by { BY_ALL, BY_RECIPIENTS, BY_SENDER };
+
 /* A message needs no slots, so its counters are all rate limits.
  * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
 static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
-                             uint32_t recipients, bool is_new, uint64_t *retry_ms) {
+                             uint32_t recipients, enum counted_by by, uint64_t *retry_ms) {
     slotshare_counters counters;
     slotshare_slot none = {0};
     struct waiter waiter = {.recipients = recipients};
@@ -35,8 +64,10 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     if (result == SLOTSHARE_OK) {
         result = find_message_counters(handle, connection, recipients, &counters);
     }
-    if (result == SLOTSHARE_OK && !is_new) {
+    if (result == SLOTSHARE_OK && by == BY_RECIPIENTS) {
         keep_only_recipient_limits(handle, &counters);
+    } else if (result == SLOTSHARE_OK && by == BY_SENDER) {
+        result = keep_only_sender_limits(handle, connection, &counters);
     }
     if (result != SLOTSHARE_OK || counters.count == 0) {
         return result;
@@ -80,20 +111,31 @@ int slotshare_uses_senders(slotshare *handle) {
     return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;
 }
 
-int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
-                    unsigned recipients, int is_new, uint64_t *retry_ms) {
+static int count_by_names(slotshare *handle, const struct slotshare_connection *connection,
+                          unsigned recipients, enum counted_by by, uint64_t *retry_ms) {
     uint64_t retry = 0;
     int result = SLOTSHARE_ESTALE;
     if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < ACQUIRE_TRIES; i++) {
-        result = try_count_message(handle, connection, recipients, is_new != 0, &retry);
+        result = try_count_message(handle, connection, recipients, by, &retry);
     }
     if (result == SLOTSHARE_FULL && retry_ms != NULL) {
         *retry_ms = retry;
     }
     return result == SLOTSHARE_ESTALE ? SLOTSHARE_EDAMAGED : result;
+}
+
+int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
+                    unsigned recipients, int is_new, uint64_t *retry_ms) {
+    return count_by_names(handle, connection, recipients, is_new != 0 ? BY_ALL : BY_RECIPIENTS,
+                          retry_ms);
+}
+
+int slotshare_count_sender(slotshare *handle, const struct slotshare_connection *connection,
+                           unsigned recipients, uint64_t *retry_ms) {
+    return count_by_names(handle, connection, recipients, BY_SENDER, retry_ms);
 }
 
 static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipients, bool is_new,

@@ -62,6 +62,15 @@ int site_lowest_domain_limit(slotshare *handle, const struct slotshare_connectio
  * @param within_ms  a rate limit that stays exhausted for longer counts as closed; -1: none does */
 bool site_is_closed(slotshare *handle, const struct slotshare_connection *to, int64_t within_ms);
 
+/**
+ * Count a message by the limits for its sender, with that host of the site which has most of them.
+ * @param is_counted  it has been counted before, so only a closed limit refuses it
+ * @param window_ms   is set to the longest window of these limits; 0: there are none
+ * @return as slotshare_count_sender()
+ */
+int site_count_sender(slotshare *handle, const struct slotshare_connection *to, bool is_counted,
+                      int64_t *window_ms);
+
 /** Write the closed hosts of a site that are not in `skip`, separated by commas, as far as they
  * fit. */
 void site_list_closed_hosts(slotshare *handle, const struct slotshare_connection *to,
