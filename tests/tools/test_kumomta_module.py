@@ -92,7 +92,8 @@ class Module(unittest.TestCase):
 
     def test_own_limits_do_not_go_to_the_service(self):
         settings = """{ connection_limit = 10, max_message_rate = 'local:9/s', additional_connection_limits = { provider = '5' },
-                        additional_source_selection_rates = { warm = '5/d' }, additional_message_rate_throttles = { ['slotshare binding=b'] = '9/s' } }"""
+                        additional_source_selection_rates = { warm = '5/d' },
+                        additional_message_rate_throttles = { ['slotshare binding=b'] = '9/s' } }"""
         self.assertEqual(with_settings(settings, """local p = path()
             print(p.connection_limit, p.max_message_rate, p.additional_connection_limits.provider, p.additional_source_selection_rates.warm,
                   p.additional_message_rate_throttles['slotshare binding=b'])
@@ -111,7 +112,8 @@ class Module(unittest.TestCase):
             self.assertEqual(with_settings(f"{{ idle_timeout = '1m', {rate} }}", "print(path().idle_timeout)"), [idle], rate)
 
     def test_a_log_hook_keeps_its_idle_timeout_and_needs_no_slot(self):
-        self.assertEqual(with_settings("{ idle_timeout = '1m' }", "local p = path 'a.log_hook' print(p.idle_timeout, p.additional_connection_limits)"),
+        self.assertEqual(with_settings("{ idle_timeout = '1m' }",
+                                       "local p = path 'a.log_hook' print(p.idle_timeout, p.additional_connection_limits)"),
                          ["1m", "nil"])
 
     def test_a_missing_shaper_is_logged(self):

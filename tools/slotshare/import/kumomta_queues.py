@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 import re
-from typing import TYPE_CHECKING, Any
+from typing import Any
 
+from kumomta import Keys, KumoMta
 from result import MESSAGES
-
-if TYPE_CHECKING:
-    from kumomta import Keys, KumoMta
 
 OVERALL, EACH_QUEUE = "overall_max_message_rate", "max_message_rate"
 TENANT = re.compile(r"[A-Za-z0-9@._+=:~/-]{1,64}")  # slotshare keeps such a name as it is
 
 
-def translate_queues(reader: KumoMta, tenants: dict[str, Any], domains: dict[str, Any]) -> None:
-    """Translate [tenant.T] and [queue.DOMAIN.T], and name all other rates, such as those of campaigns."""
+def translate_queues(reader: KumoMta) -> None:
+    """Take the queue helper's sections from the reader. Translate [tenant.T] and [queue.DOMAIN.T], and name all other rates."""
+    tenants, domains = reader.table.pop("tenant", {}), reader.table.pop("queue", {})
     blocks: list[tuple[Keys, Any]] = [(("tenant", name), block) for name, block in tenants.items()]
     for domain, block in domains.items():
         if isinstance(block, dict) and domain != "default":
