@@ -152,7 +152,7 @@ PLACE_TEST(large_receivers, NULL) {
         {"mx00.gmx.net", "421 Too many mails, try again later", "gmx"},
         {"mx-ha03.web.de", "421 Too many connections", "gmx"},
         {"mx1.comcast.net", "421 Too many sessions opened", "comcast"},
-        {"eu-smtp-inbound-1.mimecast.com", "451 Too many connections", "mimecast"},
+        {"eu-smtp-inbound-1.mimecast.com", "451 Too many connections", "mimecast-eu"},
     };
     char path[512];
     size_t size;
@@ -164,14 +164,12 @@ PLACE_TEST(large_receivers, NULL) {
     free(text);
     for (size_t i = 0; i < sizeof rows / sizeof *rows; i++) {
         char expected[256];
-        const bool regions = strcmp(rows[i].lowered, "mimecast") == 0;
-        struct slotshare_connection to = {"bad", "d", rows[i].host};
-        (void)snprintf(expected, sizeof expected, "limit:%s,binding:bad%s%s=1 ", rows[i].lowered,
-                       regions ? ",host:" : "", regions ? rows[i].host : "");
+        struct slotshare_connection to = {"192.0.2.1", "d", rows[i].host};
+        (void)snprintf(expected, sizeof expected, "limit:%s,address:192.0.2.1=1 ", rows[i].lowered);
         assert_int_equal(send_all(handle, to, 2, rows[i].reply), 2);
         assert_lowered(handle, expected);
         assert_int_equal(send_all(handle, to, 2, NULL), 1);
-        to.binding = "good";
+        to.binding = "192.0.2.2";
         assert_int_equal(send_all(handle, to, 2, NULL), 2);
         assert_int_equal(slotshare_override_clear(handle, NULL, NULL, 0), SLOTSHARE_OK);
         clock_offset += 1;

@@ -13,8 +13,8 @@ import unittest
 from support import (BAD_CONFIG, BUILD, CONFIG, HOST, LIMIT, LIMIT_LINE, OS_ERROR, SHMSTAT, SLOTSHARE,
                      UNAVAILABLE, USAGE, Case, eventually)
 
-COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "init", "join", "leave", "enroll", "pki", "postfix", "exim",
-            "haraka", "run", "reload", "status", "member",
+COMMANDS = ("check", "explain", "history", "changes", "mx", "import", "providers", "init", "join", "leave", "enroll", "pki", "postfix",
+            "exim", "haraka", "run", "reload", "status", "member",
             "override", "quota", "reply", "drain", "resume", "version", "help")
 
 

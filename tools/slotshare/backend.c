@@ -3,6 +3,7 @@
  * Helpers through which the commands get their data: from a configuration file, from the segment,
  * or by a request to the bridge.
  */
+#include <errno.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <poll.h>
@@ -233,6 +234,15 @@ void find_file_in_force(const struct ask *ask, char *path, size_t size) {
         (void)snprintf(path, size, "%s", field_text(status, "file"));
         json_decref(status);
     }
+}
+
+const char *find_file_of_host(void) {
+    for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
+        if (access(conf_usual_file[i], F_OK) == 0 || errno != ENOENT) {
+            return conf_usual_file[i];
+        }
+    }
+    return NULL;
 }
 
 struct conf *load_file(const char *path) {

@@ -112,6 +112,17 @@ static void write_limit(FILE *out, const struct conf *conf, const struct conf_li
     }
 }
 
+void print_limit_in_words(const char *before, const struct conf *conf,
+                          const struct conf_limit *limit) {
+    char text[4096] = "";
+    FILE *out = fmemopen(text, sizeof text - 1, "w");
+    if (out != NULL) {
+        write_limit(out, conf, limit);
+        (void)fclose(out);
+        print_wrapped(4, "%s%s", before, text);
+    }
+}
+
 static int compare_by_line(const void *one, const void *other) {
     const uint32_t a = (*(const struct conf_limit *const *)one)->line;
     const uint32_t b = (*(const struct conf_limit *const *)other)->line;
@@ -128,13 +139,7 @@ void print_limits_in_words(const struct conf *conf) {
     }
     qsort(order, conf->limits, sizeof(void *), compare_by_line);
     for (size_t i = 0; i < conf->limits; i++) {
-        char text[4096] = "";
-        FILE *out = fmemopen(text, sizeof text - 1, "w");
-        if (out != NULL) {
-            write_limit(out, conf, order[i]);
-            (void)fclose(out);
-            print_wrapped(4, "%s", text);
-        }
+        print_limit_in_words("", conf, order[i]);
     }
     if (conf_names_senders(conf)) {
         print_wrapped(4, "Senders are not known for mail of KumoMTA, the gate and the preloaded "

@@ -5,3 +5,7 @@
 
 /** Print a line for each limit, in the order of the file. */
 void print_limits_in_words(const struct conf *conf);
+
+/** Print one of them, after a mark. */
+void print_limit_in_words(const char *before, const struct conf *conf,
+                          const struct conf_limit *limit);

@@ -9,7 +9,7 @@ static const struct group {
     const char *title;
     const char *names[GROUP_MAX + 1];
 } groups[] = {
-    {"Set up", {"check", "postfix", "exim", "haraka", "import"}},
+    {"Set up", {"providers", "check", "postfix", "exim", "haraka", "import"}},
     {"Every day", {"status", "explain", "override", "reload", "history", "changes"}},
     {"Cluster", {"init", "join", "leave", "member", "drain", "resume"}},
 };

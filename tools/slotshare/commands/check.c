@@ -164,16 +164,6 @@ static void warn_of_split_address(const struct conf *conf) {
     fputs(count > 0 ? "\n" : "", stderr);
 }
 
-/* @return NULL: this host has none */
-static const char *find_file_of_host(void) {
-    for (size_t i = 0; i < CONF_USUAL_FILES; i++) {
-        if (access(conf_usual_file[i], F_OK) == 0 || errno != ENOENT) {
-            return conf_usual_file[i];
-        }
-    }
-    return NULL;
-}
-
 static int run_check(const struct command *self, int argc, char **argv) {
     struct settings settings = {0};
     struct conf_errors errors = {0};
