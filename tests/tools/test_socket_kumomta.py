@@ -8,10 +8,8 @@ import re
 import shutil
 import signal
 import socket
-import socketserver
 import subprocess
 import sys
-import threading
 import time
 import unittest
 import uuid
@@ -23,6 +21,7 @@ from support import BUILD, SLOTSHARE, Case, eventually, gone, own_network, serve
 HERE = os.path.dirname(os.path.abspath(__file__))
 sys.path.append(os.path.join(HERE, "..", "bridge"))
 import bridges  # noqa: E402, found there
+import fake_receiver  # noqa: E402
 import sender  # noqa: E402
 
 SERVICE = os.path.join(BUILD, "bin", "slotshare-socket")
@@ -37,63 +36,17 @@ def limit(number: object, section: str = f'host "{HOST}"', option: str = "max_ou
     return f"[{section}]\ncluster_{option} = {number}\n"
 
 
-class Session(socketserver.StreamRequestHandler):
-    """One connection of the receiver."""
-
-    server: "Receiver"
-
-    def handle(self) -> None:
-        server = self.server
-        with server.lock:
-            refused = server.open >= server.accepts
-            server.open += not refused
-            server.most = max(server.most, server.open)
-        if refused:
-            self.wfile.write(b"421 4.7.0 Too many concurrent connections from your address\r\n")
-            return
-        with contextlib.suppress(OSError):
-            self.talk()
-        with server.lock:
-            server.open -= 1
-
-    def talk(self) -> None:
-        self.wfile.write(b"220 ready\r\n")
-        recipient = ""
-        for line in self.rfile:
-            if line.lower().startswith(b"rcpt"):
-                recipient = line.decode()
-            elif line.lower().startswith(b"data"):
-                self.wfile.write(b"354 go on\r\n")
-                while self.rfile.readline() not in (b".\r\n", b""):
-                    pass
-                self.server.stalled.append(recipient)
-                self.server.flows.wait()
-                time.sleep(0.02)
-                self.server.mail.append(recipient)
-            self.wfile.write(b"250 ok\r\n")
-
-
-class Receiver(socketserver.ThreadingTCPServer):
+class Receiver(fake_receiver.Receiver):
     """Accepts no message while `flows` is not set."""
 
-    daemon_threads, request_queue_size = True, 128
-
     def __init__(self, port: int) -> None:
-        self.address = (next(ADDRESSES), port)
-        super().__init__(self.address, Session)
-        self.lock, self.flows = threading.Lock(), threading.Event()
-        self.open, self.most, self.accepts = 0, 0, 1000
-        self.mail: list[str] = []
-        self.stalled: list[str] = []
-        threading.Thread(target=self.serve_forever, args=(0.02,), daemon=True).start()
+        super().__init__(port=port, message_s=0.02)
+        self.flows, self.stalled, self.mail = self.flowing, self.ledger.messages, self.mails
+        self.flows.clear()
+        self.address = self.listen(next(ADDRESSES)).listeners[0].getsockname()
 
     def count(self, part: str) -> int:
-        return sum(part in recipient for recipient in self.mail[:])
-
-    def end(self) -> None:
-        self.flows.set()
-        self.shutdown()
-        self.server_close()
+        return sum(part in message.recipients[0] for message in self.mail[:])
 
 
 class KumoCase(Case):
@@ -105,7 +58,7 @@ class KumoCase(Case):
 
     def receive(self, port: int = 25) -> Receiver:
         receiver = Receiver(port)
-        self.addCleanup(receiver.end)
+        self.addCleanup(receiver.close)
         return receiver
 
     def serve(self, limits: str = "", *options: str, name: str = "", prefix: tuple[str, ...] = (), **more: Any) -> Any:
@@ -194,13 +147,13 @@ class EndTest(KumoCase):
     def test_stopped_with_a_client_that_sends_lines(self) -> None:
         """Its connection has any port. An older one of the same user does not matter."""
         other = self.receive(0)
-        with socket.create_connection(other.socket.getsockname()), socket.socket(socket.AF_UNIX) as client:
+        with socket.create_connection(other.address), socket.socket(socket.AF_UNIX) as client:
             service = self.serve(limit(1))
             client.connect(self.path("socket"))
             client.sendall(f"take host={HOST}\n".encode())
             self.assertEqual(client.recv(100), b"ok 1\n")
             keeper, = keepers(service)
-            with socket.create_connection(other.socket.getsockname()):
+            with socket.create_connection(other.address):
                 service.terminate()
                 self.assertEqual((service.wait(), client.recv(100)), (0, b""))
                 self.assert_kept()
