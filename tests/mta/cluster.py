@@ -203,11 +203,6 @@ class Cluster:
             pass
         return counts, hosts
 
-    def ways(self):
-        """identity -> MX host where it has arrived, and the address that it came from"""
-        with open(self.arrived_file, encoding="ascii") as log:
-            return {identity: (host, address) for identity, host, address, _ in map(str.split, log)}
-
     def queued(self):
         return sum(node.queued() for node in self.nodes)
 

@@ -33,6 +33,13 @@ def add_entries(path, entries):
         file.writelines(old + [f"{name}:{rest}\n" for name, rest in entries.items()])
 
 
+def add_user(folder):
+    """Do what the scripts of slotshare's packages would."""
+    must("chroot", folder, "sh", "-ec", """PATH=$PATH:/usr/sbin:/sbin
+        getent passwd slotshare || useradd --system --user-group slotshare
+        install -d -o slotshare -g slotshare /var/lib/slotshare""")
+
+
 def install(folder, build):
     """Install slotshare below a folder."""
     must("env", f"DESTDIR={folder}", "cmake", "--install", build, "--prefix", "/usr")
@@ -47,10 +54,9 @@ def replace_files(fresh, folder):
             os.replace(os.path.join(base, name), os.path.join(there, name))
 
 
-def make(folder, unpacked, build, own=(), container=False):
+def make(folder, unpacked, build, own=()):
     """Make a root directory in `folder` with this machine's files, the files of `unpacked`, and slotshare. Call it in a
-    mount namespace. own: folders of this machine's mail server, which are left out. container: /run is not in memory
-    but on the overlay, as in containers"""
+    mount namespace. own: folders of this machine's mail server, which are left out."""
     memory = folder + ".memory"
     os.makedirs(folder)
     os.makedirs(memory)
@@ -64,11 +70,7 @@ def make(folder, unpacked, build, own=(), container=False):
     for name, major, minor in (("null", 1, 3), ("zero", 1, 5), ("random", 1, 8), ("urandom", 1, 9)):
         os.mknod(os.path.join(folder, "dev", name), 0o020666, os.makedev(major, minor))
         os.chmod(os.path.join(folder, "dev", name), 0o666)
-    if container:
-        shutil.rmtree(os.path.join(folder, "run"))
-        os.mkdir(os.path.join(folder, "run"))
-    else:
-        must("mount", "-t", "tmpfs", "tmpfs", os.path.join(folder, "run"))
+    must("mount", "-t", "tmpfs", "tmpfs", os.path.join(folder, "run"))
     for path in own:
         shutil.rmtree(os.path.join(folder, path), ignore_errors=True)
     must("chroot", folder, "sh", "-c", f"rm -rf {INSTALLATION}")

@@ -37,10 +37,6 @@ def set_up():
     namespaces.shell("ip address add 198.18.0.1/15 dev lo")
 
 
-def add_ipv6(addresses):
-    namespaces.shell("\n".join(f"ip address add {address} dev lo nodad" for address in addresses))
-
-
 def process(pid):
     """Return its state, as one letter, and its parent; "X": there is no such process."""
     try:

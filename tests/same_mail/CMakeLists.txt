@@ -5,5 +5,9 @@ if(NOT SLOTSHARE_SANITIZE)
                                                   --jobs 6 --build ${CMAKE_BINARY_DIR})
         slotshare_label(servers same_mail_${server})
     endforeach()
+    # This one measures how busy a receiver is, so no other site runs beside it.
+    add_test(NAME same_mail_unknown_limit COMMAND ${slotshare_python} -B ${CMAKE_CURRENT_SOURCE_DIR}/run postfix unknown_limit
+                                                  --short --build ${CMAKE_BINARY_DIR})
+    slotshare_label(servers same_mail_unknown_limit)
 endif()
 slotshare_find_tests()

@@ -17,6 +17,7 @@ class Limit:
     binding: str = ""  # in a [limit]; all mail of the site must have it
     per: str = ""  # count_per: "host", "domain", "address", "binding" or "sender", which the receiver knows by its address
     first: str = ""
+    back_off: str = ""
     connections: int | None = None
     messages: tuple | None = None  # (N, seconds)
     connects: tuple | None = None  # a rate of connections, which excesses() does not check
@@ -34,6 +35,7 @@ class Limit:
             lines = [f'[host "{self.host}"]' if self.host else f'[domain "{self.domain}"]' if self.domain else "[global]"]
         connections = 0 if self.closed_until == math.inf else self.connections
         lines += [self.per and f"count_per = {self.per}", self.first and f"first = {self.first}",
+                  self.back_off and f"back_off = {self.back_off}",
                   connections is not None and f"cluster_max_outbound_connections = {connections}",
                   self.connects and f"cluster_outbound_throttle_connections = {self.connects[0]}/{self.connects[1]}",
                   *(f"cluster_outbound_throttle_{unit} = {rate[0]}/{rate[1]}" for unit, rate in self.rates())]

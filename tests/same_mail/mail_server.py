@@ -18,6 +18,7 @@ import time
 import fates
 
 CONFIG = "/etc/slotshare/slotshare.ini"
+SEGMENT = "/run/slotshare/slotshare.seg"
 OUTPUT = "/var/log/output.log"
 
 
@@ -47,9 +48,16 @@ class MailServer:
                 os.path.exists(self.host.path(f"/run/slotshare/{name}")) for name in ("socket", "slotshare.seg")):
             time.sleep(0.1)
 
-    def start_bridge(self):
+    def restart_service(self, meanwhile):
+        """Stop slotshare-socket, run a script, and start it again."""
+        self.service.terminate()
+        self.service.wait()
+        self.host.run("sh", "-ec", meanwhile)
+        self.start_service()
+
+    def start_bridge(self, *options):
         self.host.start("setpriv", "--reuid=slotshare", "--regid=slotshare", "--init-groups", "slotshare-bridge",
-                        "--config", CONFIG, log=OUTPUT)
+                        "--config", CONFIG, *options, log=OUTPUT)
 
     def is_ready(self):
         with self.host.network(), socket.socket() as probe:

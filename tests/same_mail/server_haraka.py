@@ -31,21 +31,23 @@ class Haraka(MailServer):
     @staticmethod
     def fetch(cache, _release):
         folder = f"{cache}/haraka"
-        if not os.path.exists(f"{folder}/opt/haraka/installed"):
+        if not os.path.exists(f"{folder}/opt/haraka/complete"):
             if not shutil.which("npm"):
                 raise Missing("npm is not installed")
             os.makedirs(f"{folder}/opt/haraka", exist_ok=True)
             status, text = run("npm", "install", "--prefix", f"{folder}/opt/haraka", "--no-audit", "--no-fund",
-                               "--omit=optional", "--ignore-scripts", "Haraka@3")
+                               "--omit=optional", "--ignore-scripts", "Haraka@3", "nodemailer")
             if status != 0:
                 raise Missing(f"npm cannot install Haraka: {text[-300:]}")
-            open(f"{folder}/opt/haraka/installed", "wb").close()
+            open(f"{folder}/opt/haraka/complete", "wb").close()
         return folder
 
     def configure(self, relay="", logins=None, quick_retries=False, connect_timeout=0, workers=0, code="", plugins="",
-                  files=None):
-        """code: more hooks of the site's plugin; plugins: more lines for config/plugins; files: more of config/."""
-        outbound = "temp_fail_intervals=5s*200\n" if quick_retries else "temp_fail_intervals=10m*5\n"
+                  files=None, outbound="", copied=False):
+        """code: more hooks of the site's plugin; plugins: more lines for config/plugins; files: more of config/; outbound: more
+        lines for outbound.ini; copied: install the plugin as earlier releases did."""
+        self.copied = copied
+        outbound += "temp_fail_intervals=5s*200\n" if quick_retries else "temp_fail_intervals=10m*5\n"
         outbound += f"connect_timeout={connect_timeout}\n" if connect_timeout else ""
         for name, text in {"smtp.ini": f"listen=127.0.0.1:25\npublic_ip=192.0.2.1\nnodes={workers}\n", "outbound.ini": outbound,
                            "me": "mta.sender.example\n", "log.ini": "level=info\ntimestamps=true\n",
@@ -61,6 +63,9 @@ class Haraka(MailServer):
 
     def turn_on(self):
         self.start_service()
+        if self.copied:
+            self.host.run("sh", "-ec", f"cp /usr/share/slotshare/node/*.js {HOME}/plugins; echo haraka >>{HOME}/config/plugins")
+            return
         shutil.copytree(self.host.path("/usr/share/slotshare/haraka-plugin-slotshare"),
                         self.host.path(f"{HOME}/node_modules/haraka-plugin-slotshare"))
         self.host.write(f"{HOME}/config/plugins", "slotshare\n", "a")
@@ -85,6 +90,11 @@ class Haraka(MailServer):
     def set_disabled(self, value):
         path = f"{HOME}/config/outbound.ini"
         self.host.write(path, self.host.read(path).partition("disabled=")[0] + f"disabled={value}\n")
+
+    def restart(self):
+        self.master.terminate()
+        self.master.wait()
+        self.start()
 
     def restart_gracefully(self):
         self.host.run("node", f"{HARAKA}/bin/haraka", "-c", HOME, "--graceful")

@@ -76,10 +76,13 @@ class Postfix(MailServer):
                 os.utime(path, (time.time() - 10,) * 2)
 
     def configure(self, relay="", logins=None, quick_retries=False, connect_timeout=0, tls_reuse=False, services=(),
-                  on=(), instance=False, **main_cf):
+                  on=(), instance=False, container=False, **main_cf):
         """relay: HOST:PORT; logins: {sender: password}; services: lines of master.cf; on: options of `slotshare postfix
-        on`; instance: add a second instance that listens on port 26. In all values, {net} is the host's /24."""
+        on`; instance: add a second instance that listens on port 26; container: /run is no file system of its own. In all
+        values, {net} is the host's /24."""
         settings = {**MAIN_CF, **(QUICK_RETRIES if quick_retries else {}), **main_cf}
+        if container:
+            self.host.run("sh", "-ec", "umount /run; rm -rf /run/*")
         if relay:
             settings["relayhost"] = "[{}]:{}".format(*relay.split(":"))
         if logins:
@@ -167,6 +170,13 @@ class Postfix(MailServer):
 
     def kill_deliveries(self):
         self.host.kill(lambda name: name in ("smtp", "scache"))
+
+    def kill_all(self):
+        """Return when Postfix can start again."""
+        daemons = set(os.listdir(self.host.path("/usr/lib/postfix/sbin")))
+        while self.host.processes(daemons.__contains__) or self.run("sh", "-c", "/usr/lib/postfix/sbin/master -t || echo locked"):
+            self.host.kill(daemons.__contains__)
+            time.sleep(0.05)
 
     def kill_slotshare(self):
         self.host.kill(lambda name: name.startswith("slotshare-") and name not in ("slotshare-bridg", "slotshare-keep"))

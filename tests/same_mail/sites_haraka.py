@@ -2,10 +2,13 @@
 """Sites with settings that only Haraka has, or with faults that it was the first to show."""
 
 import concurrent.futures
+import re
 import smtplib
 import time
 
 import fates
+from mail_server import SEGMENT
+from server_haraka import HOME
 from sites import EXIM, HARAKA
 from trial import SENDER, site, to
 
@@ -26,14 +29,16 @@ def new_password(t):
 
 @site(*HARAKA)
 def graceful_restart(t):
-    """The workers are replaced while mail waits for a closed limit."""
+    """The workers are replaced twice while mail waits for a closed limit."""
     t.receiver("mx.one.example", "one.example")
     closed = t.limit(host="mx.one.example", connections=2, closed=True)
     t.start(workers=2)
-    t.send(to("one.example", 10))
-    time.sleep(3)
-    t.each("restart_gracefully")
-    time.sleep(40)  # Haraka kills an old worker after 30 s
+    t.options.patience = max(t.options.patience, 120)  # Haraka kills an old worker after 30 s
+    for count in (1, 2):
+        for _ in range(4):  # connections, which Haraka gives to its workers
+            t.send(to("one.example", 2))
+        t.each("restart_gracefully")
+        t.until("the workers are replaced", lambda count=count: t.log().count("Reload complete") == count * len(t.servers))
     t.open(closed)
     t.finish()
 
@@ -62,16 +67,33 @@ def outbound_ip(t):
     t.finish()
 
 
-@site(*HARAKA)
-def smtp_forward(t):
-    """queue/smtp_forward passes the mail of six clients on to a relay."""
+def forward(t, plugin):
     t.receiver("relay.example", message_s=0.5, tls="none")
-    t.limit(host="relay.example", connections=2)
-    t.start(plugins="queue/smtp_forward", files={"smtp_forward.ini": "host=relay.example\nport=25\nenable_outbound=true\n"})
+    limit = t.limit(host="relay.example", connections=2)
+    t.start(plugins=f"queue/{plugin}", files={f"{plugin}.ini": "host=relay.example\nport=25\nenable_outbound=true\n"})
     t.began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(6) as pool:
         list(pool.map(t.servers[0].submit, [[(f"m{n}", SENDER, [f"u{n}@far.example"])] for n in range(6)]))
     t.finish()
+    if t.with_slotshare:
+        t.close_in_use(limit)
+        with t.servers[0].host.network(), smtplib.SMTP("127.0.0.1", 25, local_hostname="client.example") as client:
+            try:
+                client.sendmail(SENDER, "u@far.example", fates.text("refused", SENDER))
+            except smtplib.SMTPResponseException as refusal:
+                t.require(refusal.smtp_code // 100 == 4 and b"No slot" in refusal.smtp_error, f"the client gets {refusal}")
+
+
+@site(*HARAKA)
+def smtp_forward(t):
+    """queue/smtp_forward passes the mail of six clients on to a relay. When its limit is closed, a client is told to try again."""
+    forward(t, "smtp_forward")
+
+
+@site(*HARAKA)
+def smtp_proxy(t):
+    """The same with queue/smtp_proxy."""
+    forward(t, "smtp_proxy")
 
 
 @site(*HARAKA)
@@ -161,3 +183,206 @@ def quota_opens(t):
     t.send(to("one.example", count))
     t.finish()
     t.require(t.ledger.messages[-1].latest - t.ledger.messages[0].latest < 0.8 * window, "the mail needed more than one quota")
+
+
+@site(*HARAKA)
+def late_close(t):
+    """Two workers send to receivers that close each connection 0.1 s late, with and without STARTTLS."""
+    for name, tls in (("one", "none"), ("two", "starttls")):
+        t.receiver(f"mx.{name}.example", f"{name}.example", tls=tls, closes_s=0.1)
+    t.limit(per="host", connections=2)
+    t.start(workers=2)
+    for _ in range(10):  # connections, which Haraka gives to its workers
+        t.send(to("one.example", 4) + to("two.example", 3))
+    t.finish()
+    t.require(any(session.tls for session in t.ledger.sessions), "no session had TLS")
+
+
+@site(*HARAKA)
+def no_close(t):
+    """A receiver that never closes after QUIT does not keep the slot."""
+    t.receiver("mx.one.example", "one.example", tls="none", closes_s=3600)
+    t.limit(host="mx.one.example", connections=1)
+    t.start()
+    t.until_arrived(t.send(to("one.example", 2)), "both messages have arrived")
+    t.ledger.censuses.clear()  # by its own count, it has had both connections
+
+
+@site(*HARAKA)
+def refused_recipients(t):
+    """Messages with two recipients, one refused with 4xx and one with 5xx, release their slots."""
+    t.receiver("mx.one.example", "one.example", tls="none", refuse=lambda to: f"{to[:3]} not now" if to[0] in "45" else None)
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    t.ignored += [sent.identity for sent in t.send([(SENDER, [f"450.{n}@one.example", f"550.{n}@one.example"]) for n in range(6)])]
+    t.until("they were tried", lambda: len(t.ledger.refusals) >= 12)
+    t.until_arrived(t.send(to("one.example", 6)), "later mail has arrived")
+
+
+@site(*HARAKA)
+def tls_is_missing(t):
+    """TLS is required at first, and not offered, so Haraka ends each connection after EHLO. The receiver closes late."""
+    receiver = t.receiver("mx.one.example", "one.example", tls="none", closes_s=0.1)
+    t.limit(host="mx.one.example", connections=2)
+    t.start(quick_retries=True, files={"tls.ini": "[outbound]\nforce_tls_hosts[]=one.example\n"})
+    t.send(to("one.example", 30))
+    t.until("each message was tried", lambda: len(receiver.peers) >= 30, lambda: len(receiver.peers))
+    t.require(not receiver.mails, "mail has arrived without TLS")
+    for server in t.servers:
+        server.host.write(f"{HOME}/config/tls.ini", "")
+        server.restart()
+    t.finish()
+
+
+@site(*HARAKA)
+def two_smarthosts(t):
+    """A plugin names two smarthosts. Mail waits for the first one, whose limit counts."""
+    t.receiver("relay.example", message_s=0.2)
+    t.receiver("relay2.example")
+    t.limit(host="relay.example", connections=2)
+    t.start(code="exports.hook_get_mx = (next) => next(OK, [{ exchange: 'relay.example' }, { exchange: 'relay2.example' }]);\n")
+    t.send(to("far.example", 20))
+    t.finish()
+
+
+@site(*HARAKA)
+def short_delivery_queue(t):
+    """Mail that waits does not delay other mail, even if Haraka has only five deliveries at once."""
+    full = t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.two.example", "two.example")
+    t.limit(per="host", connections=2)
+    t.start(connect_timeout=600, outbound="concurrency_max=5\n")
+    if t.with_slotshare:
+        full.flowing.clear()
+    t.send(to("one.example", 30))
+    t.until_arrived(t.send(to("two.example", 1)), "the other message has arrived")
+    full.flowing.set()
+    t.finish()
+
+
+@site(*HARAKA)
+def queue_commands(t):
+    """Haraka counts, pushes and discards the mail that waits. Discarded mail gets no connection."""
+    receiver = t.receiver("mx.one.example", "one.example")
+    closed = t.limit(host="mx.one.example", connections=1, closed=True)
+    t.options.nodes = 1
+    t.start()
+    server = t.servers[0]
+    t.send(to("one.example", 2))
+    if t.with_slotshare:
+        discarded = t.send(to("one.example", 3))
+        t.until("the mail is counted", lambda: server.status("QUEUE STATS") == '"0/0/5"')
+        server.delete([sent.queue_id for sent in discarded])
+        server.status(f"QUEUE PUSH {server.files(f'{HOME}/queue')[0]}")
+        t.until("the rest is counted", lambda: server.status("QUEUE STATS") == '"0/0/2"')
+    t.open(closed)
+    t.finish()
+    t.require(len(receiver.peers) == 2, f"two messages took {len(receiver.peers)} connections")
+
+
+@site(*HARAKA)
+def new_route(t):
+    """Mail that has waited is routed again when it gets its slot."""
+    t.receiver("mx.one.example", "one.example")
+    t.receiver("relay.example")
+    closed = t.limit(host="mx.one.example", connections=1, closed=True)
+    t.start(relay="" if t.with_slotshare else "relay.example:25")
+    t.send(to("one.example", 5))
+    time.sleep(4)  # longer than a route is valid
+    t.each("route", "relay.example:25", None)
+    t.open(closed)
+    t.finish()
+
+
+@site(*HARAKA)
+def quota_of_recipients(t):
+    """A quota of 35 recipients admits two messages with 15, and then one with 5. The log says what to do about one with 40."""
+    def send(*sizes):
+        return t.send([(SENDER, [f"u{i}@one.example" for i in range(size)]) for size in sizes])
+
+    receiver = t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", recipients=(35, 3600))
+    t.start(bridge=True)
+    t.ignored += [sent.identity for sent in send(15, 15, 15, 40)]
+    t.until("two messages have arrived", lambda: len(receiver.mails) >= 2)
+    t.until("the log says what to do", lambda: "has 40 recipients" in t.log() or not t.with_slotshare)
+    t.until_arrived(send(5), "the small message has arrived")
+
+
+@site(*HARAKA)
+def counted_once(t):
+    """A quota of 6 messages lets 6 leave, however many addresses cannot be reached."""
+    t.mx("mx.down.one.example", ["gone.example", "one.example"])
+    t.address("mx.down.one.example")
+    backup = t.receiver("mx.backup.one.example", "one.example", preference=20, ipv6=True)
+    t.limit(host="*.one.example", scope=False, messages=(6, 3600))
+    t.start(bridge=True)
+    t.send(to("gone.example", 8))
+    t.until("they have failed", lambda: all(name.split("_")[2] != "0" for server in t.servers for name in server.files(f"{HOME}/queue")))
+    t.until_arrived(t.send(to("one.example", 6)), "six messages have arrived")
+    t.ignored += [sent.identity for sent in t.send(to("one.example", 4))]
+    t.until_arrived(t.send(to("sender.example", 1)), "later mail has arrived")
+    t.require(len(backup.mails) == 6, f"{len(backup.mails)} messages have arrived")
+
+
+@site(*HARAKA)
+def service_restarted(t):
+    """slotshare-socket is stopped twice while mail waits and connections are open, and each time finds no segment."""
+    t.options.nodes = 1
+    t.receiver("mx.one.example", "one.example", message_s=0.3)
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    t.send(to("one.example", 30))
+    for count in (4, 12) * t.with_slotshare:
+        t.until("mail flows", lambda count=count: len(t.ledger.messages) >= count)
+        t.servers[0].restart_service(f"rm -f {SEGMENT}; sleep 0.5")
+    t.finish()
+
+
+@site(*HARAKA)
+def unusable_segment(t):
+    """A segment that cannot be used holds the mail, and the log has the reason."""
+    t.options.nodes = 1
+    receiver = t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    if t.with_slotshare:
+        t.servers[0].restart_service(f"rm {SEGMENT}; echo not a segment >{SEGMENT}")
+    t.send(to("one.example", 3))
+    if t.with_slotshare:
+        t.until("the reason is in the log", lambda: re.search(r"\[slotshare\].*slotshare\.seg", t.log()))
+        t.require(not receiver.peers, "Haraka has connected")
+        t.servers[0].restart_service(f"rm {SEGMENT}")
+    t.finish()
+
+
+@site(*HARAKA)
+def copied_plugin(t):
+    """The plugin is installed as two files in plugins/, with its older name."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start(copied=True)
+    t.send(to("one.example", 20))
+    t.finish()
+
+
+@site(*HARAKA)
+def recipes(t):
+    """The examples for nodemailer and smtplib send in eight connections each, at a limit of 3. They need slotshare."""
+    receiver = t.receiver("mx.example.org", "example.org", tls="none", closes_s=0.1)
+    t.limit(host=receiver.name, connections=3)
+    t.start()
+    t.until_arrived(t.send(to("example.org", 1)), "Haraka's mail has arrived")
+    t.ignored.append("unknown")
+    host = t.servers[0].host
+    send = ("Promise.all(Array.from({ length: 40 }, (_, i) => transport.sendMail({ from: 'me@example.com', "
+            "to: `you.${i}@example.org`, text: 'Hello.' }))).then(() => transport.close());")
+    for folder, language, more, count, command in (
+            ("node", "js", send, 40, "ln -s /usr/share/slotshare/node /opt/haraka/node_modules/slotshare; node"),
+            ("python", "python", "", 100, "PYTHONPATH=/usr/share/slotshare/python python3")) * t.with_slotshare:
+        examples = re.findall(rf"(?ms)^```{language}\n(.*?)^```", host.read(f"/usr/share/slotshare/{folder}/README.md"))
+        host.write("/opt/haraka/example", examples[language == "js"] + more)
+        before = len(receiver.mails)
+        host.run("sh", "-ec", f"{command} /opt/haraka/example")
+        arrived = [mail.recipients[0] for mail in receiver.mails[before:]]
+        t.require(len(arrived) == len(set(arrived)) == count, f"{folder}: {len(arrived)} of {count} messages have arrived")

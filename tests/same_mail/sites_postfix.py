@@ -247,7 +247,7 @@ def closed_beyond_daemon_timeout(t):
     time.sleep(25)
     t.open(closed)
     t.finish()
-    t.facts["fatal errors"] = sum(server.host.read(server.logs[0]).count("fatal:") for server in t.servers)
+    t.facts["fatal errors"] = t.log().count("fatal:")
 
 
 @site(*POSTFIX)
@@ -354,7 +354,7 @@ def equal_mx_without_address(t):
     t.start(on=["--set", "wait=600"])
     sent = t.send(to("one.example", 60))
     t.finish()
-    deferrals = sum(server.host.read(server.logs[0]).count("status=deferred") for server in t.servers)
+    deferrals = t.log().count("status=deferred")
     t.require(deferrals == 0, f"{len(sent)} messages were deferred {deferrals} times")
 
 
@@ -392,7 +392,7 @@ def closed_beside_unusable_mx(t):
     t.start(smtp_tls_security_level="encrypt")
     sent = t.send(to("one.example", 4))
     time.sleep(10)
-    deferrals = sum(server.host.read(server.logs[0]).count("status=deferred") for server in t.servers)
+    deferrals = t.log().count("status=deferred")
     t.require(deferrals <= 3 * len(sent), f"{len(sent)} messages were deferred {deferrals} times")
     t.open(closed)
     t.finish()
@@ -916,7 +916,7 @@ def filtered_dns(t):
 @site(*POSTFIX)
 def upgraded(t):
     """slotshare is upgraded as its package does it, while mail flows in plain text and in reused TLS sessions, and while
-    more waits for a closed limit. --build is the version before, and --upgrade the one after."""
+    more waits for a closed limit. --build is the version before, and --upgrade the one after. Nodes take their turns."""
     t.receiver("mx.one.example", "one.example", message_s=0.2, tls="none")
     t.receiver("mx.two.example", "two.example", message_s=0.2)
     t.receiver("mx.three.example", "three.example")
@@ -932,9 +932,30 @@ def upgraded(t):
     for server in t.servers * t.with_slotshare:
         overlay.replace_files(server.host.path("/next"), server.host.root)
         server.run("ldconfig")
+        if len(t.servers) > 1:
+            server.host.run("sh", "-c", f"kill {server.host.processes(lambda name: name == 'slotshare-bridg')[0]}")
+            t.until("the bridge has ended", lambda host=server.host: not host.processes(lambda name: name == "slotshare-bridg"))
+            server.start_bridge()
         server.run("slotshare", "postfix", "upgrade")
+        t.until("the next version has its segment", lambda server=server: re.search(
+            '"session": ?true' if len(t.servers) > 1 else '"segment"', server.run("shmstat", "--json", check=False)))
     t.send(mixed(to("one.example", 20), to("two.example", 20)))
     t.open(closed)
     t.finish()
     for server in t.servers * t.with_slotshare:
         t.require("slotshare-watcher" in server.run("postconf", "-M"), "Postfix has not been moved over")
+
+
+@site(*POSTFIX)
+def silent_domains(t):
+    """Much mail waits for the slots of four limits, and the name servers of five domains do not answer. Other mail passes."""
+    full = [t.receiver(f"mx{n}.full.example", f"d{n}.example", f"e{n}.example") for n in range(4)]
+    t.receiver("mx.free.example", "free.example")
+    t.dns.silent |= {f"silent{n}.example" for n in range(5)}
+    t.limit(per="host", host="*.full.example", scope=False, connections=2)
+    t.start()
+    for receiver in full:
+        receiver.flowing.clear()
+    backlog = mixed(*(to(f"{letter}{n}.example", t.scaled(225)) for letter in "de" for n in range(4))) * t.with_slotshare
+    t.ignored += [sent.identity for sent in t.send(backlog + [(SENDER, f"u@{name}") for name in sorted(t.dns.silent)], prefix="b")]
+    t.until_arrived(t.send(to("free.example", 90)), "other mail has arrived")

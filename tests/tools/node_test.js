@@ -128,7 +128,7 @@ async function attached() {
 
 let files = 0;
 
-/** The parts of Haraka that the plugin uses. tests/adapters/run has the real one. */
+/** The parts of Haraka that the plugin uses. tests/same_mail has the real one. */
 class Message {
     constructor(server) {
         this.server = server;

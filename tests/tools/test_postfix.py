@@ -1,5 +1,5 @@
 # SPDX-License-Identifier: MIT
-"""What `slotshare postfix` answers to Postfix. For the rest, and a real Postfix, see tests/postfix/run."""
+"""What `slotshare postfix` answers to Postfix. For the rest, and a real Postfix, see tests/same_mail."""
 import importlib.machinery
 import os
 import subprocess

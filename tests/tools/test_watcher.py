@@ -1,6 +1,6 @@
 # SPDX-License-Identifier: MIT
 """The Postfix adapter without Postfix: the watcher, with stand-ins for postconf and postqueue, and the shim in a Python
-that believes it is smtp(8). For a real Postfix see tests/postfix and tests/same_mail."""
+that believes it is smtp(8). For a real Postfix see tests/same_mail."""
 import json
 import os
 import select
