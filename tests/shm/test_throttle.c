@@ -94,6 +94,10 @@ PLACE_TEST(what_a_reply_is_about, NULL) {
         {GOOGLE "cluster_outbound_throttle_messages = 9/60\n", FAST,
          "limit:g,binding:bad,messages=2 "},
         {GOOGLE "cluster_outbound_throttle_messages = 9/60\n", MANY, "limit:g,binding:bad=2 "},
+        /* the receiver's own limit before that for all, also if it is higher */
+        {"[global]\ncount_per = binding domain\n" MAX "20\n[limit \"g\"]\nhosts = mx\n"
+         "count_per = binding\n" MAX "auto\n",
+         MANY, "limit:g,binding:bad=2 "},
         /* a rate for all receivers is not what one of them speaks of */
         {"[host \"mx\"]\n" MAX "9\n[binding \"bad\"]\ncluster_outbound_throttle_messages = 9/60\n",
          FAST, "host:mx=2 "},
