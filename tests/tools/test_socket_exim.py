@@ -2,6 +2,8 @@
 # Labels: quick
 """The decisions of slotshare-socket about Exim's deliveries. One process is both the parent and the transport of one.
 tests/same_mail has the real Exim."""
+import glob
+import json
 import multiprocessing
 import os
 import socket
@@ -86,6 +88,23 @@ class EximTest(Case):
 
     def test_a_connection_from_before_a_restart_sends_no_message(self):
         self.assertRegex(self.ask("smtp:connect", HOST), "^no .*restarted")
+
+    def backlog(self):
+        try:
+            with open(glob.glob(self.path("*.report-*"))[0], encoding="utf-8") as file:
+                rows = json.load(file)["limits"]
+        except (IndexError, ValueError):  # not yet written, or being rewritten
+            return None
+        return {row["name"]: (row["queued"], row["oldest_s"] // 3600) for row in rows if row["queued"]}
+
+    def test_mail_is_reported_from_its_first_wait_until_it_has_a_slot(self):
+        for message in "a", "b", "b":
+            self.ask("routed", "shut.example", message=message)
+        self.ask("tcp:connect", "shut.example", "callout", message="c")
+        self.assertEqual(request(self.path("run/socket"), "take host=shut.example message=d queued=7200"), "full")
+        eventually("three messages wait", lambda: self.backlog() == {"host:shut.example": (3, 2)})
+        self.assertRegex(request(self.path("run/socket"), f"take host={HOST} message=d"), "^ok")
+        eventually("two messages wait", lambda: self.backlog() == {"host:shut.example": (2, 1)})
 
     def test_only_check_minds_an_invalid_setting(self):
         self.assertRegex(self.ask("check", more="mark=/x wiat=3"), "^no the setting 'wiat=3'")

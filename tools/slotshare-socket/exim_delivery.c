@@ -9,6 +9,8 @@
 #define XXH_INLINE_ALL
 #include <xxhash.h>
 
+#include "tools/slotshare-socket/backlog.h"
+
 enum { PARTS = 1 << 15, WAYS = 4, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
 
 uint64_t exim_hash(const char *text, uint64_t seed) {
@@ -133,6 +135,7 @@ static void answer_limit(struct service *service, struct client *client) {
 
 void answer_no_slot(struct service *service, struct client *client, int result) {
     if (result == SLOTSHARE_FULL) {
+        backlog_note_wait(service, &client->request);
         answer_limit(service, client);
     } else if (result == SLOTSHARE_ERECIPIENTS) {
         char reason[2 * REASON_BYTES];

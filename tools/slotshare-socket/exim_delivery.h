@@ -11,6 +11,7 @@ struct facts {
     struct segment_location place;
     const char *event, *missing, *mark;
     const char *address; /**< of the host */
+    const char *source;  /**< the local address that the transport will bind; NULL: unknown */
     int64_t burst_ms, max_rcpt, port;
     /* nonzero: yes */
     int64_t is_runner;    /**< a queue runner waits for this delivery */

@@ -6,6 +6,7 @@
 #include <string.h>
 #include <unistd.h>
 
+#include "tools/slotshare-socket/backlog.h"
 #include "tools/slotshare-socket/exim_delivery.h"
 
 enum {
@@ -48,6 +49,10 @@ void before_routing(struct service *service, struct client *client, const struct
         request->wait_ms =
             request->wait_ms > 0 ? request->wait_ms : 1; /* 0 asks only for waiters */
         holds = look_for_slot(service, request) == SLOTSHARE_FULL;
+    }
+    if (holds) {
+        request->recipients = part->recipients;
+        backlog_note_wait(service, request);
     }
     client_append(client, holds ? "no mail waits for the same limit as before\n" : "ok\n");
 }

@@ -1,10 +1,12 @@
 /* SPDX-License-Identifier: MIT */
 /* Parse the request "exim", and pass it to its step. Exim's files are upgraded before the service
  * restarts, so unknown words are ignored. Only the event "check" reports them. */
+#include <arpa/inet.h>
 #include <stddef.h>
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/sender_word.h"
 #include "tools/slotshare-socket/exim_delivery.h"
@@ -34,6 +36,7 @@ static const struct key_value_row rows[] = {
     {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
     {"waiters=", KEY_VALUE_NUMBER, AT(request.waiters), 0, 1000000, 1},
     {"missing=", KEY_VALUE_TEXT, AT(missing), 1, LINE_BYTES, 0},
+    {"source=", KEY_VALUE_TEXT, AT(source), 0, SOURCE_ADDRESS_SIZE - 1, 0},
     {"mark=", KEY_VALUE_TEXT, AT(mark), 0, LINE_BYTES, 0}, /* has no effect */
     {"name=", KEY_VALUE_TEXT, AT(place.name), 1, LINE_BYTES, 0},
     {"directory=", KEY_VALUE_TEXT, AT(place.directory), 1, LINE_BYTES, 0},
@@ -76,18 +79,37 @@ static const char *parse_facts(struct facts *facts, char *words) {
     return wrong;
 }
 
+static bool is_ip_address(const char *text) {
+    struct in6_addr address;
+    return text != NULL &&
+           (inet_pton(AF_INET, text, &address) == 1 || inet_pton(AF_INET6, text, &address) == 1);
+}
+
+/* Join the binding, the source address and the sender. A reply is not about a sender. */
+static void set_identity(struct request *request, const struct facts *facts) {
+    if (request->to.binding != NULL && strlen(request->to.binding) <= SLOTSHARE_BINDING_MAX &&
+        is_ip_address(facts->source)) {
+        identity_with_address(request->with_address, request->to.binding, facts->source);
+        request->to.binding = request->with_address;
+    }
+    if (request->reply == NULL) {
+        request->to.binding =
+            sender_word_join(request->to.binding, request->sender, request->identity);
+    }
+}
+
 /* A new message with one or two recipients delays no other mail, so it can wait longer. */
 static void set_request(struct client *client, const struct facts *facts) {
     struct request *request = &client->request;
     *request = facts->request;
-    if (request->reply == NULL) { /* a reply is not about a sender */
-        request->to.binding =
-            sender_word_join(request->to.binding, request->sender, request->identity);
-    }
+    set_identity(request, facts);
     request->sender = NULL;
     request->burst = !facts->is_runner && request->recipients <= 2 && facts->burst_ms != 0;
     if (request->burst) {
         request->wait_ms = facts->burst_ms;
+    }
+    if (facts->is_callout) { /* it is no mail of the queue */
+        request->message = NULL;
     }
     client->counter[0] = '\0';
 }
@@ -152,6 +174,7 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     struct facts facts;
     const char *wrong = parse_facts(&facts, words);
     set_request(client, &facts);
+    service->names_messages = service->serves_exim = true;
     if (strcmp(facts.event, "address") == 0) {
         before_routing(service, client, &facts);
     } else if (is_for_other_segment(service, &facts)) {

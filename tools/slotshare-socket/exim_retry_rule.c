@@ -127,4 +127,5 @@ void ensure_open_socket(struct service *service) {
         (void)close(service->listen_open);
         service->listen_open = -1;
     }
+    service->lacks_open_socket = service->listen_open < 0;
 }

@@ -5,6 +5,7 @@
 #include <stdio.h>
 #include <string.h>
 
+#include "tools/slotshare-socket/backlog.h"
 #include "tools/slotshare-socket/exim_delivery.h"
 
 enum { WAIT_MS = 60000, GREETED_MS = 5000, RENEWED_MS = 10000, ADDRESSES = 4096 };
@@ -215,6 +216,9 @@ void at_greeting(struct service *service, struct client *client, const struct fa
     } else {
         struct probe *probe = &part_of(&client->request)->probe;
         probe->host = probe->transport == client->pid ? 0 : probe->host;
+        if (lease != NULL && !lease->tied) {
+            backlog_note_sent(service, &client->request);
+        }
         tie_to_connection(lease, client->request.ends);
         count_message(service, client, lease);
     }

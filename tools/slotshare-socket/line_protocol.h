@@ -20,6 +20,10 @@ void answer_report_request(struct service *service, struct client *client);
 bool schedule_request_retry(struct service *service, struct client *client,
                             void (*resume)(struct service *, struct client *));
 
+/** Return the names that the limits apply to. */
+struct slotshare_connection names_for_limits(struct service *service,
+                                             const struct request *request);
+
 /** Read the limits of a request. @return as limits_read() */
 int explain_request(struct service *service, const struct request *request,
                     struct slotshare_explanation *why, struct limits_view *limits);

@@ -10,14 +10,13 @@
 #include "tools/slotshare/subprocess.h"
 
 /* @return NULL: the command has failed */
-static json_t *ask_postfix_command(void) {
+static json_t *ask_command(const char *server) {
     char self[PATH_MAX] = "";
     pid_t child;
     if (readlink("/proc/self/exe", self, sizeof self - 1) <= 0) {
         return NULL;
     }
-    FILE *output =
-        subprocess_open((const char *const[]){self, "postfix", "__problems", NULL}, &child);
+    FILE *output = subprocess_open((const char *const[]){self, server, "__problems", NULL}, &child);
     if (output == NULL) {
         return NULL;
     }
@@ -38,17 +37,13 @@ static bool is_reported(const struct problem_list *problems, const char *warning
     return false;
 }
 
-void postfix_health_add_problems(struct problem_list *out) {
-    const bool has_postfix = getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0;
-    if (out->directory != NULL || getenv("SLOTSHARE_DIR") != NULL || !has_postfix) {
-        return;
-    }
-    json_t *found = ask_postfix_command();
+static void add_problems_of(const char *server, struct problem_list *out) {
+    json_t *found = ask_command(server);
     json_t *entry;
     size_t i;
     json_array_foreach(found, i, entry) {
         const struct problem_facts facts = {
-            .kind = "postfix",
+            .kind = server,
             .level = field_is_true(entry, "is_critical") ? PROBLEM_CRITICAL : PROBLEM_WARNING,
             .about = field_text(entry, "about"),
             .cost = field_text(entry, "cost"),
@@ -60,4 +55,16 @@ void postfix_health_add_problems(struct problem_list *out) {
         }
     }
     json_decref(found);
+}
+
+void postfix_health_add_problems(struct problem_list *out) {
+    if (out->directory != NULL || getenv("SLOTSHARE_DIR") != NULL) {
+        return;
+    }
+    if (getenv("MAIL_CONFIG") != NULL || access("/etc/postfix", F_OK) == 0) {
+        add_problems_of("postfix", out);
+    }
+    if (access("/etc/exim4", F_OK) == 0 || access("/etc/exim", F_OK) == 0) {
+        add_problems_of("exim", out);
+    }
 }

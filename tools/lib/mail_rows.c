@@ -1,0 +1,193 @@
+/* SPDX-License-Identifier: MIT */
+#include "tools/lib/mail_rows.h"
+
+#include <stdio.h>
+#include <unistd.h>
+
+#include <slotshare/stat.h>
+
+#include "conf/base/sender.h"
+#include "shm/monitor/mail/reports.h"
+#include "shm/util/json_fields.h"
+#include "shm/util/text.h"
+#include "tools/lib/report.h"
+
+enum {
+    MINUTE_MS = 60000,
+    RECENT_S = 45, /* a row that has sent in this time is not stuck */
+    RATES_MAX = 4  /* of one row */
+};
+
+/* A holder cannot always tell senders apart, so they share a row. */
+static void write_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
+    mail_row_name(counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : counter, out);
+}
+
+static void set_number(json_t *row, const char *key, int64_t number) {
+    (void)json_object_set_new(row, key, json_integer(number));
+}
+
+static void add_number(json_t *row, const char *key, int64_t more) {
+    set_number(row, key, field_number(row, key) + more);
+}
+
+static void raise_number(json_t *row, const char *key, int64_t least) {
+    if (least > field_number(row, key)) {
+        set_number(row, key, least);
+    }
+}
+
+static void add_figures(json_t *row, const struct mail_figures *mail) {
+    const int64_t known_idle_s = field_number(row, "idle_s");
+    add_number(row, "queued", mail->queued);
+    add_number(row, "recipients", mail->recipients);
+    add_number(row, "sent", mail->sent);
+    add_number(row, "pace", mail->pace);
+    raise_number(row, "oldest_s", mail->oldest_s);
+    raise_number(row, "stuck_s", mail->stuck_s);
+    if (mail->idle_s != 0 && (known_idle_s == 0 || mail->idle_s < known_idle_s)) {
+        set_number(row, "idle_s", mail->idle_s);
+    }
+}
+
+static bool is_per_node(const struct bound *bound) {
+    return (bound->flags & SLOTSHARE_DETAIL_PER_NODE) != 0;
+}
+
+static int used_of(const struct bound *bound) {
+    const bool is_local = is_per_node(bound) || bound->in_use > bound->cluster_in_use;
+    return is_local ? bound->in_use : bound->cluster_in_use;
+}
+
+static void set_connections(json_t *row, const struct bound *bound) {
+    if (!is_per_node(bound) || json_object_get(row, "connections") == NULL) {
+        (void)json_object_set_new(row, "connections",
+                                  json_pack("{s:i, s:i, s:b}", "used", used_of(bound), "limit",
+                                            bound->limit, "per_node", is_per_node(bound)));
+    }
+}
+
+static void add_rate(json_t *row, const struct bound *bound, const char *counter) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    json_t *rates = json_object_get(row, "rates");
+    size_t i;
+    json_t *rate;
+    json_array_foreach(rates, i, rate) {
+        if (field_equals(rate, "counter", counter) || i + 1 == RATES_MAX) {
+            return;
+        }
+    }
+    mail_row_name(counter, name);
+    const int64_t retry_s = bound->admits || bound->retry_ms < 0 ? 0 : bound->retry_ms / 1000 + 1;
+    (void)json_array_append_new(
+        rates, json_pack("{s:o, s:o, s:b, s:b, s:i, s:i, s:I, s:I}", "counter", text_json(counter),
+                         "of", text_json(name), "recipients",
+                         bound->unit == SLOTSHARE_UNIT_RECIPIENTS, "per_node", is_per_node(bound),
+                         "used", used_of(bound), "limit", bound->limit, "window_s",
+                         (json_int_t)(bound->window_ms / 1000), "retry_s", (json_int_t)retry_s));
+}
+
+/* Add what one limit of a class means for a row of that class. */
+static void add_limit(json_t *row, const struct mail_class_view *class, const struct bound *bound,
+                      const struct slotshare_limit *limit) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(limit->counter, name);
+    if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && field_equals(row, "name", name)) {
+        set_connections(row, bound);
+    }
+    if (class->mail.queued == 0) {
+        return;
+    }
+    if (bound->is_closed) {
+        raise_number(row, "opens_at",
+                     get_limit_details(class->handle, limit, class->binding).until);
+    } else if (counter_is_of_sender(limit->counter) ||
+               (bound->unit == SLOTSHARE_UNIT_CONNECTIONS && bound->window_ms > MINUTE_MS)) {
+        (void)json_object_set_new(row, "open_ended", json_true());
+    } else if (bound_counts_messages(bound)) {
+        add_rate(row, bound, limit->counter);
+    }
+}
+
+static json_t *find_or_add_row(json_t *rows, const char *name) {
+    if (json_object_get(rows, name) == NULL) {
+        (void)json_object_set_new_nocheck(
+            rows, name, json_pack("{s:o, s:[]}", "name", text_json(name), "rates"));
+    }
+    return json_object_get(rows, name);
+}
+
+void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
+    const struct limits_view *limits = &class->limits;
+    json_t *own[SLOTSHARE_LIMITS_MAX];
+    size_t count = 0;
+    for (unsigned i = 0; i < limits->count; i++) {
+        char name[SLOTSHARE_COUNTER_MAX + 1];
+        size_t at = 0;
+        if (limits->bound[i].limit < 0) {
+            continue;
+        }
+        write_row_name(class->why.counter[limits->bound[i].index].counter, name);
+        own[count] = find_or_add_row(rows, name);
+        while (own[at] != own[count]) {
+            at++;
+        }
+        count += at == count;
+    }
+    for (size_t at = 0; at < count; at++) {
+        add_figures(own[at], &class->mail);
+        add_number(own[at], "closed", limits_find_closed(limits) != NULL ? class->mail.queued : 0);
+        for (unsigned i = 0; i < limits->count; i++) {
+            if (limits->bound[i].limit >= 0) {
+                add_limit(own[at], class, &limits->bound[i],
+                          &class->why.counter[limits->bound[i].index]);
+            }
+        }
+    }
+}
+
+static bool goes_before(const json_t *a, const json_t *b) {
+    static const char *const keys[] = {"stuck_s", "queued", "sent"};
+    for (size_t i = 0; i < sizeof keys / sizeof *keys; i++) {
+        if (field_number(a, keys[i]) != field_number(b, keys[i])) {
+            return field_number(a, keys[i]) > field_number(b, keys[i]);
+        }
+    }
+    return false;
+}
+
+json_t *mail_rows_choose(json_t *rows, bool *left_out) {
+    json_t *chosen = json_array();
+    const char *name;
+    json_t *row;
+    json_object_foreach(rows, name, row) {
+        size_t at = json_array_size(chosen);
+        if (field_number(row, "idle_s") > 0 && field_number(row, "idle_s") < RECENT_S) {
+            /* Only a part of its mail is held back, which another row shows. */
+            set_number(row, "stuck_s", 0);
+        }
+        while (at > 0 && goes_before(row, json_array_get(chosen, at - 1))) {
+            at--;
+        }
+        (void)json_array_insert(chosen, at, row);
+        *left_out |= field_number(json_array_get(chosen, MAIL_REPORT_LIMITS), "queued") > 0;
+        (void)json_array_remove(chosen, MAIL_REPORT_LIMITS);
+    }
+    return chosen;
+}
+
+int mail_report_open(slotshare *handle) {
+    struct slotshare_segment_stat stat;
+    int fd = -1;
+    if (slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK) {
+        return -1;
+    }
+    for (int i = 0; i < MAIL_REPORTS_MAX && fd < 0; i++) {
+        char ending[64];
+        char path[PATH_MAX];
+        (void)snprintf(ending, sizeof ending, MAIL_REPORT_ENDING "%u-%d", geteuid(), i);
+        path_beside_segment(stat.path, ending, path);
+        fd = report_open(path);
+    }
+    return fd;
+}

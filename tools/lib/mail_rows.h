@@ -1,0 +1,32 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/** Build the rows of a holder's report of its mail, in the format of shm/monitor/mail/reports.h. A
+ * holder sorts its mail into *classes* with the same limits. Each class adds to the row of each. */
+#include <jansson.h>
+
+#include "tools/lib/limits.h"
+
+/** The mail of one class, named as in the report. */
+struct mail_figures {
+    int64_t queued, recipients, sent, pace, oldest_s, stuck_s, idle_s;
+};
+
+/** A class, and a snapshot of its limits. */
+struct mail_class_view {
+    slotshare *handle;
+    const char *binding;
+    struct mail_figures mail;
+    struct slotshare_explanation why;
+    struct limits_view limits;
+};
+
+/** Add a class to an object that has a row for each name. */
+void mail_rows_add(json_t *rows, const struct mail_class_view *class);
+
+/** Return a new array with the rows that matter most, in that order.
+ * @param left_out  set if others have queued mail */
+json_t *mail_rows_choose(json_t *rows, bool *left_out);
+
+/** Open a report under the first name that is free, because holders can share a segment.
+ * @return -1: none is */
+int mail_report_open(slotshare *handle);

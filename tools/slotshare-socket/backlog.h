@@ -1,0 +1,36 @@
+/* SPDX-License-Identifier: MIT */
+#pragma once
+/**
+ * Count the mail that waits for each limit, without listing any queue. The service sees each
+ * message that it makes wait, again at each of its attempts. So a message of a client that sends
+ * message= counts from its first wait until it gets a slot, or until it has not come back for some
+ * minutes, because it was deleted. That looks the same as a client that has stopped asking, so this
+ * never calls mail stuck.
+ */
+#include "tools/slotshare-socket/service.h"
+
+enum { BACKLOG_CLASSES = 1024, BACKLOG_MINUTE_S = 60 };
+
+/** Mail with the same limits. */
+struct backlog_class {
+    uint64_t key; /**< 0: this entry is free */
+    char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES]; /**< of one */
+    int64_t used_s, sent_s, sending_since_s; /**< in seconds of service_clock(); 0: never */
+    uint32_t sent[BACKLOG_MINUTE_S];         /**< in each second, up to sent_s */
+    int64_t queued, recipients, oldest_s;    /**< set by backlog_count() */
+};
+
+/** The message of this request waits for a slot. */
+void backlog_note_wait(struct service *service, const struct request *request);
+
+/** It has got one. */
+void backlog_note_slot(struct service *service, const struct request *request);
+
+/** It is being sent. */
+void backlog_note_sent(struct service *service, const struct request *request);
+
+/** Add up the waiting mail. @return all BACKLOG_CLASSES entries */
+const struct backlog_class *backlog_count(void);
+
+/** Publish the backlog for `slotshare status` every few seconds (report.c). Call it often. */
+void backlog_report(struct service *service);

@@ -1,0 +1,85 @@
+/* SPDX-License-Identifier: MIT */
+/* Publish the backlog of the service's clients, in the format of shm/monitor/mail/reports.h. */
+#include "tools/lib/report.h"
+
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
+#include <unistd.h>
+
+#include "shm/monitor/mail/reports.h"
+#include "tools/lib/mail_rows.h"
+#include "tools/slotshare-socket/backlog.h"
+
+enum { EVERY_MS = 3000, PACE_AFTER_S = 5 };
+
+static struct mail_figures figures_of(const struct backlog_class *class, int64_t now) {
+    struct mail_figures mail = {.queued = class->queued,
+                                .recipients = class->recipients,
+                                .oldest_s = class->oldest_s,
+                                .idle_s = class->sent_s != 0 ? now - class->sent_s + 1 : 0};
+    for (int64_t at = class->sent_s; at > 0 && at > now - BACKLOG_MINUTE_S; at--) {
+        mail.sent += class->sent[at % BACKLOG_MINUTE_S];
+    }
+    const int64_t span_s = now - class->sending_since_s;
+    if (span_s >= PACE_AFTER_S) {
+        mail.pace = span_s < BACKLOG_MINUTE_S ? mail.sent * BACKLOG_MINUTE_S / span_s : mail.sent;
+    }
+    return mail;
+}
+
+static void add_class(slotshare *handle, json_t *rows, const struct backlog_class *class) {
+    struct slotshare_connection to = {class->binding, class->domain, class->host};
+    struct mail_class_view view = {.handle = handle, .binding = class->binding};
+    view.mail = figures_of(class, service_clock() / 1000);
+    if (view.mail.queued > 0 || view.mail.sent > 0) {
+        (void)limits_read(handle, &to, 1, &view.why, &view.limits);
+        mail_rows_add(rows, &view);
+    }
+}
+
+static json_t *warnings_json(const struct service *service) {
+    if (!service->lacks_open_socket) {
+        return json_array();
+    }
+    return json_pack("[{s:s, s:s}]", "about", "retry-rule", "text",
+                     "Exim cannot ask for its retry rule, so real failures never bounce: run "
+                     "'slotshare exim check'");
+}
+
+static json_t *report_json(const struct service *service) {
+    const struct backlog_class *classes = backlog_count();
+    json_t *rows = json_object();
+    bool left_out = false;
+    for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
+        if (classes[i].key != 0) {
+            add_class(service->segment.handle, rows, &classes[i]);
+        }
+    }
+    json_t *limits = mail_rows_choose(rows, &left_out);
+    json_decref(rows);
+    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:i, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
+                     "server", service->serves_exim ? "Exim" : service_program, "time",
+                     (json_int_t)time(NULL), "warnings", warnings_json(service), "listed", true,
+                     "untried", 0, "left_out", left_out, "limits", limits);
+}
+
+void backlog_report(struct service *service) {
+    static int file = -1;
+    static int64_t due_at;
+    if (!service->names_messages || service_clock() < due_at) {
+        return; /* without a report, the backlog is unknown */
+    }
+    due_at = service_clock() + EVERY_MS;
+    if (file < 0 && service->segment.handle != NULL) {
+        file = mail_report_open(service->segment.handle);
+    }
+    json_t *report = file >= 0 && service->segment.handle != NULL ? report_json(service) : NULL;
+    char *text = json_dumps(report, JSON_COMPACT);
+    if (file >= 0 && (text == NULL || !report_write(file, text, strlen(text)))) {
+        (void)close(file); /* an old text would say that the service hangs */
+        file = -1;
+    }
+    free(text);
+    json_decref(report);
+}
