@@ -23,7 +23,8 @@ def beside_deferring_host(t, preference=20, **settings):
     t.open(closed)
     t.until("the other host has the mail", lambda: t.missing(sent) == len(sent))
     time.sleep(4)  # for another queue run
-    t.facts["attempts at the receiver that said later"] = sum("@later" in recipient for recipient, _ in t.ledger.refusals)
+    if not settings:  # while a fallback host has no slot, the whole message is retried early
+        t.facts["attempts at the receiver that said later"] = sum("@later" in recipient for recipient, _ in t.ledger.refusals)
 
 
 @site(*EXIM)
