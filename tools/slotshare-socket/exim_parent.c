@@ -131,14 +131,17 @@ static unsigned long long start_time(pid_t pid) {
     return field != NULL ? strtoull(field, NULL, 10) : 0;
 }
 
-/* Could an earlier service have refused this process? With /proc mounted as hidepid, that is only
- * known to be impossible after a while. */
-static bool may_be_older_than_service(const struct service *service, pid_t pid) {
+/* Could an earlier service have refused this process? If /proc does not show it, that is impossible
+ * if this one has seen its routing, or has run for long. */
+static bool may_be_older_than_service(const struct service *service, const struct part *part) {
     enum { LONG_DELIVERY_MS = 10 * 60 * 1000 };
     static unsigned long long own;
-    const unsigned long long started = start_time(pid);
+    const unsigned long long started = start_time(part->parent);
+    if (started == 0) {
+        return part->recipients == 0 && service_clock() - service->started_at < LONG_DELIVERY_MS;
+    }
     own = own != 0 ? own : start_time(getpid());
-    return started != 0 ? started < own : service_clock() - service->started_at < LONG_DELIVERY_MS;
+    return started < own;
 }
 
 /* message_size_limit, for each batch. The host is the first one on its list. Exim gives every
@@ -148,7 +151,7 @@ void after_routing(struct service *service, struct client *client, const struct 
     struct request *request = &client->request;
     const struct part *part = part_in_delivery(client);
     const bool is_first = parent->message == 0;
-    if (facts->is_refused || (is_first && may_be_older_than_service(service, client->pid))) {
+    if (facts->is_refused || (is_first && may_be_older_than_service(service, part))) {
         parent->is_incomplete = true;
     }
     parent->message = exim_hash(request->message, 0);
