@@ -228,7 +228,7 @@ def close_during_first_connection(t, host):
 
 
 def before_second_address(t, **behaviour):
-    """The IPv6 address of a host, which Exim tries first, defers the mail, and the limit closes meanwhile. The mail leaves when it opens."""
+    """The IPv6 address of a host, which Exim tries first, defers the mail, and the limit closes meanwhile."""
     t.receiver("mx.one.example", address=t.address("mx.one.example", ipv6=True), greeting_s=3, **behaviour)
     t.receiver("mx.one.example", "one.example")
     close_during_first_connection(t, "mx.one.example")

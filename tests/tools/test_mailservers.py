@@ -97,7 +97,8 @@ class EximTest(Case):
     def test_included_files(self) -> None:
         other = self.write("other", "bulk:\n  driver = smtp\n.include other\n")
         self.turn_on(self.write("exim.conf", f"{MAIN}begin transports\n.include_if_exists {other}\n.include /missing\n{RETRY}"))
-        self.assertEqual(self.effective(other), "bulk: driver = smtp +slotshare.transport message_size_limit = Slotshare_reserve .include other")
+        self.assertEqual(self.effective(other),
+                         "bulk: driver = smtp +slotshare.transport message_size_limit = Slotshare_reserve .include other")
 
     def test_what_cannot_be_combined_changes_nothing(self) -> None:
         for old, new, reason in (("# hold", "hold", "exim.conf:2: .* hold_domains"),
