@@ -648,7 +648,9 @@ class Import(Case):
         self.assertEqual(checked[0], 0, out)
         # Rates of an hour or a day need the bridge. A damaged file can have limits that deserve other warnings.
         warnings = [] if name == "damaged" else checked[2].splitlines()
-        self.assertEqual([line for line in warnings if ": after each boot, nothing is sent" not in line], [], out)
+        # The other mail servers count for each binding, and their files do not say which ones share an address.
+        expected = ": after each boot, nothing is sent|: this file treats some bindings differently"
+        self.assertEqual([line for line in warnings if not re.search(expected, line)], [], out)
         return status, out.removeprefix(HEAD.format(name)), errors.replace(self.folder + "/", "")
 
     def test_an_example(self):
