@@ -10,12 +10,14 @@
 #include "conf/base/array.h"
 #include "conf/base/hash.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/mail/reports.h"
 #include "shm/monitor/snapshot_mail.h"
 #include "shm/system/clock.h"
 
 enum {
     REFUSED_S = 300, /* a limit that stays full delays mail for so long after a refusal */
     MOVING_S = 5, /* the same, if the cluster has capacity and only this node has no share of it */
+    LISTED_S = 5, /* the same, if the mail server reports that nothing is queued for it */
     GAP_S = 60,   /* it delays mail since the same time, if it had capacity for less than this */
     RETRIES_MAX = 100, /* rate limits whose next free time is looked up */
 };
@@ -69,13 +71,17 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
                        stat->seconds == 0;
     const uint32_t lasts =
         moves ? MOVING_S : REFUSED_S + (stat->cluster_in_use >= stat->limit ? stat->seconds : 0);
+    const json_t *reports = reading->out->reports;
     struct slotshare_explanation why;
     if (stat->observed || (stat->waiting == 0 && stat->refusals == 0)) {
         totals->held_since = 0;
         return;
     }
     if (reading->elapsed_ms == 0) {
-        deferred = stat->waiting == 0 && full && stat->seconds != 0 && stat->in_use > 0;
+        /* The refusal can be old. A share that has only moved, as after a join, returns. */
+        const bool is_used_up = stat->cluster_in_use >= stat->limit || !segment->bridge_alive;
+        deferred = stat->waiting == 0 && full && is_used_up && stat->seconds != 0 &&
+                   stat->in_use > 0 && !mail_reports_deny_backlog(reports, stat->name);
     }
     totals->deferred_last = deferred ? now : totals->deferred_last;
     if (stat->waiting > 0 || deferred) {
@@ -83,7 +89,9 @@ static void detect_waiting_mail(struct reading *reading, const struct slotshare_
             now - (uint32_t)(stat->waiting > 0 ? stat->longest_wait_ms / 1000 : 0);
         totals->held_since = totals->held_since != 0 ? totals->held_since : began;
         totals->held_last = now;
-    } else if (!full || now - totals->deferred_last > lasts) {
+    } else if (!full || now - totals->deferred_last > lasts ||
+               (now - totals->deferred_last > LISTED_S &&
+                mail_reports_deny_backlog(reports, stat->name))) {
         totals->held_since = now - totals->held_last > GAP_S ? 0 : totals->held_since;
         return;
     }
@@ -445,6 +453,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
     out->segment.incarnation = text_hex(stat.incarnation);
+    out->reports = mail_reports_read(stat.path);
     /* Read slots and owners first, so that the counters of these slots are found, too. */
     const bool is_whole = choice->most == 0;
     int slots = is_whole ? slotshare_stat_slots(source->handle, visit_slot, &reading) : 0;

@@ -71,7 +71,6 @@ static void add_unreported_limits(struct snapshot *snapshot, slotshare *handle) 
 
 void snapshot_read_mail(struct snapshot *snapshot, slotshare *handle) {
     json_t *published = json_object_get(snapshot->status_file, "mail");
-    snapshot->reports = mail_reports_read(snapshot->segment.stat.path);
     snapshot->mail =
         json_is_object(published) ? json_incref(published) : table_of_this_host(snapshot);
     add_unreported_limits(snapshot, handle);

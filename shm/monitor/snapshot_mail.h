@@ -3,7 +3,7 @@
 /** The part of snapshot_read() that is about mail. */
 #include "shm/monitor/snapshot.h"
 
-/** Set `reports` and `mail`. Call it when the rest of the snapshot is read. */
+/** Set `mail`. Call it when the rest of the snapshot is read. */
 void snapshot_read_mail(struct snapshot *snapshot, slotshare *handle);
 
 /** Set `unserved_quota` if this counter of a rate limit is one. */

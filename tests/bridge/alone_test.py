@@ -11,6 +11,7 @@ import urllib.request
 from pathlib import Path
 
 from bridges import BUILD, Cluster, free_ports, wait_for
+from holder_report import reporting  # found through bridges
 from warm_up_test import set_day
 
 SHMSTAT = os.path.join(BUILD, "bin", "shmstat")
@@ -134,6 +135,20 @@ class Alone(unittest.TestCase):
         self.node.kill()
         self.node.run("--found")
         wait_for("starts", worker.take)
+
+    def test_no_mail_waits_once_the_queue_is_empty(self):
+        """Although the limit that has refused it is still full."""
+        def waits():
+            return any(entry["kind"] == "mail-waits" for entry in json.loads(self.node.ask("status", "--json")[1])["trouble"])
+
+        self.configure(f'[host "{HOST}"]\nconnections = 1\n')
+        self.node.start(found=False)
+        worker = self.cluster.worker(0)
+        segment = os.path.join(self.node.directory, self.node.segment)
+        with reporting(segment, {"name": f"host:{HOST}", "queued": 1}):
+            wait_for("the note", lambda: worker.take(2) >= 0 and waits())
+        with reporting(segment):
+            wait_for("its end", lambda: not waits())
 
     def test_workers_need_no_bridge(self):
         self.configure('[host "' + HOST + '"]\ncluster_max_outbound_connections = 2\n')

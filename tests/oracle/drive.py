@@ -6,6 +6,7 @@ judge.py describes the verdicts. A seed fixes the file and the choices, but not 
 (default: build/release). The exit status is 1 if there is a finding.
 """
 import concurrent.futures
+import json
 import os
 import random
 import signal
@@ -231,6 +232,14 @@ class Run:
             self.random.choice((self.edit, self.override, self.override_counter, self.override_counter, self.reply, self.reply,
                                 self.drain, self.restart, self.move))()
         self.send()
+        self.judge.eventually("LIE", "status --check fails, although mail waits only for its limits", self.status_is_content)
+
+    def status_is_content(self):
+        """Other kinds of problems can come from the machine, or are the cost of a restart."""
+        answers = [node.ask("status", "--check", "--json")[1] for node in self.cluster.nodes]
+        return all(answer.startswith("{") for answer in answers) and not any(
+            entry["level"] != "note" and entry["kind"] in ("stuck", "holder", "bridge-dead", "no-session", "down")
+            for answer in answers for entry in json.loads(answer)["trouble"])
 
 
 def run_seed(seed, steps=5):

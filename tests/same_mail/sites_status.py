@@ -1,6 +1,11 @@
 # SPDX-License-Identifier: MIT
 """Sites for what the operator sees."""
 
+import math
+import os
+import signal
+import time
+
 from trial import site, to
 
 
@@ -14,3 +19,41 @@ def first_daily_limit(t):
     t.finish()
     if t.with_slotshare:
         t.until("the history has the limit", lambda: "mx.one.example" in t.servers[0].host.run("slotshare", "history"))
+
+
+@site("postfix", short=("postfix",))
+def unknown_cause(t):
+    """The queue manager hangs, which no check knows. `status --check` fails until the mail leaves."""
+    def signal_managers(number):
+        for server in t.servers:
+            for pid in server.host.processes(lambda name: name == "qmgr"):
+                os.kill(pid, number)
+
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=2)
+    t.start()
+    signal_managers(signal.SIGSTOP)
+    t.send(to("one.example", 5))
+    if t.with_slotshare:
+        t.options.patience += 60
+        t.next_status = math.inf
+        t.until("status finds the mail stuck", lambda: time.sleep(2) or t.stuck_mail())
+    signal_managers(signal.SIGCONT)
+    t.finish()
+
+
+@site("postfix")
+def waits_for_a_minute(t):
+    """Mail waits for a used-up quota, a closed limit and Postfix's own rate delay. `status --check` calls none of it stuck."""
+    for name in ("quota", "closed", "paced"):
+        t.receiver(f"mx.{name}.example", f"{name}.example")
+    quota, closed = t.limit(host="mx.quota.example", messages=(2, 86400)), t.limit(host="mx.closed.example", connections=2, closed=True)
+    t.limit(host="mx.paced.example", connections=2)
+    t.start(services=["slow unix - - y - - smtp"], transport_maps="inline:{paced.example=slow:}", slow_destination_rate_delay="80s")
+    t.options.patience += 80
+    messages = t.send(to("paced.example", 2))
+    t.send(to("quota.example", 4) + to("closed.example", 4))
+    t.until_arrived(messages, "the second message has had its delay")
+    quota.messages = (100, 86400)
+    t.open(closed)
+    t.finish()

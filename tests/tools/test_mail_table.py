@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
 """The table of mail and its problems, from given reports of holders."""
+import fcntl
 import json
 import unittest
 
@@ -89,16 +90,30 @@ class MailTableTest(Case):
     def test_problems(self):
         for kind, status, row, fields in [(None, 0, {}, {}), (None, 0, {"closed": 4210}, {}), ("stuck", 1, {"stuck_s": 70}, {}),
                                           ("holder", 1, {}, {"warnings": [{"about": "expiry", "text": "it will bounce"}]}),
-                                          ("holder", 2, {}, {"time": 1})]:
+                                          ("holder", 2, {}, {"time": 1}), ("stuck", 1, {}, {"untried": 3, "untried_stuck_s": 70})]:
             with self.subTest(row=row, fields=fields), self.report(GOOGLE | row, **fields):
                 self.assertEqual(self.call(SLOTSHARE, "status", "--check")[0], status)
                 self.assertEqual([entry["kind"] for entry in self.status()["trouble"]], [kind] if kind else [])
                 self.assertEqual(f'slotshare_trouble_seconds{{kind="{kind}"' in self.call(SHMSTAT, "--prometheus")[1], bool(kind))
 
+    def test_a_warning_of_the_gate(self):
+        with open(self.path("slotshare.gate"), "w", encoding="ascii") as file:
+            fcntl.lockf(file, fcntl.LOCK_EX)
+            print("wait", "format 2", "mode direct", "warning cannot end a connection", sep="\n", file=file, flush=True)
+            self.assertEqual([(entry["level"], entry["cost"]) for entry in self.status()["trouble"] if entry["kind"] == "holder"],
+                             [("warning", "cannot end a connection")])
+
     def test_explain_does_not_say_that_stuck_mail_flows(self):
         for stuck_s, answer in (0, "mail flows"), (70, "mail is STUCK"):
             with self.report(GOOGLE | {"name": COUNTER, "stuck_s": stuck_s}):
                 self.assertIn(f"{HOST}: {answer}", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
+
+    def test_explain_knows_that_a_large_message_waits(self):
+        self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))
+        quota = rate(100, 86400, 70, 3600, counter=f"{COUNTER},recipients", of=COUNTER, recipients=True)
+        for recipients, answer in (1, "mail flows"), (50, f"mail with many recipients WAITS: {COUNTER} has 70 of 100 used"):
+            with self.report({"name": COUNTER, "queued": 1, "recipients": recipients, "rates": [quota]}):
+                eventually(answer, lambda answer=answer: answer in self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 
     def test_a_quota_without_a_bridge(self):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "relay.example"]\nmessage_rate = 500/day\n'))

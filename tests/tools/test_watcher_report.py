@@ -82,11 +82,13 @@ class ReportTest(test_watcher.WatcherCase):
 
     def test_only_mail_that_waits_for_no_limit_is_stuck(self):
         """The stand-in for postqueue retries nothing, which is a cause that the watcher does not know."""
-        self.begin(ONE + '[host "full"]\nconnections = 1\n[host "closed"]\nconnections = 0\n')
+        self.begin(ONE + '[host "full"]\nconnections = 1\n[host "closed"]\nconnections = 0\n[host "paced"]\nconnections = 1\n',
+                   main_cf="slow_destination_rate_delay = 1h\n")
         self.hold("--host", "full")
-        self.queue(*[("deferred", f"A{n}", 600, refusal(domain=host, host=host), host) for n, host in enumerate((MX, "full", "closed"))])
+        self.queue(*[("deferred", f"A{n}", 600, refusal(domain=host, host=host), host) for n, host in enumerate((MX, "full", "closed"))],
+                   ("deferred", "B1", 600, refusal(service="slow", domain="paced", host="paced"), "paced"))
         self.assertTrue(poll(lambda: self.call(SLOTSHARE, "status", "--check")[0] == 1, 60 + PATIENCE, 2))
-        self.assertEqual(self.rows("state"), {COUNTER: "stuck", "host:full": "queued", "host:closed": "closed"})
+        self.assertEqual(self.rows("state"), {COUNTER: "stuck", "host:full": "queued", "host:closed": "closed", "host:paced": "queued"})
         self.queue()
         eventually("it is over", lambda: self.call(SLOTSHARE, "status", "--check")[0] == 0)
 

@@ -12,5 +12,13 @@ extern const char service_program[];
 /** Write a line to the log. Control characters are replaced. */
 void service_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
+enum { SERVICE_WARNING_BYTES = 400 };
+
+/** Log a fault that an operator must mend, and keep it for the service's report. */
+void service_warn(const char *format, ...) __attribute__((format(printf, 1, 2)));
+
+/** Copy the last warning. Nothing says when its cause is gone, so it is "" after ten minutes. */
+void service_recent_warning(char out[SERVICE_WARNING_BYTES]);
+
 /** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */
 uint64_t service_raise_fd_limit(void);

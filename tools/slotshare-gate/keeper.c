@@ -154,7 +154,7 @@ void keeper_hold_unadopted_slots(void) {
 void keeper_start(int kept, bool outlives) {
     const int listener = outlives ? open_socket(true) : -1;
     if (!fork_keeper(&child, kept, listener, outlives)) {
-        service_log("cannot start slotshare-keep, so a restart of the gate can exceed a limit");
+        service_warn("cannot start slotshare-keep, so a restart of the gate can exceed a limit");
     }
     fd_store_replace(kept);
     (void)close(listener);

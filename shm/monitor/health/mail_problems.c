@@ -9,21 +9,26 @@
 
 enum { STUCK_MAX = 3 /* of one report; one cause can stop the mail of all limits */ };
 
-static void add_stuck_mail_problem(const json_t *entry, struct problem_list *out) {
-    const int64_t queued = mail_report_number(entry, "queued");
+/* limit: NULL: the mail was never tried */
+static void add_stuck_mail_problem(const char *limit, int64_t queued, int64_t stuck_s,
+                                   struct problem_list *out) {
     char cost[PROBLEM_PART_MAX];
     const struct problem_facts facts = {
         .kind = "stuck",
         .level = PROBLEM_WARNING,
-        .about = field_text(entry, "name"),
-        .since = time(NULL) - mail_report_number(entry, "stuck_s"),
+        .about = limit,
+        .since = time(NULL) - stuck_s,
         .cost = cost,
         .advice = "if no other entry names the cause, look in the mail log of that host"};
-    (void)snprintf(cost, sizeof cost,
-                   "%" PRId64 " message%s queued and none leaves, although no limit is in use, "
-                   "used up or closed",
-                   queued, queued == 1 ? " is" : "s are");
-    problem_add(out, &facts, "mail under %s is stuck", facts.about);
+    (void)snprintf(cost, sizeof cost, "%" PRId64 " message%s queued and none leaves, %s", queued,
+                   queued == 1 ? " is" : "s are",
+                   limit != NULL ? "although no limit is in use, used up or closed"
+                                 : "but the mail server asks for no slot");
+    if (limit != NULL) {
+        problem_add(out, &facts, "mail under %s is stuck", limit);
+    } else {
+        problem_add(out, &facts, "mail that was never tried is stuck");
+    }
 }
 
 static void add_silent_holder_problem(const json_t *report, struct problem_list *out) {
@@ -53,8 +58,13 @@ static void add_report_problems(const json_t *report, struct problem_list *out) 
     }
     json_array_foreach(json_object_get(report, "limits"), i, entry) {
         if (mail_report_number(entry, "stuck_s") > 0 && stuck++ < STUCK_MAX) {
-            add_stuck_mail_problem(entry, out);
+            add_stuck_mail_problem(field_text(entry, "name"), mail_report_number(entry, "queued"),
+                                   mail_report_number(entry, "stuck_s"), out);
         }
+    }
+    if (mail_report_number(report, "untried_stuck_s") > 0) {
+        add_stuck_mail_problem(NULL, mail_report_number(report, "untried"),
+                               mail_report_number(report, "untried_stuck_s"), out);
     }
 }
 

@@ -9,6 +9,7 @@
 #include <time.h>
 #include <unistd.h>
 
+#include "conf/base/sender.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
@@ -89,4 +90,30 @@ void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
     if (last != NULL && strchr(last, ':') == NULL) {
         *last = '\0';
     }
+}
+
+const json_t *mail_report_find_row(const json_t *report, const char *counter) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    size_t i;
+    json_t *row;
+    mail_row_name(counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : counter, name);
+    json_array_foreach(json_object_get(report, "limits"), i, row) {
+        if (field_equals(row, "name", name)) {
+            return row;
+        }
+    }
+    return NULL;
+}
+
+bool mail_reports_deny_backlog(const json_t *reports, const char *counter) {
+    size_t i;
+    json_t *report;
+    json_array_foreach(reports, i, report) {
+        if (!field_is_true(report, "listed") || field_is_true(report, "silent") ||
+            field_is_true(report, "left_out") ||
+            mail_report_number(mail_report_find_row(report, counter), "queued") > 0) {
+            return false;
+        }
+    }
+    return json_array_size(reports) > 0;
 }

@@ -12,6 +12,7 @@
  *     warnings    [{"about": a word, "text"}]
  *     listed      whether the queue could be listed
  *     untried     messages whose limits are not known, because none like them was tried yet
+ *     untried_stuck_s  for how long none of those has left; 0: they are not stuck
  *     left_out    whether further limits have queued mail
  *     limits      an array, the longest backlog first:
  *       name        that of its counters, without the part that names an option
@@ -31,6 +32,7 @@
  * The contents are not trusted, and other nodes' come by gossip.
  */
 #include <jansson.h>
+#include <stdbool.h>
 #include <stdint.h>
 
 #include <slotshare/slotshare.h>
@@ -59,3 +61,10 @@ int64_t mail_report_number(const json_t *object, const char *key);
 /** Write the name of the row to which a counter belongs: "limit:google" for
  * "limit:google,messages". */
 void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]);
+
+/** Return the row of a report to which a counter belongs; NULL: it has none. */
+const json_t *mail_report_find_row(const json_t *report, const char *counter);
+
+/** Return whether the reports have the whole queue of this host, and nothing in it for a counter.
+ */
+bool mail_reports_deny_backlog(const json_t *reports, const char *counter);

@@ -77,8 +77,21 @@ void status_note_untracked_syn(void) {
     }
 }
 
+static void update_warning(void) {
+    char text[SERVICE_WARNING_BYTES];
+    service_recent_warning(text);
+    if (gate_segment.result == SLOTSHARE_ESYSTEM) { /* `status` may well be able to open it */
+        (void)snprintf(text, sizeof text, "mail waits: %.380s", gate_segment.reason);
+    }
+    if (strncmp(text, report.warning, sizeof report.warning - 1) != 0) {
+        (void)snprintf(report.warning, sizeof report.warning, "%s", text);
+        (void)write_gate_status_file();
+    }
+}
+
 void status_expire_old_notes(void) {
     enum { KEPT_MS = 3600000, UNTRACKED_MS = 600000 };
+    update_warning();
     if (report.drops_untracked && clock_ms() - untracked_at >= UNTRACKED_MS) {
         report.drops_untracked = false;
         (void)write_gate_status_file();

@@ -20,9 +20,9 @@
 
 static void send_to_receiver(const struct flow *flow, struct tcp_fields fields) {
     if (!packet_send(&flow->path.tuple, flow->path.zone, flow->path.route, &fields)) {
-        service_log("cannot end a connection to %s: %s; the firewall must accept the output of "
-                    "established connections",
-                    flow->names.host, strerror(errno));
+        service_warn("cannot end a connection to %s: %s; the firewall must accept the output of "
+                     "established connections",
+                     flow->names.host, strerror(errno));
     }
 }
 

@@ -147,8 +147,8 @@ bool flow_store_open(void (*take)(struct flow *flow)) {
     file = gate_open_file("flows");
     if (file >= 0 && !has_current_header(file) &&
         (ftruncate(file, 0) != 0 || pwrite(file, &header, sizeof header, 0) != sizeof header)) {
-        service_log("cannot store the list of connections next to the segment: %s",
-                    strerror(errno));
+        service_warn("cannot store the list of connections next to the segment: %s",
+                     strerror(errno));
         return false;
     }
     for (uint32_t row = 0; (row = read_next_row(file, row, &state)) != 0;) {
@@ -191,8 +191,8 @@ void flow_store_write(struct flow *flow) {
     const bool fails =
         pwrite(file, &state, sizeof state, file_offset_of_row(flow->wire->row)) != sizeof state;
     if (fails && !has_failed) {
-        service_log("cannot store a connection next to the segment, so a restart of the gate can "
-                    "exceed a limit; free some space in that directory");
+        service_warn("cannot store a connection next to the segment, so a restart of the gate can "
+                     "exceed a limit; free some space in that directory");
     }
     has_failed = fails;
     flow->is_dirty = fails;

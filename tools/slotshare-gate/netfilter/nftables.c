@@ -120,7 +120,7 @@ static bool run_nft(const char *commands, int tries) {
             return true;
         }
     } while (--tries > 0 && error[0] != '\0' && poll(NULL, 0, PAUSE_MS) == 0);
-    service_log(
+    service_warn(
         "cannot change the firewall: nft: %s; the gate needs root or CAP_NET_ADMIN, nftables "
         "1.0 and Linux 5.12",
         error[0] != '\0' ? error : "no answer");

@@ -178,6 +178,33 @@ static bool read_master_cf(const char *main_cf, char *lines, struct settings *ou
     return out->service != NULL;
 }
 
+/* ---- rate delays ---- */
+
+static int64_t rate_delay_ms(const char *lines, const char *transport, const char *kind) {
+    char name[sizeof loaded->service->name + 32];
+    (void)snprintf(name, sizeof name, "%s_%s_rate_delay", transport, kind);
+    const char *value = find_postconf_value(lines, name);
+    if (*value == '\0') {
+        (void)snprintf(name, sizeof name, "default_%s_rate_delay", kind);
+        value = find_postconf_value(lines, name);
+    }
+    return parse_postfix_time_ms(value, 0, 's');
+}
+
+/* Only the report needs these, so a failure is no reason to keep the old settings. */
+static void read_rate_delays(struct settings *out) {
+    char *lines = child_read((const char *const[]){"postconf", "-nx", NULL});
+    for (size_t i = 0; lines != NULL && i < out->services; i++) {
+        struct service *service = &out->service[i];
+        service->rate_delay_ms = rate_delay_ms(lines, service->name, "destination") +
+                                 rate_delay_ms(lines, service->name, "transport");
+        if (service->rate_delay_ms > out->longest_rate_delay_ms) {
+            out->longest_rate_delay_ms = service->rate_delay_ms;
+        }
+    }
+    free(lines);
+}
+
 /* ---- loading ---- */
 
 static bool strings_differ(const char *one, const char *other) {
@@ -235,6 +262,7 @@ static bool load_settings(bool *has_moved) {
         free(next);
         return false;
     }
+    read_rate_delays(next);
     if (loaded != NULL) {
         *has_moved = strings_differ(loaded->place.name, next->place.name) ||
                      strings_differ(loaded->place.directory, next->place.directory);

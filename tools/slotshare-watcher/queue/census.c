@@ -146,6 +146,7 @@ static const json_t *guess_class(const char *sender, const char *domain) {
 
 void census_note_sent(const struct route *route) {
     struct mail_class *class = census_class_of(route);
+    census.untried_moved_at = now;
     if (class == NULL) {
         return;
     }
@@ -178,15 +179,19 @@ int64_t census_sent_in_last_minute(const struct mail_class *class) {
 
 /* ---- mail that waits ---- */
 
+static void note_arrival(struct tally *sum, int64_t arrival) {
+    if (sum->messages == 0 || arrival < sum->first_arrival) {
+        sum->first_arrival = arrival;
+    }
+}
+
 static void count_once(struct mail_class *class, struct tally mail) {
     struct tally *sum = &class->being_listed;
     size_t at = 0;
     while (at < current.classes && current.counted[at] != class) {
         at++;
     }
-    if (sum->messages == 0 || mail.first_arrival < sum->first_arrival) {
-        sum->first_arrival = mail.first_arrival;
-    }
+    note_arrival(sum, mail.first_arrival);
     sum->recipients += mail.recipients;
     if (at == current.classes && at < DOMAINS_MAX) {
         current.counted[current.classes++] = class;
@@ -330,7 +335,10 @@ static void place_group(const char *name, const json_t *group) {
                                       group_number(group, GROUP_ARRIVAL)});
         }
     }
-    census.untried += is_known ? 0 : group_number(group, GROUP_MESSAGES);
+    if (!is_known) {
+        note_arrival(&census.untried, group_number(group, GROUP_ARRIVAL));
+        census.untried.messages += group_number(group, GROUP_MESSAGES);
+    }
 }
 
 /* A job can have ended, or not begun, when its message was listed. */
@@ -347,7 +355,8 @@ static void learn_from_next_hops(void) {
 void census_end_listing(bool succeeded, int64_t began_at) {
     const char *name;
     json_t *group;
-    census.untried = 0;
+    const struct tally untried = census.untried;
+    census.untried = (struct tally){0};
     census.listed_at = succeeded ? began_at : 0;
     learn_from_next_hops();
     json_object_foreach(groups, name, group) {
@@ -355,6 +364,10 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     }
     json_decref(groups);
     groups = NULL;
+    if (untried.messages == 0 || census.untried.messages < untried.messages ||
+        census.untried.first_arrival != untried.first_arrival || !TAILQ_EMPTY(&jobs)) {
+        census.untried_moved_at = now;
+    }
     for (struct mail_class *class = LIST_FIRST(&census.classes), *next; class != NULL;
          class = next) {
         next = LIST_NEXT(class, link);

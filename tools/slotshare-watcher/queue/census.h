@@ -35,7 +35,8 @@ LIST_HEAD(mail_classes, mail_class);
 
 struct census {
     struct mail_classes classes;
-    int64_t untried;   /**< messages of no known class */
+    struct tally untried;     /**< messages of no known class */
+    int64_t untried_moved_at; /**< when some of those last left, or Postfix was busy with others */
     int64_t listed_at; /**< when the last listing began; 0: it has failed, or there was none */
 };
 extern struct census census;

@@ -5,7 +5,8 @@
  *
  * This is also where mail is judged to be *stuck*: a listing has found it after nothing of its
  * class has left for about a minute, and in that time no limit was in use, used up or closed. The
- * rule knows no causes, so it also finds those that nobody has thought of.
+ * rule knows no causes, so it also finds those that nobody has thought of. Mail that Postfix has
+ * not tried has no class, and is stuck if none of it leaves while Postfix sends nothing else.
  */
 #include "tools/lib/report.h"
 
@@ -67,12 +68,15 @@ static void note_open_connections(void) {
     }
 }
 
-static int64_t oldest_s(const struct mail_class *class) {
-    return class->queued.messages > 0 ? time(NULL) - class->queued.first_arrival : 0;
+static int64_t oldest_s(const struct tally *mail) {
+    return mail->messages > 0 ? time(NULL) - mail->first_arrival : 0;
 }
 
-static bool is_stuck(const struct mail_class *class) {
-    return census.listed_at - class->explained_at >= STUCK_MS && oldest_s(class) >= STUCK_MS / 1000;
+/* Return for how long mail is stuck; 0: it is not. */
+static int64_t stuck_s(const struct tally *mail, int64_t explained_at, int64_t rate_delay_ms) {
+    const bool is_stuck = census.listed_at - explained_at >= STUCK_MS + rate_delay_ms &&
+                          oldest_s(mail) >= STUCK_MS / 1000;
+    return is_stuck ? (now - explained_at) / 1000 : 0;
 }
 
 /* ---- rows ---- */
@@ -114,8 +118,10 @@ static void add_figures(json_t *row, const struct mail_class *class) {
     add_number(row, "recipients", class->queued.recipients);
     add_number(row, "sent", census_sent_in_last_minute(class));
     add_number(row, "pace", messages_per_minute(class));
-    raise_number(row, "oldest_s", oldest_s(class));
-    raise_number(row, "stuck_s", is_stuck(class) ? (now - class->explained_at) / 1000 : 0);
+    raise_number(row, "oldest_s", oldest_s(&class->queued));
+    raise_number(row, "stuck_s",
+                 stuck_s(&class->queued, class->explained_at,
+                         settings_find_service(class->route.service)->rate_delay_ms));
     if (class->sent_at != 0 && (known_idle_s == 0 || idle_s < known_idle_s)) {
         set_number(row, "idle_s", idle_s);
     }
@@ -272,10 +278,13 @@ static json_t *report_json(void) {
     }
     json_t *limits = choose_rows(rows, &left_out);
     json_decref(rows);
-    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:I, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
+    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:I, s:I, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
                      "server", "Postfix", "time", (json_int_t)time(NULL), "warnings",
                      problems_to_json(), "listed", census.listed_at != 0, "untried",
-                     (json_int_t)census.untried, "left_out", left_out, "limits", limits);
+                     (json_int_t)census.untried.messages, "untried_stuck_s",
+                     (json_int_t)stuck_s(&census.untried, census.untried_moved_at,
+                                         settings->longest_rate_delay_ms),
+                     "left_out", left_out, "limits", limits);
 }
 
 /* Several instances of Postfix can share a segment, so take the first name that is free. */
