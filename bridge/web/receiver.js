@@ -37,7 +37,7 @@ function effectOf(facts, target, to, hours) {
   const raises = to === undefined || (limit.limit >= 0 && to > limit.limit);
   const things = limit.seconds === 0 ? "open connection" :
     {connections: "new connection", messages: "message", recipients: "recipient"}[limit.unit];
-  const who = !status.segment.clustered ? "This host has" : isShared(limit) ? "All nodes together have" : "Each node has";
+  const who = !status.segment.clustered ? "This host has" : isShared(limit) ? "All hosts together have" : "Each host has";
   const [differs] = ofKind(status, "files-differ");
   return [
     target.wide && `This changes ${limit.section} for every receiver that it counts.`,
@@ -72,7 +72,7 @@ function showForm(facts) {
   /* A counter that was lowered by itself rises by itself. */
   const target = targetOf(limit, cause?.counter !== limit.counter && (clears || (limit.limit >= 0 && to > limit.limit)));
   const reason = field.reason.value.trim();
-  const problem = !target ? `Each node has this limit by itself, so an override cannot ${"limit" in limit.names ? "raise" : "change"} ` +
+  const problem = !target ? `Each host has this limit by itself, so an override cannot ${"limit" in limit.names ? "raise" : "change"} ` +
       `it. Change ${limit.source}, and run slotshare reload.`
     : field.deed.value === "set" && !field.limit.validity.valid ? "Enter a whole number from 1 to 1,000,000."
       : new TextEncoder().encode(reason).length > 120 ? "Shorten the reason to 120 bytes." : "";
@@ -81,7 +81,7 @@ function showForm(facts) {
   show("happens", problem || [make("b", {}, "What happens: "), effectOf(facts, target, to, field.hours.value)]);
   show("command", !problem && [copyable(commandOf(segment, ["slotshare override", ...clears ? ["clear"] : ["set", to]],
     [...target.options, !clears && ["for", `${field.hours.value}h`], ["reason", reason]]), "Copy the command"),
-  note(`Run it on ${segment.clustered && isShared(limit) ? "any node" : "this host"}.`)]);
+  note(`Run it on ${segment.clustered && isShared(limit) ? "any host" : "this host"}.`)]);
 }
 
 /* ---- the figures ---- */
@@ -104,8 +104,8 @@ function chart(series, limit, interval, partial) {
   const known = series.cluster_in_use.filter(n => n !== null), top = Math.max(1, limit, ...known);
   const y = n => 90 - 86 * n / top, most = Math.max(1, ...series.refused);
   const path = series.cluster_in_use.map((n, i, all) => n === null ? "" : `${(all[i - 1] ?? null) === null ? "M" : "L"}${begin + i} ${y(n)}h1`);
-  const label = `${Math.min(...known)} to ${Math.max(...known)} slots were in use on ${partial ? "the nodes that this one hears" : "all nodes"}. ` +
-    `slotshare held back ${counted(sum(series.refused), "connection")} on this node.`;
+  const label = `${Math.min(...known)} to ${Math.max(...known)} slots were in use on ${partial ? "the hosts that this one hears" : "all hosts"}. ` +
+    `slotshare held back ${counted(sum(series.refused), "connection")} on this host.`;
   return [note(limit >= 0 && `Dashed: the limit, ${number(limit)}. `, "Line: in use. Bars below: held back here."),
     make("svg", {class: "chart", viewBox: `0 0 ${POINTS} 100`, preserveAspectRatio: "none", role: "img", "aria-label": label},
       limit >= 0 && make("path", {class: "limit", d: `M0 ${y(limit)}H${POINTS}`}), make("path", {class: "used", d: path.join("")}),
@@ -119,7 +119,7 @@ function showPast({status, today, changes}, limit) {
   const series = status.history.counters[limit.counter], day = today.counters.find(c => c.name === limit.counter);
   const own = changes.changes.filter(change => isChangeOf(limit, change));
   show("chart", series?.cluster_in_use.some(n => n !== null)
-    ? chart(series, limit.limit, status.history.interval_ms, isPartial(status)) : note("This node has no readings of it yet."),
+    ? chart(series, limit.limit, status.history.interval_ms, isPartial(status)) : note("This host has no readings of it yet."),
   day && make("p", {}, day.full_s > 0 ? `Full for ${duration(day.full_s)} today` : "Not full today",
     day.longest_wait_ms > 0 && `; the longest wait was ${duration(day.longest_wait_ms / 1000)}`, "."));
   show("past", own.length === 0 ? note(changes.error ?? "None is recorded.") : shortened("changes", own, shown =>
@@ -146,7 +146,7 @@ function quotaNote(quota) {
 
 function showHolders(status, nodes) {
   const states = new Map(status.cluster.map(node => [node.name, node.state]));
-  show("holders", nodes.error ? note(nodes.error) : table("Who has the slots", ["node", "#in use", "#may have", "#slots wanted", "state"],
+  show("holders", nodes.error ? note(nodes.error) : table("Who has the slots", ["host", "#in use", "#may have", "#slots wanted", "state"],
     nodes.nodes.map(node => {
       const state = states.get(node.name) ?? "works", heard = ["this node", "connected"].includes(node.state);
       return [node.name, node.name || "this host", ...[node.in_use, node.share, node.wants].map(n => heard ? number(n) : "–"),

@@ -38,7 +38,7 @@ function showAll() {
   const {asked, status: {segment, cluster, zone}} = shown;
   for (const part of document.querySelectorAll(".of-cluster, .of-receiver")) part.hidden = part.matches(".of-cluster") === Boolean(asked);
   showFirst(asked ? showReceiver(shown, asked) : showCluster(shown));
-  show("facts", `${segment.clustered ? "All nodes" : "This host"}, ${when(clock.now)} ${zone.name}`, !asked &&
+  show("facts", `${segment.clustered ? "All hosts" : "This host"}, ${when(clock.now)} ${zone.name}`, !asked &&
     `, ${counted(segment.clustered ? sum(cluster.map(node => node.connections)) : segment.slots_used, "connection")} open`);
 }
 
@@ -59,7 +59,7 @@ async function refresh() {
     if (turn !== turns) return;
     showFirst("No current status");
     show("stale", error instanceof TypeError || error.name === "TimeoutError"
-      ? "The bridge of this node does not answer. Try the page of another node." : sentence(error.message),
+      ? "The bridge of this host does not answer. Try the page of another host." : sentence(error.message),
     shown && ` The figures below are from ${when(shown.status.time_ms / 1000)}.`);
   }
   if (!byId("pause").checked) timer = setTimeout(() => byId("pause").checked || refresh(), EVERY_MS);

@@ -535,6 +535,7 @@ class Members(Case):
         one.write_config(cluster.config_of(one, limit(12) + limit(3, "other.example")))
         self.succeeds(one, "slotshare reload --all --wait 150")
         poll("the advice", lambda: "copy the file of the member that has sent it" in self.succeeds(two, "slotshare status"))
+        poll("the member", lambda: "  sent by    mta1\n" in self.succeeds(two, "slotshare status"))
         two.write_config(cluster.config_of(two, limit(12) + limit(3, "other.example")))
         self.assertNotIn("outdated", self.succeeds(two, "slotshare status"))
         self.succeeds(two, "slotshare reload --all --wait 150")

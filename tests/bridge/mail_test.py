@@ -28,7 +28,7 @@ class InACluster(page_test.Case):
                 self.see("h1", "^4,210 messages under limit “google” wait for about 7 min")
                 self.see("#queues", "google” 5 of 5 4,210 610 7 min 7 min .*Queued mail is not counted on mta1:")
                 self.see("#flows", "Queued under limit “google”, up to 4,210 .*Sent per minute under limit “google”, up to 610")
-                self.check_access("Mail", "To do", "Mail over time", "What waits", "Nodes", "Changes since yesterday",
+                self.check_access("Mail", "To do", "Mail over time", "What waits", "Hosts", "Changes since yesterday",
                                   "Full today", "Limits")
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
             with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):

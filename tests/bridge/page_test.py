@@ -110,7 +110,7 @@ class InACluster(Case):
                 for worker in workers:
                     worker.shed()
                     worker.take()
-            self.see("h1", "^Mail to mx.example.com waits, 1 of 4 nodes is down, and there is 1 more thing to do$", want)
+            self.see("h1", "^Mail to mx.example.com waits, 1 of 4 hosts is down, and there is 1 more thing to do$", want)
             self.see("#tasks", r"(Warning|Urgent): mta4 is down since .*slotshare member remove mta4 --dead")
             self.see("#tasks", r"Warning: mta3 has another file")
             self.see("#waits", r"mx.example.com host Since \S+ .*1 is kept for mta4.* [1-5] of 6 ", want)
@@ -126,7 +126,7 @@ class InACluster(Case):
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None
             wait_for("the history", lambda: all(map(was_full, (a, b, c))))
-            self.check_access("Mail", "To do", "What waits", "Nodes", "Changes since yesterday", "Full today", "Limits")
+            self.check_access("Mail", "To do", "What waits", "Hosts", "Changes since yesterday", "Full today", "Limits")
 
             # With the keyboard: to the receiver, and to a command that stops its mail.
             self.tab_to("#waits a[href*='mx.example']")
@@ -208,9 +208,9 @@ class OnASingleHost(Case):
         self.run_command()
         self.assertEqual(limit_of("domain:a.example"), 20)
         self.go("limit:here,node", "^No mail under limit “here”")
-        self.assertRegex(self.text("#change"), r"^Each node has this limit by itself.*\.ini:\d+, and run slotshare reload.$")
+        self.assertRegex(self.text("#change"), r"^Each host has this limit by itself.*\.ini:\d+, and run slotshare reload.$")
         self.assertEqual(self.page.run("['starts', 'recipients', 'node-recipients'].map(end => nameOf(`host:a,${end}`).rest)"),
-                         ["host, new connections", "host, recipients", "host, recipients of each node"])
+                         ["host, new connections", "host, recipients", "host, recipients of each host"])
         for state, text in (("works", "at least 4 of 6"), ("down", "4 of 6")):  # a node behind a cut link has slots, too
             status = {"segment": {"node": "a"}, "cluster": [{"name": "a", "unheard": ["b"]}, {"name": "b", "state": state}]}
             self.assertEqual(self.page.run(f"usage({{in_use: 4, limit: 6, partial: isPartial({json.dumps(status)})}})[0]"), text)

@@ -1,6 +1,7 @@
 # SPDX-License-Identifier: MIT
 """Sites for what the operator sees."""
 
+import json
 import math
 import os
 import signal
@@ -24,14 +25,20 @@ def first_daily_limit(t):
 @site("postfix", short=("postfix",))
 def unknown_cause(t):
     """The queue manager hangs, which no check knows. `status --check` fails until the mail leaves."""
+    def managers():
+        return [pid for server in t.servers for pid in server.host.processes(lambda name: name == "qmgr")]
+
     def signal_managers(number):
-        for server in t.servers:
-            for pid in server.host.processes(lambda name: name == "qmgr"):
-                os.kill(pid, number)
+        for pid in managers():
+            os.kill(pid, number)
 
     t.receiver("mx.one.example", "one.example")
+    t.receiver("mx.free.example", "free.example")
     t.limit(host="mx.one.example", connections=2)
     t.start()
+    # One that is stopped while it starts the watcher would keep the lock for that.
+    t.until_arrived(t.send(to("free.example", len(t.servers))), "Postfix works")
+    t.until("each has a queue manager", lambda: len(managers()) == len(t.servers))
     signal_managers(signal.SIGSTOP)
     t.send(to("one.example", 5))
     if t.with_slotshare:
@@ -56,4 +63,26 @@ def waits_for_a_minute(t):
     t.until_arrived(messages, "the second message has had its delay")
     quota.messages = (100, 86400)
     t.open(closed)
+    t.finish()
+
+
+@site("postfix")
+def forgotten(t):
+    """Postfix is not under the limits. `status` names the command for that, and not the one that hides the problem."""
+    def commands(server):
+        return [entry["command"] for entry in json.loads(server.run("slotshare", "status", "--json"))["trouble"]
+                if entry["kind"] == "without-slot" and entry["level"] == "warning"]
+
+    receiver = t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=9)
+    t.start()
+    for server in t.servers * t.with_slotshare:
+        server.run("slotshare", "postfix", "off")
+    t.each("restart")
+    t.until_ready()
+    receiver.flowing.clear()
+    t.send(to("one.example", len(t.servers)))
+    for server in t.servers * t.with_slotshare:
+        t.until("status names the command", lambda server=server: set(commands(server)) == {"sudo slotshare postfix on"})
+    receiver.flowing.set()
     t.finish()

@@ -108,6 +108,27 @@ class MailTableTest(Case):
             with self.report(GOOGLE | {"name": COUNTER, "stuck_s": stuck_s}):
                 self.assertIn(f"{HOST}: {answer}", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
 
+    def test_plain_words_on_a_terminal(self):
+        def typed(words):
+            return " ".join(self.call("script", "-qc", f"{SLOTSHARE} {words}", "/dev/null")[1].split())
+
+        self.hold()
+        self.hold()
+        self.start(SLOTSHARE, "run", "--host", HOST, "--wait", "600", "true")
+        eventually("it waits", lambda: self.counter(COUNTER)["waiting"] == 1)
+        with self.report(GOOGLE | {"name": COUNTER}):
+            self.assertIn(f"note: {COUNTER} is full, so mail waits since", typed("status"))
+            self.assertIn("Single host. Postfix: on.", typed("status"))
+            self.assertRegex(typed(f"explain --host {HOST}"), "mail is sending at its limit, .*: 2 of 2 connections")
+            self.assertIn("mail WAITS", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
+        self.assertIn(HOST, typed("explain").partition("The limits are:")[2])
+        self.call(SLOTSHARE, "drain")
+        self.assertIn("this host is drained, and gets no new slots", typed(f"explain --host {HOST}"))
+        self.assertIn("this node is drained", self.call(SLOTSHARE, "explain", "--host", HOST)[1])
+        draft = self.config(f'[node]\n{SIZES}[host "{HOST}"]\nconnections = -1\n[domain "node"]\nconnections = 1\n')
+        lines = self.call("script", "-qc", f"{SLOTSHARE} reload --dry-run {draft}", "/dev/null")[1].splitlines()
+        self.assertLessEqual({f'  limit of [host "{HOST}"] 2 -> unlimited', '  limit 1 of [domain "node"] added'}, set(lines))
+
     def test_explain_knows_that_a_large_message_waits(self):
         self.call(SLOTSHARE, "reload", self.config(f'[node]\n{SIZES}[host "{HOST}"]\nrecipient_rate = 100/1\n'))
         quota = rate(100, 86400, 70, 3600, counter=f"{COUNTER},recipients", of=COUNTER, recipients=True)

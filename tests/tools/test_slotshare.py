@@ -47,6 +47,10 @@ class Usage(Case):
                 if "gmail.com" not in words:  # no name server is asked
                     self.assertNotRegex(self.call(SLOTSHARE, *words[1:])[2], "no such option|: takes |needs a value", words)
 
+    def test_the_help_of_scripts_begins_with_examples(self):
+        for name in ("postfix", "exim", "haraka", "import", "pki", "init", "join", "leave", "enroll"):
+            self.assertRegex(self.call(SLOTSHARE, "help", name)[1].split("\n\n")[2], rf"^For example,\n  slotshare {name}\b")
+
     def test_a_single_host_says_how_to_get_a_history(self):
         self.make_segment()
         for name in ("history", "changes"):

@@ -43,7 +43,7 @@ void print_line(FILE *out, const char *format, ...) {
     va_start(values, format);
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
-    fprintf(out, "%s\n", text_make_printable(text));
+    fprintf(out, "%s\n", text_make_printable(terminal_width(out) > 0 ? text_say_host(text) : text));
 }
 
 void print_wrapped(int indent, const char *format, ...) {
@@ -53,7 +53,8 @@ void print_wrapped(int indent, const char *format, ...) {
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
     const int columns = terminal_width(stdout);
-    text_wrap(stdout, text_make_printable(text), columns > 0 ? columns : INT_MAX, 0, indent);
+    text_wrap(stdout, text_make_printable(columns > 0 ? text_say_host(text) : text),
+              columns > 0 ? columns : INT_MAX, 0, indent);
 }
 
 const char *user_name(void) {
@@ -333,6 +334,16 @@ json_t *ask_bridge_status_quietly(const struct ask *ask) {
                : NULL;
 }
 
+/* Say that all members have this configuration. Only scripts need its number. */
+static void print_in_force(const char *before, const char *state, const json_t *answer) {
+    if (terminal_width(stdout) > 0) {
+        print_line(stdout, "%s%s%s on all hosts", before, *before != '\0' ? ": " : "", state);
+    } else {
+        print_line(stdout, "%s%s%s: epoch %" PRId64, before, *before != '\0' ? ": " : "", state,
+                   field_number(answer, "epoch"));
+    }
+}
+
 /* A change that the bridge has accepted, to be committed. */
 struct accepted_change {
     const char *digest;
@@ -380,7 +391,14 @@ static int print_uncommitted_change(const json_t *status, const struct accepted_
         puts("later: another change is promised already, and comes first; the file is read again "
              "after it. That one is");
     }
-    puts(field_number(pending, "promised") != 0 ? "promised" : "proposed");
+    const bool is_promised = field_number(pending, "promised") != 0;
+    if (terminal_width(stdout) > 0) {
+        puts(is_promised
+                 ? "promised: the hosts agree, and some are finishing their open connections"
+                 : "proposed: not all hosts have agreed yet");
+    } else {
+        puts(is_promised ? "promised" : "proposed");
+    }
     print_what_change_waits_for(pending);
     if (accepted->version == 0 && !accepted->pushed && terminal_width(stdout) > 0 &&
         field_number(pending, "promised") == 0 &&
@@ -422,7 +440,7 @@ static int print_outcome_of_change(const json_t *status, const struct accepted_c
     }
     if (is_file ? field_equals(status, "digest", accepted->digest)
                 : field_number(changes, "committed") >= accepted->version) {
-        printf("committed: epoch %" PRId64 "\n", field_number(status, "epoch"));
+        print_in_force("", "committed", status);
         return EX_OK;
     }
     if (is_file && strcmp(pending, accepted->digest) != 0) {
@@ -465,18 +483,20 @@ static void print_limit_until_commit(const struct ask *ask, const struct conf_ov
     const bool raised = field_is_true(json_object_get(status, "pending"), "raised");
     json_decref(status);
     if (raised) {
-        printf("the limit is %s already on the nodes that run; the commit waits for the others\n",
-               text_limit(override->limit).text);
+        print_line(stdout,
+                   "the limit is %s already on the nodes that run; the commit waits for the others",
+                   text_limit(override->limit).text);
     } else if (rises) {
-        printf("the limit rises from %s to %s when the members have agreed; a small limit "
-               "also waits for a node that is down\n",
-               text_limit(before).text, text_limit(override->limit).text);
+        print_line(stdout,
+                   "the limit rises from %s to %s when the members have agreed; a small limit "
+                   "also waits for a node that is down",
+                   text_limit(before).text, text_limit(override->limit).text);
     } else if (override->limit >= 0) {
-        printf("%s until %s on each node that is in contact with this one\n",
-               override->limit == 0 ? "mail is stopped"
-               : from != NULL       ? "the new limit applies"
-                                    : "if the limit is lower, it applies",
-               text_day_and_time((int64_t) override->until).text);
+        print_line(stdout, "%s until %s on each node that is in contact with this one",
+                   override->limit == 0 ? "mail is stopped"
+                   : from != NULL       ? "the new limit applies"
+                                        : "if the limit is lower, it applies",
+                   text_day_and_time((int64_t) override->until).text);
     }
 }
 
@@ -497,6 +517,30 @@ static void warn_of_member_change_cost(const struct ask *ask, const char *node) 
                    node, text_duration_seconds(conf_longest_window(conf)).text);
     }
     conf_free(conf);
+}
+
+/* Print a list of conf_describe_differences(). A terminal gets a line for each. */
+static void print_differences(const char *list) {
+    char line[4096];
+    if (terminal_width(stdout) == 0) {
+        print_line(stdout, "%s", list);
+        return;
+    }
+    for (const char *next; *list != '\0'; list = next) {
+        const char *end = strstr(list, ", ");
+        while (end != NULL && (strncmp(end, ", or ", 5) == 0 || strncmp(end, ", so ", 5) == 0)) {
+            end = strstr(end + 1, ", ");
+        }
+        next = end != NULL ? end + 2 : strchr(list, '\0');
+        (void)snprintf(line, sizeof line, "%.*s ", (int)((end != NULL ? end : next) - list), list);
+        char *none = strstr(line, " -1 ");
+        line[strlen(line) - 1] = '\0';
+        if (none != NULL) {
+            *none = '\0';
+        }
+        print_wrapped(4, "  %s%s%s", line, none != NULL ? " unlimited" : "",
+                      none != NULL ? none + strlen(" -1") : "");
+    }
 }
 
 int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, bool all) {
@@ -521,9 +565,9 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, 
     }
     const char *result = field_text(answer, "result");
     if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        printf("in force: epoch %" PRId64 "\n", field_number(answer, "epoch"));
+        print_in_force("", "in force", answer);
     } else {
-        print_line(stdout, "%s", field_text(answer, "changes"));
+        print_differences(field_text(answer, "changes"));
         const struct accepted_change accepted = {.digest = field_text(answer, "digest"),
                                                  .version = field_number(answer, "version")};
         if (node && new->node->listed != CONF_LISTED_WITNESS) {
@@ -539,7 +583,12 @@ int ask_bridge_to_apply_change(const struct ask *ask, struct conf_changes *new, 
 }
 
 void print_config_differences(const char *file, const char *changes, bool differs) {
-    print_line(stdout, "%s: %s", file, differs ? changes : "no limit changes");
+    if (differs && terminal_width(stdout) > 0) {
+        print_line(stdout, "%s:", file);
+        print_differences(changes);
+    } else {
+        print_line(stdout, "%s: %s", file, differs ? changes : "no limit changes");
+    }
 }
 
 /* Print what a file changes in a cluster, and its warnings. */
@@ -598,10 +647,10 @@ int ask_bridge_to_reload(const struct ask *ask, bool dry_run, bool no_limits, bo
         print_proposed_config(answer);
         print_line(stdout, "%s: " NOT_LOADED, field_text(answer, "file"));
     } else if (strcmp(result, CHANGE_IN_FORCE) == 0 || strcmp(result, CHANGE_WITHDRAWN) == 0) {
-        print_line(stdout, "%s: %s: epoch %" PRId64, field_text(answer, "file"),
-                   strcmp(result, CHANGE_IN_FORCE) == 0 ? "in force already"
-                                                        : "what was proposed is withdrawn",
-                   field_number(answer, "epoch"));
+        print_in_force(field_text(answer, "file"),
+                       strcmp(result, CHANGE_IN_FORCE) == 0 ? "in force already"
+                                                            : "what was proposed is withdrawn",
+                       answer);
     } else {
         print_proposed_config(answer);
         status = wait_until_committed(

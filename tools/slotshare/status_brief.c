@@ -40,11 +40,26 @@ static void print_hosts(const json_t *status, const struct snapshot *snapshot) {
     }
 }
 
+static void print_mail_servers(const struct snapshot *snapshot) {
+    const char *last = "";
+    size_t i;
+    json_t *report;
+    json_array_foreach(snapshot->reports, i, report) {
+        if (field_is_true(report, "listed") && !field_equals(report, "server", last)) {
+            last = field_text(report, "server");
+            putchar(' ');
+            print_text(last);
+            fputs(": on.", stdout);
+        }
+    }
+    fputs(snapshot->gate.state == GATE_RUNS ? " Gate: on." : "", stdout);
+}
+
 /* Connections without a slot are in the list of problems instead. */
 static void print_counted_connections(const json_t *found) {
     const int64_t open = field_number(found, "connections");
     if (bypass_connection_count(found) == 0 && open > 0) {
-        printf(" Each open SMTP connection is counted (%" PRId64 " on this host).", open);
+        printf("\nEach open SMTP connection is counted (%" PRId64 " on this host).", open);
     }
 }
 
@@ -55,6 +70,9 @@ void status_print_brief(const json_t *status, const struct snapshot *snapshot,
         fputs("OK. ", stdout);
     }
     print_hosts(status, snapshot);
+    if (problem_worst_level(problems) == PROBLEM_NOTE && !snapshot->segment.stat.clustered) {
+        print_mail_servers(snapshot);
+    }
     print_counted_connections(json_object_get(status, "without_slot"));
     fputs("\n\n", stdout);
     mail_table_print(stdout, snapshot->mail);

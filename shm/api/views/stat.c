@@ -7,6 +7,7 @@
 #include <fcntl.h>
 #include <stdlib.h>
 #include <string.h>
+#include <unistd.h>
 
 #include "conf/ruleset/describe.h"
 #include "shm/api/handle.h"
@@ -330,9 +331,11 @@ int slotshare_stat_members(slotshare *handle, slotshare_member_visitor visit, vo
 /* ---- problems of the segment ----------------------------------------------------------------- */
 
 /* Do processes use a segment at the same path of another file system? Then the containers of this
- * machine do not share theirs. The nodes of a cluster need not. Only for monitors. */
+ * machine do not share theirs. The nodes of a cluster need not. Nor need containers that boot a
+ * system, which are hosts of their own. Only for monitors. */
 static bool is_split_across_containers(const struct segment *segment) {
     return segment->read_only && !segment_is_clustered(segment) &&
+           access("/run/systemd/container", F_OK) != 0 &&
            lock_has_in_use_marker(segment_marker_lock_location(segment), true);
 }
 

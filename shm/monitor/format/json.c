@@ -117,6 +117,7 @@ void snapshot_json_help(FILE *out) {
           "    cost             what follows from it\n"
           "    advice           what to do\n"
           "    command          what to type\n"
+          "    plain            of some entries: a simpler text in place of what and cost\n"
           "    wait_ms          of mail-waits: the longest wait of a process\n"
           "    closed           of mail-waits: whether it waits for the hours of its limit\n"
           "  cluster: an array of the nodes, by the reports of all bridges\n"

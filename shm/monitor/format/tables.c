@@ -57,10 +57,14 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     char line[PROBLEM_TEXT_MAX];
     char text[PROBLEM_TEXT_MAX + 16];
     words.command[0] = '\0';
+    if (problem->plain[0] != '\0') {
+        memcpy(words.what, problem->plain, sizeof words.what);
+        words.cost[0] = '\0';
+    }
     problem_format(&words, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
                    problem->command[0] != '\0' ? ":" : "");
-    text_wrap(out, text, columns, 0, INDENT);
+    text_wrap(out, text_say_host(text), columns, 0, INDENT);
     if (problem->command[0] != '\0') {
         memcpy(words.command, problem->command, sizeof words.command);
         fprintf(out, "%*s%s\n", 2 * INDENT, "", text_make_printable(words.command));

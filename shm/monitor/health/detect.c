@@ -125,6 +125,15 @@ void problem_add_overridden(struct problem_list *out, const char *counter, const
     problem_add(out, &facts, "%s has another limit than in the file", counter);
 }
 
+/* Slots that are on their way between hosts are of no interest then. */
+static bool is_simply_full(const struct snapshot *snapshot, const struct counter_row *row) {
+    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
+    return row->stat.seconds == 0 && row->stat.limit > 0 &&
+           2 * row->stat.cluster_in_use > row->stat.limit && !row->overridden && !row->closed &&
+           !segment->drained && (!segment->clustered || segment->session) &&
+           status_file_find_problem(snapshot->status_file, "down", NULL, NULL) == NULL;
+}
+
 static void add_limit_problems(const struct snapshot *snapshot, const struct counter_row *row,
                                int64_t wait_ms, struct problem_list *out) {
     const char *name = row->stat.name;
@@ -153,6 +162,11 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
     /* A wait for the hours of a limit is no reason for a warning. */
     facts.wait_ms = row->stat.longest_wait_ms > 0 && !row->closed ? row->stat.longest_wait_ms : 0;
     facts.level = facts.wait_ms > wait_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
+    char plain[PROBLEM_PART_MAX];
+    if (is_simply_full(snapshot, row)) {
+        (void)snprintf(plain, sizeof plain, "%.400s is full, so mail waits", name);
+        facts.plain = plain;
+    }
     problem_add(out, &facts, "%s: mail waits", name);
 }
 
@@ -187,8 +201,12 @@ void problem_add_certificates(struct problem_list *out, int64_t end) {
 }
 
 void problem_add_no_session(struct problem_list *out, int64_t since) {
+    char plain[PROBLEM_PART_MAX];
+    (void)snprintf(plain, sizeof plain,
+                   "%s sends mail only slowly, for lack of contact with most hosts", out->node);
     const struct problem_facts facts = {
         .kind = "no-session",
+        .plain = plain,
         .level = PROBLEM_WARNING,
         .since = since,
         .cost = "it keeps to its reserves",
@@ -281,6 +299,24 @@ static void add_blocking_receiver_problems(const struct snapshot *snapshot,
     }
 }
 
+struct mail_server {
+    const char *user, *name, *command;
+};
+
+/* The bridge cannot see the programs of other users. @return NULL: none runs as this user */
+static const struct mail_server *find_mail_server(const char *user) {
+    static const struct mail_server servers[] = {
+        {"postfix", "Postfix", "sudo slotshare postfix on"},
+        {"Debian-exim", "Exim", "sudo slotshare exim on"},
+        {"exim", "Exim", "sudo slotshare exim on"}};
+    for (size_t i = 0; i < sizeof servers / sizeof *servers; i++) {
+        if (strcmp(user, servers[i].user) == 0) {
+            return &servers[i];
+        }
+    }
+    return NULL;
+}
+
 static void add_bypass_problem(const json_t *found, struct problem_list *out) {
     const json_t *first = json_array_get(json_object_get(found, "holders"), 0);
     const char *address = json_string_value(json_array_get(json_object_get(first, "to"), 0));
@@ -303,6 +339,15 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
             "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
             "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
         facts.command = command;
+        char plain[PROBLEM_PART_MAX];
+        const struct mail_server *server = find_mail_server(field_text(first, "user"));
+        if (server != NULL) {
+            (void)snprintf(plain, sizeof plain, "%s on %s ignores the limits", server->name,
+                           out->node[0] != '\0' ? out->node : "this host");
+            facts.plain = plain;
+            facts.advice = "there, run";
+            facts.command = server->command;
+        }
         problem_add(out, &facts, "a program does not ask for slots");
     }
 }

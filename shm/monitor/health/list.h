@@ -50,6 +50,7 @@ struct problem_facts {
     int64_t wait_ms;   /**< of PROBLEM_WAITS: the longest wait of a process */
     bool closed;       /**< of PROBLEM_WAITS: the mail waits for the hours of its limit */
     const char *cost, *advice, *command;
+    const char *plain; /**< for a terminal and the page, in place of `what` and `cost` */
 };
 
 struct problem_list {
@@ -63,7 +64,7 @@ struct problem_list {
         bool closed;
         char kind[32], node[SLOTSHARE_BINDING_MAX + 1], about[SLOTSHARE_COUNTER_MAX + 1];
         char what[PROBLEM_PART_MAX], cost[PROBLEM_PART_MAX], advice[PROBLEM_PART_MAX],
-            command[PROBLEM_PART_MAX];
+            command[PROBLEM_PART_MAX], plain[PROBLEM_PART_MAX];
     } row[PROBLEMS_MAX + 1]; /**< the worst first; the last one is spare */
 };
 

@@ -62,7 +62,8 @@ int64_t mail_report_number(const json_t *object, const char *key);
  * "limit:google,messages". */
 void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]);
 
-/** Return the row of a report to which a counter belongs; NULL: it has none. */
+/** Return the row of a report, or of the table of mail, to which a counter belongs; NULL: it has
+ * none. */
 const json_t *mail_report_find_row(const json_t *report, const char *counter);
 
 /** Return whether the reports have the whole queue of this host, and nothing in it for a counter.

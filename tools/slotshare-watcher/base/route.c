@@ -8,6 +8,7 @@
 #include <string.h>
 
 #include "conf/base/sender.h"
+#include "shm/util/text.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 struct slotshare_connection route_names(const struct route *route) {
@@ -148,6 +149,12 @@ void route_explain_refusal(const struct route *route, unsigned recipients, char 
                        segment.handle == NULL ? segment.reason : slotshare_strerror(result));
     } else if (why.would_admit) {
         (void)snprintf(out, size, "no slot for %s is free: other mail is ahead", route->host);
+    } else if (why.counter[why.decisive].limit == 0) {
+        const struct slotshare_limit *limit = &why.counter[why.decisive];
+        const int64_t until = get_limit_details(segment.handle, limit, route->binding).until;
+        (void)snprintf(out, size, "no slot for %s, so not tried: mail under %s is paused%s%s",
+                       route->host, limit->counter, until != 0 ? " until " : " by its limit of 0",
+                       until != 0 ? text_local_time(until, "%Y-%m-%d %H:%M %Z").text : "");
     } else {
         (void)snprintf(out, size, "no slot for %s is free: %s: %s", route->host,
                        why.counter[why.decisive].counter, why.reason);

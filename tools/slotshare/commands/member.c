@@ -327,6 +327,12 @@ static int change_members(const struct command *self, const struct settings *set
         }
     }
     if (status == EX_OK || status == EX_TEMPFAIL) {
+        if (status == EX_TEMPFAIL && !adding) {
+            printf("%s is NOT removed yet.%s\n", operand[1],
+                   settings->dead
+                       ? ""
+                       : " Keep it running until 'slotshare status' shows no pending change.");
+        }
         print_next_steps(settings, operand, adding);
         if (!adding) {
             print_hint_of_ca_host(&edit, operand[1]);

@@ -109,6 +109,9 @@ static void print_node_summary(const json_t *status) {
             "except [node]",
             field_text(status, "reverts"));
     }
+    if (json_object_get(status, "sent_by") != NULL) {
+        print_line(stdout, "  sent by    %s", field_text(status, "sent_by"));
+    }
     if (field_number(status, "epoch") != 0) {
         printf("in force     epoch %" PRId64 ", digest %.*s\n", field_number(status, "epoch"),
                SHORT, field_text(status, "digest"));
@@ -150,12 +153,12 @@ static const char *member_role(const json_t *member) {
     return field_is_true(member, "member_then") ? "to be a member" : "no member";
 }
 
-static void print_member(const json_t *status, const json_t *member,
+static void print_member(const json_t *status, const json_t *member, int name_width,
                          const struct problem_list *problems) {
     const json_t *silent_ms = json_object_get(member, "silent_ms");
-    char name[200];
-    (void)text_truncate_to_width(name, sizeof name, field_text(member, "name"), 20, NULL);
-    printf("%-20s ", name);
+    char name[SLOTSHARE_BINDING_MAX + 1];
+    (void)snprintf(name, sizeof name, "%s", field_text(member, "name"));
+    printf("%-*s ", name_width, text_make_printable(name));
     if (field_is_true(member, "self")) {
         printf("%-10s %-8" PRId64 " %-8.*s %-8.*s ", "here", field_number(status, "epoch"), SHORT,
                field_text(status, "digest"), SHORT,
@@ -242,14 +245,36 @@ static void add_override_notes(const struct segment_reader *source, struct probl
     conf_changes_free(&changes);
 }
 
+/* Members record only their own files, so the last one of another member is the one that it sent.
+ */
+static void add_sender_of_file(const struct ask *ask, json_t *status) {
+    json_t *answer = bridge_ask_quietly(ask->path, json_pack("{s:s}", "command", "changes"));
+    size_t i;
+    json_t *change;
+    json_array_foreach(json_object_get(answer, "changes"), i, change) {
+        json_t *author = json_array_get(json_object_get(change, "nodes"), 0);
+        if (field_equals(change, "kind", "file") &&
+            !json_equal(author, json_object_get(status, "node"))) {
+            (void)json_object_set(status, "sent_by", author);
+            break;
+        }
+    }
+    json_decref(answer);
+}
+
 static void print_member_table(const json_t *status, const struct problem_list *problems) {
     size_t i;
     json_t *member;
-    print_node_summary(status);
-    printf("%-20s %-10s %-8s %-8s %-8s %s\n", "MEMBER", "SILENT", "EPOCH", "DIGEST", "PROPOSES",
-           "IS");
+    int width = 20;
     json_array_foreach(json_object_get(status, "members"), i, member) {
-        print_member(status, member, problems);
+        const int needed = (int)strnlen(field_text(member, "name"), SLOTSHARE_BINDING_MAX);
+        width = needed > width ? needed : width;
+    }
+    print_node_summary(status);
+    printf("%-*s %-10s %-8s %-8s %-8s %s\n", width, "MEMBER", "SILENT", "EPOCH", "DIGEST",
+           "PROPOSES", "IS");
+    json_array_foreach(json_object_get(status, "members"), i, member) {
+        print_member(status, member, width, problems);
     }
 }
 
@@ -307,6 +332,9 @@ static int show_status(const struct settings *settings, const struct segment_rea
         result =
             ask_bridge(ask, json_pack("{s:s, s:b}", "command", "status", "reverts", 1), &status);
     }
+    if (json_object_get(status, "reverts") != NULL) {
+        add_sender_of_file(ask, status);
+    }
     if (result == EX_OK && known) {
         (void)json_object_set_new(status, "quotas", quota_fetch_breakdowns(ask));
         find_bypassing_connections(settings, status);
@@ -321,8 +349,9 @@ static int show_status(const struct settings *settings, const struct segment_rea
         tables_show_problem(settings->check ? stdout : stderr, &problems);
         if (result == EX_UNAVAILABLE && problems.count == 0 && lacks_segment(ask)) {
             print_line(stderr,
-                       "%s: there is no segment yet. A single host creates it with its first mail "
-                       "after a boot, and a member when its bridge starts",
+                       "%s: there is no segment yet, because slotshare does not run here. Write "
+                       "/etc/slotshare/slotshare.ini, and then: sudo slotshare postfix on (or exim "
+                       "on, haraka on)",
                        ask->program);
         }
         return settings->check ? monitoring_exit_status(&problems, problems.count > 0) : result;
@@ -402,7 +431,7 @@ const struct command command_status = {
         "'shmstat --help'. If a part of a quota is only assumed or set aside, the lines 'quota'\n"
         "say how much, why and until when, for the five most used ones ('quotas' in JSON).\n"
         "\n"
-        "The table of mail shows, for each limit, the messages that wait in the Postfix queues of\n"
+        "The table of mail shows, for each limit, the messages that wait in the queues of\n"
         "all hosts, and when they will be gone. In JSON it is 'mail', as in 'shmstat --help'.\n"
         "\n"
         "In a pipe, or with --verbose, also prints the configuration in force, the pending one, "

@@ -19,6 +19,9 @@ HELP = """Usage: slotshare enroll [OPTION]...
 
 Keep the certificates of 'slotshare init' and 'slotshare join' valid.
 
+For example,
+  slotshare enroll --renew
+
 This is the service slotshare-enroll, which both commands start. It renews this member's
 key and certificate after a third of their lifetime, and fetches the list of revoked certificates
 each minute. On the CA host, it also answers joins and renewals. Mail does not depend on it until

@@ -16,6 +16,10 @@ HELP = """Usage: slotshare init [OPTION]...
 
 Make this host a cluster of one, and print the command with which another host joins it.
 
+For example,
+  slotshare init
+  slotshare init --address 10.0.0.1
+
 This creates a certificate authority (CA), adds [cluster] to the configuration, and starts the
 services slotshare-bridge and slotshare-enroll. If the host limits mail already, its limits,
 slots and quotas go on. Each printed command works once, so run 'slotshare init' again for the

@@ -18,6 +18,10 @@ HELP = """Usage: slotshare join [OPTION]... ADDRESS TOKEN
 
 Make this host a member of a cluster, with the command that 'slotshare init' has printed.
 
+For example,
+  slotshare join 10.0.0.1:7947 TOKEN
+  slotshare join --address 10.0.0.2 10.0.0.1:7947 -
+
 This creates a key, gets a certificate and the cluster's configuration from the CA host at
 ADDRESS, and starts the services slotshare-bridge and slotshare-enroll. It keeps this host's
 [node], and a copy of each file that it replaces. With '-' as TOKEN, it reads the token from
@@ -170,9 +174,14 @@ def main(words: list[str]) -> int:
     address = options.get("address") or channel.connection.getsockname()[0]
     url = protocol.bridge_url(address, port)
     with channel.connection, contextlib.nullcontext() if kind is Kind.SAME else open_port(host, address, port):
-        answer = channel.ask(command="join", token=token, name=name, host=address, port=port, request=request,
-                             certificate=read(host.certificate), has_state=not is_new, replace="replace" in options,
-                             moves=kind is Kind.MOVED)
+        try:
+            answer = channel.ask(command="join", token=token, name=name, host=address, port=port, request=request,
+                                 certificate=read(host.certificate), has_state=not is_new, replace="replace" in options,
+                                 moves=kind is Kind.MOVED)
+        except Failure as failure:
+            if kind is Kind.SAME and record.get("pin") == pin and host.status().get("session"):
+                raise Failure(failure.status, f"{name} is a member already. Joining again has failed: {failure}") from None
+            raise
         while "secret" not in answer:
             if is_new:
                 check_offer(host, answer, name)

@@ -18,6 +18,10 @@ HELP = """Usage: slotshare leave [OPTION]...
 
 Take this host out of its cluster, and make it a single host with the same limits.
 
+For example,
+  slotshare leave
+  slotshare leave --force
+
 The mail server keeps running. The cluster removes this member, which hands over what it has sent
 under quotas. Then this removes [cluster] from the configuration, and the certificates of
 'slotshare init' or 'join'. It keeps a copy of each file that it changes. The host can join

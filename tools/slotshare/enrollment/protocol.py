@@ -180,8 +180,8 @@ def connect(host: str, port: int, pin: str) -> Channel:
     try:
         connection = context.wrap_socket(socket.create_connection((host, port), CONNECT_SECONDS))
     except OSError as error:
-        raise Failure(UNAVAILABLE, f"cannot connect to {join_address(host, port)}: {error.strerror or error}. Open that "
-                      "port, and check 'systemctl status slotshare-enroll' there") from None
+        raise Failure(UNAVAILABLE, f"cannot connect to {join_address(host, port)}: {error.strerror or error}. Check the address. "
+                      "If it is right, open that port, and check 'systemctl status slotshare-enroll' there") from None
     if hashlib.sha256(connection.getpeercert(binary_form=True) or b"").hexdigest() != pin:
         connection.close()
         raise Failure(REFUSED, f"{join_address(host, port)} does not have the expected CA, so nothing was sent to it. "

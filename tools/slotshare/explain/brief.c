@@ -15,7 +15,8 @@ static void print_verdict(const struct found *found, int columns) {
     char *rest = clauses;
     for (int indent = 0; rest != NULL; indent = INDENT) {
         char *command = strsep(&rest, "\n");
-        text_wrap(stdout, text_make_printable(strsep(&command, "\t")), columns, indent, INDENT);
+        text_wrap(stdout, text_say_host(text_make_printable(strsep(&command, "\t"))), columns,
+                  indent, INDENT);
         if (command != NULL) { /* never wrapped, so that it can be pasted */
             print_line(stdout, "%*s%s", 2 * INDENT, "", command);
         }
@@ -72,7 +73,8 @@ static void print_limit_usage(const struct found *found, const struct slotshare_
         (void)snprintf(what, sizeof what, "%s%d %s in %s", used, limit->limit, unit,
                        text_duration_seconds(limit->seconds).text);
     } else {
-        (void)snprintf(what, sizeof what, "%s%d open connections", used, limit->limit);
+        (void)snprintf(what, sizeof what, "%s%d open connection%s", used, limit->limit,
+                       limit->limit == 1 ? "" : "s");
     }
     (void)snprintf(text, sizeof text, "%*s%-28s %s%s", INDENT, "", what, limit->counter,
                    limit->observed ? " (only observed)" : "");
