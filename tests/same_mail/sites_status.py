@@ -10,7 +10,7 @@ import time
 from trial import site, to
 
 
-@site("postfix", "exim-heavy", short=("postfix",))
+@site("postfix", short=("postfix",))
 def first_daily_limit(t):
     """`on` has started the bridge of a single host, so a daily limit can be used at once, and there is a history."""
     t.receiver("mx.one.example", "one.example")

@@ -1,8 +1,11 @@
 # SPDX-License-Identifier: MIT
 """The table of mail and its problems, from given reports of holders."""
+import contextlib
 import fcntl
 import json
+import socket
 import unittest
+from pathlib import Path
 
 from support import COUNTER, HOST, SHMSTAT, SIZES, SLOTSHARE, Case, eventually
 from holder_report import reporting  # found through support
@@ -102,6 +105,21 @@ class MailTableTest(Case):
             print("wait", "format 2", "mode direct", "warning cannot end a connection", sep="\n", file=file, flush=True)
             self.assertEqual([(entry["level"], entry["cost"]) for entry in self.status()["trouble"] if entry["kind"] == "holder"],
                              [("warning", "cannot end a connection")])
+
+    def test_a_warning_of_the_socket_service(self):
+        """It has too few descriptors for its clients."""
+        def connect():
+            client = clients.enter_context(socket.socket(socket.AF_UNIX))
+            return client.connect_ex(self.path("socket")) == 0
+
+        with open(self.path("log"), "w+", encoding="utf-8") as log, contextlib.ExitStack() as clients:
+            self.start("prlimit", "--nofile=32", f"{SLOTSHARE}-socket", "--socket", self.path("socket"), stderr=log)
+            eventually("it listens", connect)
+            for _ in range(40):
+                connect()
+            eventually("it warns", lambda: "further ones are refused" in Path(log.name).read_text(encoding="utf-8"))
+        (entry,) = eventually("status has it", lambda: [entry for entry in self.status()["trouble"] if entry["kind"] == "holder"])
+        self.assertEqual((entry["level"], entry["about"]), ("warning", "slotshare-socket"))
 
     def test_explain_does_not_say_that_stuck_mail_flows(self):
         for stuck_s, answer in (0, "mail flows"), (70, "mail is STUCK"):
