@@ -6,7 +6,9 @@
 #include <slotshare/stat.h>
 
 #include "conf/base/name.h"
+#include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/suggested_command.h"
 
 int sender_join_options(const struct command *self, const char *binding, const char *sender,
                         char out[SLOTSHARE_BINDING_MAX + 1]) {
@@ -44,11 +46,17 @@ static bool limit_fits_names(const struct conf_limit *limit, const char *identit
            is_unset_or_equal(names->rate, name_option[limit->option].unit);
 }
 
-/* A limit with an override is the best choice, then one that covers all mail, then the cluster's.
- */
-static int rank_limit(const struct conf_limit *limit, bool is_overridden) {
-    const uint8_t others = (uint8_t)(limit->listed & ~CONF_PART_SENDERS);
-    return 4 * is_overridden + 2 * (others == 0) + !conf_is_per_node(limit->option);
+/* Does it count a sender's mail whatever its binding and receiver? */
+static bool covers_all_mail(const struct conf_limit *limit) {
+    return (limit->listed & ~CONF_PART_SENDERS) == 0;
+}
+
+/* A limit that covers all mail is the best choice, then one with an override, then the cluster's.
+ * But `clear` looks for the override. */
+static int rank_limit(const struct conf_limit *limit, bool is_overridden,
+                      enum sender_action action) {
+    return (action == SENDER_CLEAR ? 8 : 2) * is_overridden + 4 * covers_all_mail(limit) +
+           !conf_is_per_node(limit->option);
 }
 
 static bool counter_has_override(const struct conf_changes *changes, const char *counter) {
@@ -74,7 +82,8 @@ static void write_counter(const struct conf_limit *limit, const char *identity,
 
 /* @return how many limits count the sender by itself. best: one of them */
 static unsigned find_limits(slotshare *handle, const struct conf *conf, const char *identity,
-                            const struct slotshare_section *names, const struct conf_limit **best) {
+                            const struct slotshare_section *names, enum sender_action action,
+                            const struct conf_limit **best) {
     struct conf_changes changes = {0};
     unsigned count = 0;
     int best_rank = -1;
@@ -89,7 +98,7 @@ static unsigned find_limits(slotshare *handle, const struct conf *conf, const ch
                 SLOTSHARE_OK) {
             continue;
         }
-        const int rank = rank_limit(limit, counter_has_override(&changes, counter));
+        const int rank = rank_limit(limit, counter_has_override(&changes, counter), action);
         count++;
         if (rank > best_rank) {
             best_rank = rank;
@@ -100,9 +109,99 @@ static unsigned find_limits(slotshare *handle, const struct conf *conf, const ch
     return count;
 }
 
-int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
-                        bool any, struct slotshare_section *names, struct sender_counter *found) {
+/* Find a limit with one count that has all mail of the sender.
+ * @param alone  it must have no other sender's */
+static const struct conf_limit *find_section(const struct conf *conf, const char *sender,
+                                             const struct slotshare_section *names, bool alone) {
+    enum { SENDER = 3 }; /* the part of section_matches_name() */
+    for (const struct conf_limit *limit = conf->limit; limit < conf->limit + conf->limits;
+         limit++) {
+        const bool lists_sender = (limit->listed & CONF_PART_SENDER) != 0 &&
+                                  section_matches_name(conf, limit, SENDER, sender);
+        if (lists_sender && covers_all_mail(limit) && !conf_counts_per_sender(limit) &&
+            !conf_is_per_node(limit->option) && is_unset_or_equal(names->limit, limit->binding) &&
+            is_unset_or_equal(names->rate, name_option[limit->option].unit) &&
+            (!alone || (limit->selectors == 1 &&
+                        strcmp(conf->selector[limit->selector].name, sender) == 0))) {
+            return limit;
+        }
+    }
+    return NULL;
+}
+
+/* The rate delays nobody, and its short window needs no bridge. */
+static void print_limit_to_add(const struct ask *ask, const struct conf *conf, const char *sender) {
+    fprintf(stderr,
+            "To stop or slow all mail of any one sender, add these lines to the file:\n"
+            "    [limit \"any-%s\"]\n"
+            "    count_per = %s\n"
+            "    message_rate = 10000/1s\n"
+            "Then run 'slotshare reload%s",
+            *sender == '*' ? "sender-domain" : "sender",
+            *sender == '*' ? "sender_domain" : "sender", conf->clustered ? " --all" : "");
+    write_segment_options(stderr, ask->name, ask->directory);
+    fputs("', and this command again.\n", stderr);
+}
+
+static void print_how_to_stop_sender(const struct ask *ask, const struct conf *conf,
+                                     const char *sender) {
+    const struct conf_limit *shared =
+        find_section(conf, sender, &(struct slotshare_section){0}, false);
+    print_limit_to_add(ask, conf, sender);
+    if (shared != NULL) {
+        print_line(stderr, "Or stop it now, together with the other senders of [limit \"%s\"]:",
+                   shared->binding);
+        fputs("    slotshare override set 0", stderr);
+        write_shell_quoted_option(stderr, "limit", shared->binding);
+        fprintf(stderr, " --rate %s --for 1d", name_option[shared->option].unit);
+        write_segment_options(stderr, ask->name, ask->directory);
+        fputc('\n', stderr);
+    }
+}
+
+static int choose_limit(const struct ask *ask, slotshare *handle, const struct conf *conf,
+                        enum sender_action action, struct slotshare_section *names,
+                        struct sender_counter *found) {
+    const char *sender = found->identity + 1;
+    const bool is_free_choice =
+        names->limit == NULL && names->domain == NULL && names->host == NULL;
     const struct conf_limit *best = NULL;
+    const struct conf_limit *own = names->domain == NULL && names->host == NULL
+                                       ? find_section(conf, sender, names, true)
+                                       : NULL;
+    const unsigned count = find_limits(handle, conf, found->identity, names, action, &best);
+    if (count + (own != NULL) > 1 && action == SENDER_SLOW) {
+        print_line(stderr, "%s: %s: several limits count this sender: choose by --limit and --rate",
+                   ask->program, sender);
+        return EX_CONFIG;
+    }
+    if (own != NULL && (best == NULL || !covers_all_mail(best))) {
+        best = own;
+        names->binding = NULL;
+    }
+    if (best == NULL) {
+        print_line(stderr, "%s: %s: no limit counts this sender by itself, so nothing has changed",
+                   ask->program, sender);
+        if (action != SENDER_CLEAR && is_free_choice) {
+            print_how_to_stop_sender(ask, conf, sender);
+        }
+        return EX_CONFIG;
+    }
+    if (action == SENDER_STOP && is_free_choice && !covers_all_mail(best)) {
+        print_line(stderr,
+                   "warning: [limit \"%s\"] counts only some mail of %s, and the rest goes on",
+                   best->binding, sender);
+        print_limit_to_add(ask, conf, sender);
+    }
+    memcpy(found->limit, best->binding, sizeof found->limit);
+    names->limit = found->limit;
+    names->rate = name_option[best->option].unit;
+    return EX_OK;
+}
+
+int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
+                        enum sender_action action, struct slotshare_section *names,
+                        struct sender_counter *found) {
     slotshare *handle = NULL;
     found->identity[0] = ',';
     if (names->binding != NULL || name_normalize_listed_sender(sender, found->identity + 1) <= 0) {
@@ -111,18 +210,11 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
     names->binding = found->identity;
     int status = open_segment(ask, true, &handle);
     struct conf *conf = status == EX_OK ? load_file_in_force(ask) : NULL;
-    const unsigned count =
-        conf != NULL ? find_limits(handle, conf, found->identity, names, &best) : 0;
-    if (best != NULL && (count == 1 || any)) {
-        memcpy(found->limit, best->binding, sizeof found->limit);
-        names->limit = found->limit;
-        names->rate = name_option[best->option].unit;
-    } else if (status == EX_OK && (conf != NULL || names->limit == NULL || names->rate == NULL)) {
-        print_line(stderr, "%s: %s: %s", self->program, found->identity + 1,
-                   conf == NULL ? "no valid file is in force: add --limit and --rate"
-                   : count > 0  ? "several limits count this sender: choose by --limit and --rate"
-                                : "no limit counts this sender by itself: that needs a [limit] "
-                                  "with count_per = sender");
+    if (conf != NULL) {
+        status = choose_limit(ask, handle, conf, action, names, found);
+    } else if (status == EX_OK && (names->limit == NULL || names->rate == NULL)) {
+        print_line(stderr, "%s: %s: no valid file is in force: add --limit and --rate",
+                   self->program, found->identity + 1);
         status = EX_CONFIG;
     }
     conf_free(conf);

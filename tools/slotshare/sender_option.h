@@ -20,15 +20,19 @@ struct sender_counter {
     char identity[SLOTSHARE_BINDING_MAX + 1], limit[SLOTSHARE_BINDING_MAX + 1];
 };
 
+/** What an override does. To stop mail or to clear, any one of several limits serves. */
+enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
+
 /**
- * Complete the names of an override with the [limit] and the rate that count this sender by itself.
+ * Complete the names of an override with the [limit] and the rate that count this sender by itself:
+ * one of its counters, or a whole section that lists no other sender.
  *
  * @param sender  as typed; *@DOMAIN for count_per = sender_domain
- * @param any     any one of several limits serves, because the override stops the mail or ends
  * @param names   those that are set narrow the search; afterwards, they point into `found`
  */
 int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
-                        bool any, struct slotshare_section *names, struct sender_counter *found);
+                        enum sender_action action, struct slotshare_section *names,
+                        struct sender_counter *found);
 
 /** Warn if this host has counted no mail of the sender, because its name is easy to get wrong. */
 void sender_warn_if_unknown(const struct ask *ask, const char *identity);
