@@ -226,7 +226,7 @@ static uint32_t increase_since_last_sample(uint64_t now, uint64_t before) {
 }
 
 void history_add(struct history *history, const struct slotshare_counter_stat *stat) {
-    if (counter_is_of_sender(stat->name)) {
+    if (!history->storage.records_senders && counter_is_of_sender(stat->name)) {
         return;
     }
     struct series *series = find_series(history, stat->name);

@@ -1,13 +1,16 @@
 /* SPDX-License-Identifier: MIT */
 #include "bridge/web/mail_history.h"
 
+#include "conf/base/sender.h"
 #include "shm/util/json_fields.h"
 
 enum { LIMITS_DRAWN = 3 };
 enum figure { QUEUED, SENT };
 
+/* Senders are drawn together, as the row MAIL_ROW_OF_SENDERS. */
 static bool is_reported(const json_t *row) {
-    return json_is_integer(json_object_get(row, "queued"));
+    return json_is_integer(json_object_get(row, "queued")) &&
+           !counter_is_of_sender(field_text(row, "name"));
 }
 
 void mail_history_add(struct mail_history *history, const json_t *table, int64_t now_ms) {

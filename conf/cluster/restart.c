@@ -18,7 +18,9 @@ bool conf_needs_restart(const struct conf *running, const struct conf *next, cha
         {"directory", running->directory, next->directory},
         {"state", running->state, next->state},
         {"listen", conf_own_url(running), *listen != '\0' ? listen : conf_own_url(running)},
-        {"http", running->http, next->http}};
+        {"http", running->http, next->http},
+        {"record_senders", running->record_senders ? "yes" : "no",
+         next->record_senders ? "yes" : "no"}};
     out[0] = '\0';
     for (size_t i = 0; i < sizeof settings / sizeof *settings; i++) {
         const size_t used = strlen(out);

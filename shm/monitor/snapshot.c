@@ -450,6 +450,7 @@ int snapshot_read(struct segment_reader *source, const struct snapshot_choice *c
     }
     source->before_ms = now;
     clear_rows(out);
+    out->anonymous = choice->anonymous;
     out->segment.stat = stat;
     out->segment.bridge = !stat.clustered ? "none" : stat.bridge_alive ? "alive" : "dead";
     out->segment.incarnation = text_hex(stat.incarnation);

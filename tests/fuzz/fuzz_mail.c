@@ -14,7 +14,7 @@ static void write_table(const json_t *table) {
     FILE *out = open_memstream(&text, &size);
     must(out != NULL, "no memory");
     mail_table_print(out, table);
-    mail_table_write_metrics(out, METRICS_OPEN, table);
+    mail_table_write_metrics(out, METRICS_OPEN, table, false);
     (void)fclose(out);
     free(text);
 }

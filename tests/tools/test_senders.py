@@ -8,8 +8,9 @@ import socket
 import subprocess
 import sys
 import unittest
+import urllib.request
 
-from support import BAD_CONFIG, BUILD, FULL, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually
+from support import BAD_CONFIG, BUILD, FULL, PATIENCE, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually
 
 EACH = '[limit "each"]\ncount_per = sender\nsenders = !*@acme.example\nmessage_rate = 3/1h\n'
 ACME = '[limit "acme"]\nsenders = *@acme.example\nmessage_rate = 4/1h\n'
@@ -19,8 +20,8 @@ DOMAINS = '[limit "domains"]\ncount_per = sender_domain\nrecipient_rate = 50/1h\
 class SendersCase(Case):
     def begin(self, limits, sizes=SIZES):
         """Start a bridge, which knows that nothing of a quota is used yet."""
-        config = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{sizes}{limits}")
-        self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", config, "--found", stderr=subprocess.DEVNULL)
+        self.file = self.config(f"[node]\ndirectory = {self.folder}\nstate = {self.folder}\n{sizes}{limits}")
+        self.start(os.path.join(BUILD, "bin", "slotshare-bridge"), "--config", self.file, "--found", stderr=subprocess.DEVNULL)
         eventually("the quota has room", lambda: self.send("warm", "--wait", "0") == 0)
 
     def send(self, sender, *more):
@@ -93,8 +94,72 @@ class Commands(SendersCase):
         status, _, errors = self.override("set", "0", "--sender", "a@acme.example", "--for", "1d")
         self.assertEqual(status, BAD_CONFIG)
         self.assertIn("no limit counts this sender by itself", errors)
+        self.assertIn("slotshare override set 0 --limit acme --rate messages --for 1d", errors)
         self.assertIn('no mail has been counted here for a sender "typo"',
                       self.override("set", "0", "--sender", "typo", "--for", "1d")[2])
+
+    def test_the_section_of_one_sender_is_closed(self):
+        self.begin(ACME + '[limit "bob"]\nsenders = bob\nrecipient_rate = 9/1h\n')
+        for name, sender in (("Bob", "bob"), ("*@acme.example", "a@acme.example")):
+            eventually("it can send", lambda sender=sender: self.send(sender) == 0)
+            self.assertEqual(self.override("set", "0", "--sender", name, "--for", "1d")[::2], (0, ""))
+            self.assertEqual([self.send(sender, "--wait", "0"), self.send("other")], [FULL, 0])
+            self.assertEqual(self.override("clear", "--sender", name)[0], 0)
+            eventually("it can send again", lambda sender=sender: self.send(sender) == 0)
+
+    def test_the_advised_lines_let_an_override_stop_a_sender(self):
+        some = '[limit "some"]\ncount_per = sender\nsenders = eve\ndomains = b.example\nmessage_rate = 9/1\n'
+        self.begin(some)
+        self.assertIn("the rest goes on", self.override("set", "0", "--sender", "eve", "--for", "1d")[2])
+        errors = self.override("set", "0", "--sender", "mallory", "--for", "1d")[2]
+        with open(self.file, "a", encoding="ascii") as file:
+            file.writelines(line[4:] for line in errors.splitlines(keepends=True) if line.startswith("    "))
+        self.assertEqual(self.call(SLOTSHARE, "reload")[0], 0)
+        eventually("others can send", lambda: self.send("other") == 0)
+        for sender in ("mallory", "eve"):
+            self.assertEqual(self.override("set", "0", "--sender", sender, "--for", "1d")[0], 0)
+            self.assertEqual([self.send(sender, "--wait", "0"), self.send("other")], [FULL, 0])
+
+    def test_explain_of_a_domain_names_a_full_sender(self):
+        def answer(domain):
+            return self.call(SLOTSHARE, "explain", "--domain", domain)[1].partition("\n")[0]
+        self.begin(EACH + "domains = a.example\n" + ACME)
+        self.assertIn("a.example: mail flows", answer("a.example"))
+        self.sends("bob")
+        eventually("it names the sender", lambda: self.send("bob") and "limit:each,sender:bob is full" in answer("a.example"))
+        self.assertIn("a sender's mail WAITS", answer("a.example"))
+        self.assertIn("b.example: mail flows", answer("b.example"))
+        self.sends("a@acme.example")
+        eventually("it names the customer", lambda: self.send("a@acme.example") and "limit:acme is full" in answer("b.example"))
+
+    def test_the_bridge_records_logins_only_on_request(self):
+        self.assertEqual(self.recorded(""), [False, False])
+
+    def test_the_bridge_records_logins_on_request(self):
+        self.assertEqual(self.recorded("record_senders = yes\n"), [True, True])
+
+    @staticmethod
+    def accepts(address):
+        with socket.socket() as probe:
+            return probe.connect_ex(address) == 0
+
+    def recorded(self, option):
+        """Return whether the metrics and the history name a sender."""
+        def get(path):
+            with urllib.request.urlopen(f"{page}/{path}", timeout=PATIENCE) as answer:
+                return answer.read().decode()
+        with socket.socket() as reserved:  # nobody else gets its port, and the bridge can listen on it
+            reserved.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            reserved.bind(("127.0.0.1", 0))
+            page = f"http://127.0.0.1:{reserved.getsockname()[1]}"
+            self.begin(EACH + ACME, f"http = {page}\n{option}{SIZES}")
+            eventually("it serves the page", lambda: self.accepts(reserved.getsockname()))
+        self.sends("secret")
+        eventually("the history has later mail", lambda: self.send("a@acme.example") and
+                   self.send("secret") and "limit:acme" in get("history.json"))
+        before = get("history.json")
+        eventually("it has another sample", lambda: self.send("a@acme.example") and self.send("secret") and get("history.json") != before)
+        return ["secret" in get(path) for path in ("metrics", "history.json")]
 
     def test_metrics_have_no_logins(self):
         self.begin(EACH + ACME)
@@ -104,6 +169,7 @@ class Commands(SendersCase):
         metrics = self.call(SHMSTAT, "--prometheus")[1]
         self.assertIn("limit:acme,messages", metrics)
         self.assertNotIn("secret", metrics)
+        self.assertIn("sender:secret", self.call(SHMSTAT, "--prometheus", "--senders")[1])
 
     def test_status_names_a_full_sender(self):
         self.begin(EACH)

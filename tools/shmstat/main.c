@@ -33,6 +33,8 @@ static const struct option_row option_rows[] = {
     {0, OPTION_FLAG, "prometheus", NULL, AT(prometheus), 0, 0,
      "the same in the classic format, which promtool and the textfile\n"
      "collector of node_exporter read"},
+    {0, OPTION_FLAG, "senders", NULL, AT(senders), 0, 0,
+     "let metrics name senders, although those are logins"},
     {'i', OPTION_SECONDS, "interval", "SECONDS", AT(interval_ms), 50, 86400000,
      "time between readings (default: 1); without a terminal, and\n"
      "without --count, read until interrupted"},
@@ -145,9 +147,10 @@ static int print_repeatedly(struct segment_reader *source, const struct settings
     return status;
 }
 
-static int print_metrics(struct segment_reader *source, enum metrics_format format) {
+static int print_metrics(struct segment_reader *source, const struct settings *settings) {
+    const enum metrics_format format = settings->openmetrics ? METRICS_OPEN : METRICS_TEXT;
     const struct snapshot_choice choice = {
-        .idle = true, .anonymous = true, .most = METRICS_COUNTERS};
+        .idle = true, .anonymous = !settings->senders, .most = METRICS_COUNTERS};
     struct snapshot snapshot = {0};
     const int result = snapshot_read(source, &choice, &snapshot);
 
@@ -169,7 +172,7 @@ static int run_selected_mode(const struct settings *settings) {
     if (result != SLOTSHARE_OK) {
         status = command_fail(program, result, source.error);
     } else if (settings->openmetrics || settings->prometheus) {
-        status = print_metrics(&source, settings->openmetrics ? METRICS_OPEN : METRICS_TEXT);
+        status = print_metrics(&source, settings);
     } else if (!settings->once && !settings->events && !settings->json && isatty(STDIN_FILENO) &&
                isatty(STDOUT_FILENO)) {
         status = screen_run(&source, settings);

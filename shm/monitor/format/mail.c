@@ -4,6 +4,7 @@
 #include <inttypes.h>
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "shm/monitor/mail/table.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
@@ -188,13 +189,15 @@ enum { METRICS = sizeof metrics / sizeof *metrics };
 #define UNCOUNTED_NAME "mail_uncounted_hosts"
 #define UNCOUNTED_HELP "Hosts whose queues the other metrics of mail do not include"
 
-void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table) {
+void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table,
+                              bool anonymous) {
     size_t i;
     json_t *row;
     for (const struct mail_metric *metric = metrics; metric < metrics + METRICS; metric++) {
         metrics_write_head(out, format, metric->name, metric->help);
         json_array_foreach(json_object_get(table, "limits"), i, row) {
-            if (has_number(row, metric->field)) {
+            if (has_number(row, metric->field) &&
+                !(anonymous && counter_is_of_sender(field_text(row, "name")))) {
                 fprintf(out, "slotshare_%s{limit=", metric->name);
                 metrics_write_label(out, field_text(row, "name"));
                 fprintf(out, "} %" PRId64 "\n", field_number(row, metric->field) / metric->divisor);
@@ -218,7 +221,8 @@ void mail_table_describe_json(FILE *out) {
           "    uncounted_on     an array of the hosts that report no queue; empty name: this one\n"
           "    untried          messages whose limits are not known yet\n"
           "    left_out         whether further limits have queued mail\n"
-          "    limits           an array, the longest queue first, with these fields:\n"
+          "    limits           an array, the longest queue first, and then each sender whose own\n"
+          "                     limit is full, with these fields:\n"
           "    name             of the limit's counter for connections\n"
           "    state            queued, empty, closed, stuck or unknown\n"
           "    connections      in use\n"

@@ -13,7 +13,9 @@ bool mail_table_has_figures(const json_t *table);
 /** Print the table, and below it what it does not count. */
 void mail_table_print(FILE *out, const json_t *table);
 
-void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table);
+/** @param anonymous  as in struct snapshot_choice */
+void mail_table_write_metrics(FILE *out, enum metrics_format format, const json_t *table,
+                              bool anonymous);
 
 /** Describe the metrics, and the JSON, for --help. */
 void mail_table_describe_metrics(FILE *out);

@@ -145,7 +145,7 @@ static void write_all_problem_metrics(FILE *out, enum metrics_format format,
     problems_detect(snapshot, PROBLEM_WAIT_MS, &problems);
     metrics_write_head(out, format, "trouble_seconds", PROBLEM_HELP);
     for (const struct problem *row = problems.row; row < problems.row + problems.count; row++) {
-        if (counter_is_of_sender(row->about)) {
+        if (snapshot->anonymous && counter_is_of_sender(row->about)) {
             continue;
         }
         /* An alert begins again when a label changes, so leave out the address of the moment. */
@@ -178,7 +178,7 @@ void metrics_write(FILE *out, enum metrics_format format, const struct snapshot 
             write_metric_sample(out, metric, column, rows + i * view_get(metric->view)->row_size);
         }
     }
-    mail_table_write_metrics(out, format, snapshot->mail);
+    mail_table_write_metrics(out, format, snapshot->mail, snapshot->anonymous);
     write_all_problem_metrics(out, format, snapshot);
     metrics_write_head(out, format, "counters_left_out", "Counters that are not shown here");
     fprintf(out, "slotshare_counters_left_out %zu\n", snapshot->left_out);

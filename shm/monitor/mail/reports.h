@@ -14,7 +14,8 @@
  *     untried     messages whose limits are not known, because none like them was tried yet
  *     untried_stuck_s  for how long none of those has left; 0: they are not stuck
  *     left_out    whether further limits have queued mail
- *     limits      an array, the longest backlog first:
+ *     limits      an array, the longest backlog first. Then, likewise, each sender whose own limit
+ *                 is full; its mail is also in the row MAIL_ROW_OF_SENDERS:
  *       name        that of its counters, without the part that names an option
  *       queued, recipients, oldest_s
  *       sent        messages in the last minute
@@ -42,7 +43,7 @@
 
 enum {
     MAIL_REPORT_FORMAT = 1,
-    MAIL_REPORT_LIMITS = 20,  /**< rows of a report, and of the table of mail */
+    MAIL_REPORT_LIMITS = 20,  /**< rows of a report or table, and as many for senders */
     MAIL_REPORT_STALE_S = 60, /**< a holder that has not written for so long hangs */
     MAIL_REPORTS_MAX = 16     /**< of one segment */
 };

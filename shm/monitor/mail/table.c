@@ -5,11 +5,12 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/sender.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/util/json_fields.h"
 #include "shm/util/text.h"
 
-enum { ROWS_MAX = 256, MINUTE_S = 60 };
+enum { ROWS_MAX = 512, MINUTE_S = 60 };
 
 struct row {
     const char *name;
@@ -203,6 +204,9 @@ static json_t *row_json(const struct row *row, bool is_reported) {
 
 static int compare_by_backlog(const void *one, const void *other) {
     const struct row *a = one, *b = other;
+    if (counter_is_of_sender(a->name) != counter_is_of_sender(b->name)) {
+        return counter_is_of_sender(a->name) ? 1 : -1;
+    }
     if (a->is_stuck != b->is_stuck) {
         return a->is_stuck ? -1 : 1;
     }
@@ -263,8 +267,10 @@ json_t *mail_table_merge(const json_t *hosts) {
         estimate_host(rows, host);
     }
     qsort(rows->row, rows->count, sizeof *rows->row, compare_by_backlog);
+    size_t shown = 0, senders_shown = 0;
     for (size_t i = 0; i < rows->count; i++) {
-        if (i < MAIL_REPORT_LIMITS) {
+        size_t *of_kind = counter_is_of_sender(rows->row[i].name) ? &senders_shown : &shown;
+        if (++*of_kind <= MAIL_REPORT_LIMITS) {
             (void)json_array_append_new(limits, row_json(&rows->row[i], true));
         } else {
             rows->left_out |= rows->row[i].queued > 0;

@@ -355,9 +355,15 @@ static void learn_from_next_hops(void) {
 void census_end_listing(bool succeeded, int64_t began_at) {
     const char *name;
     json_t *group;
+    /* Outsiders choose the senders, each of which can have classes of its own. */
+    const int64_t forget_ms = class_count < CLASSES_MAX / 2 ? FORGET_MS : 0;
     const struct tally untried = census.untried;
     census.untried = (struct tally){0};
     census.listed_at = succeeded ? began_at : 0;
+    for (struct mail_class *class = LIST_FIRST(&census.classes); class != NULL;
+         class = LIST_NEXT(class, link)) {
+        class->deferred = class->being_listed;
+    }
     learn_from_next_hops();
     json_object_foreach(groups, name, group) {
         place_group(name, group);
@@ -380,7 +386,7 @@ void census_end_listing(bool succeeded, int64_t began_at) {
         class->being_listed = (struct tally){0};
         if (class->queued.messages > 0) {
             class->used_at = now;
-        } else if (now - class->used_at > FORGET_MS) {
+        } else if (now - class->used_at > forget_ms) {
             remove_class(class);
         }
     }

@@ -23,6 +23,7 @@ struct mail_class {
     struct route route; /**< one of those that have these limits */
     uint64_t key;       /**< identifies the limits of that route when the class was made */
     struct tally queued, being_listed;
+    struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
     int64_t listed_messages; /**< in the last listing */
     bool is_draining; /**< that had fewer than the one before, so `queued` follows what is sent */
     unsigned sent[CENSUS_MINUTE_S]; /**< messages in each second up to sent_at, as a ring */

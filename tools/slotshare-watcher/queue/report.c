@@ -194,7 +194,33 @@ static json_t *find_or_add_row(json_t *rows, const char *name) {
     return json_object_get(rows, name);
 }
 
-static void add_class(json_t *rows, struct mail_class *class) {
+/* A sender whose own limit is full also gets a row, with the mail that is known to be its own. */
+static void add_full_sender(json_t *senders, const struct mail_class *class,
+                            const struct limits_view *limits,
+                            const struct slotshare_explanation *why) {
+    const struct bound *full = NULL;
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (counter_is_of_sender(why->counter[bound->index].counter) &&
+            bound_explains_wait(bound) && (full == NULL || bound->is_closed)) {
+            full = bound;
+        }
+    }
+    if (full == NULL || class->deferred.messages == 0) {
+        return;
+    }
+    mail_row_name(why->counter[full->index].counter, name);
+    json_t *row = find_or_add_row(senders, name);
+    add_number(row, "queued", class->deferred.messages);
+    add_number(row, "recipients", class->deferred.recipients);
+    add_number(row, "sent", census_sent_in_last_minute(class));
+    add_number(row, "closed", full->is_closed ? class->deferred.messages : 0);
+    raise_number(row, "oldest_s", time(NULL) - class->deferred.first_arrival);
+    add_limit(row, class, full, &why->counter[full->index]);
+}
+
+static void add_class(json_t *rows, json_t *senders, struct mail_class *class) {
     struct slotshare_connection names = route_names(&class->route);
     struct slotshare_explanation why;
     struct limits_view limits;
@@ -209,6 +235,7 @@ static void add_class(json_t *rows, struct mail_class *class) {
     if (wait_is_explained(class, &limits)) {
         class->explained_at = now;
     }
+    add_full_sender(senders, class, &limits, &why);
     for (unsigned i = 0; i < limits.count; i++) {
         char name[SLOTSHARE_COUNTER_MAX + 1];
         size_t at = 0;
@@ -267,16 +294,20 @@ static json_t *choose_rows(json_t *rows, bool *left_out) {
 /* ---- the file ---- */
 
 static json_t *report_json(void) {
-    json_t *rows = json_object();
+    json_t *rows = json_object(), *senders = json_object();
     bool left_out = false;
     struct mail_class *class;
     note_open_connections();
     LIST_FOREACH(class, &census.classes, link) {
         if (class->queued.messages > 0 || now - class->used_at < MINUTE_MS) {
-            add_class(rows, class);
+            add_class(rows, senders, class);
         }
     }
     json_t *limits = choose_rows(rows, &left_out);
+    json_t *full_senders = choose_rows(senders, &left_out);
+    (void)json_array_extend(limits, full_senders);
+    json_decref(full_senders);
+    json_decref(senders);
     json_decref(rows);
     return json_pack("{s:i, s:s, s:I, s:o, s:b, s:I, s:I, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
                      "server", "Postfix", "time", (json_int_t)time(NULL), "warnings",

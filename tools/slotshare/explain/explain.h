@@ -31,6 +31,7 @@ struct found {
     json_t *changes;                     /* changes_list() */
     json_t *status;                      /* of the bridge; NULL: it does not answer */
     json_t *quota[SLOTSHARE_LIMITS_MAX]; /* of why.counter: explain_quota_breakdown_of() */
+    const json_t *held_sender;           /* explain_find_held_sender() */
     char problem[1024];                  /* error of the request to the bridge; "": none */
 };
 
@@ -64,6 +65,13 @@ const struct slotshare_limit *explain_limit_of_winning_scope(const struct found 
  * @param at  0 at first */
 const json_t *explain_next_override_of_limit(const struct found *found,
                                              const struct slotshare_limit *limit, size_t *at);
+
+/** Return the row of the table of mail whose limit for senders is full, and counts mail to this
+ * receiver. NULL: there is none, or the connection has a sender already. */
+const json_t *explain_find_held_sender(const struct found *found, slotshare *handle);
+
+/** Write a clause about found->held_sender, if there is one. */
+void explain_write_held_sender(FILE *line, const struct found *found);
 
 /** Write why the decisive limit admits or refuses, with times as people say them. */
 void explain_format_reason(const struct found *found, char *out, size_t size);

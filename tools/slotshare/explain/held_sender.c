@@ -1,0 +1,68 @@
+/* SPDX-License-Identifier: MIT */
+/* slotshare explain: find a limit for senders that holds mail. A question about a receiver names no
+ * sender, so such limits are not among those of its connection. The table of mail has them. */
+#include <inttypes.h>
+#include <string.h>
+
+#include "conf/base/parser.h"
+#include "conf/base/sender.h"
+#include "shm/monitor/mail/table.h"
+#include "shm/monitor/suggested_command.h"
+#include "tools/slotshare/explain/explain.h"
+
+enum { DOMAIN = 1, HOST }; /* the parts of section_matches_name() */
+
+static bool counts_receiver(const struct found *found, const struct conf_limit *limit) {
+    const struct slotshare_connection *to = &found->connection;
+    return section_matches_name(found->conf, limit, DOMAIN,
+                                *to->domain != '\0' ? to->domain : NULL) &&
+           section_matches_name(found->conf, limit, HOST, *to->host != '\0' ? to->host : NULL);
+}
+
+/* One sender has a row only while its limit is full, which can be on another host. */
+static bool row_is_full_limit(const char *row, const struct conf_limit *limit, slotshare *handle) {
+    char counter[2 * SLOTSHARE_COUNTER_MAX];
+    struct slotshare_explanation why;
+    const size_t length = (size_t)snprintf(counter, sizeof counter, "limit:%s,", limit->binding);
+    if (conf_counts_per_sender(limit)) {
+        return strncmp(row, counter, length) == 0;
+    }
+    if (strncmp(row, counter, length - 1) != 0 || row[length - 1] != '\0') {
+        return false;
+    }
+    (void)snprintf(counter, sizeof counter, "%s%s", row, name_option[limit->option].suffix);
+    return slotshare_explain_counter(handle, counter, &why) == SLOTSHARE_OK && !why.would_admit;
+}
+
+const json_t *explain_find_held_sender(const struct found *found, slotshare *handle) {
+    size_t i;
+    const json_t *row;
+    if (found->conf == NULL || found->target.counter[0] != '\0' ||
+        identity_split(found->connection.binding).sender[0] != '\0') {
+        return NULL;
+    }
+    json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
+        for (size_t k = 0; !field_equals(row, "state", MAIL_EMPTY) && k < found->conf->limits;
+             k++) {
+            const struct conf_limit *limit = &found->conf->limit[k];
+            if (conf_is_by_sender(limit) && counts_receiver(found, limit) &&
+                row_is_full_limit(field_text(row, "name"), limit, handle)) {
+                return row;
+            }
+        }
+    }
+    return NULL;
+}
+
+void explain_write_held_sender(FILE *line, const struct found *found) {
+    const json_t *row = found->held_sender;
+    if (row == NULL) {
+        return;
+    }
+    fprintf(line, "\n%s is full", field_text(row, "name"));
+    if (field_number(row, "queued") > 0) {
+        fprintf(line, ", with %" PRId64 " queued for all receivers", field_number(row, "queued"));
+    }
+    fputs("\nall such senders:\tslotshare status", line);
+    write_segment_options(line, found->ask->name, found->ask->directory);
+}
