@@ -108,7 +108,9 @@ int slotshare_uses_senders(slotshare *handle) {
     }
     const struct ruleset rules = segment_rules(&handle->segment, NULL);
     const struct ruleset pending = caps_pending_rules(&handle->segment);
-    return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;
+    const struct ruleset_summary in_force = ruleset_summary(&rules);
+    return in_force.first_senders ? 2
+                                  : in_force.has_senders || ruleset_summary(&pending).has_senders;
 }
 
 static int count_by_names(slotshare *handle, const struct slotshare_connection *connection,
