@@ -1,6 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 #include "tools/slotshare/sender_option.h"
 
+#include <limits.h>
 #include <sysexits.h>
 
 #include <slotshare/stat.h>
@@ -8,6 +9,7 @@
 #include "conf/base/name.h"
 #include "conf/base/parser.h"
 #include "conf/base/sender.h"
+#include "shm/monitor/health/list.h"
 #include "shm/monitor/suggested_command.h"
 
 int sender_join_options(const struct command *self, const char *binding, const char *sender,
@@ -129,18 +131,25 @@ static const struct conf_limit *find_section(const struct conf *conf, const char
     return NULL;
 }
 
-/* The rate delays nobody, and its short window needs no bridge. */
+/* The rate delays nobody, and is no quota that must be stored. */
 static void print_limit_to_add(const struct ask *ask, const struct conf *conf, const char *sender) {
+    const char *each = *sender == '*' ? "sender_domain" : "sender";
+    char path[PATH_MAX];
+    char reload[PROBLEM_PART_MAX];
+    find_file_in_force(ask, path, sizeof path);
+    problem_write_reload_command(path, reload);
     fprintf(stderr,
             "To stop or slow all mail of any one sender, add these lines to the file:\n"
-            "    [limit \"any-%s\"]\n"
+            "    [limit \"each_%s\"]\n"
             "    count_per = %s\n"
             "    message_rate = 10000/1s\n"
-            "Then run 'slotshare reload%s",
-            *sender == '*' ? "sender-domain" : "sender",
-            *sender == '*' ? "sender_domain" : "sender", conf->clustered ? " --all" : "");
-    write_segment_options(stderr, ask->name, ask->directory);
-    fputs("', and this command again.\n", stderr);
+            "Load it, and then repeat this command:\n"
+            "    %s",
+            each, each, conf->clustered ? "slotshare reload --all" : reload);
+    if (conf->clustered) {
+        write_segment_options(stderr, ask->name, ask->directory);
+    }
+    fputc('\n', stderr);
 }
 
 static void print_how_to_stop_sender(const struct ask *ask, const struct conf *conf,
