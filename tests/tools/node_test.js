@@ -78,13 +78,20 @@ async function releasedMeanwhile(other) {
     service.close();
 }
 
-/** A service of version 0.2 counts the message of an attempt with its slot. */
+/** A service of version 0.2 counts the message of an attempt with its slot. Only words that a version lacks are left out. */
 async function earlierService(other) {
-    const answer = (line) => (line.includes('attempt') ? 'error invalid: attempt' : line.includes(' send') ? 'ok 1' : 'full');
+    let hello = 'error no such verb';
+    const answer = (line) => (line === 'hello\n' ? hello : /attempt|sender=|recipients=/.test(line) ? 'error in any words'
+        : line.includes(' send') ? 'ok 1' : 'full');
     const service = net.createServer((socket) => socket.on('data', (text) => socket.write(`${answer(`${text}`)}\n`)));
     await new Promise((resolve) => service.listen(other, resolve));
-    const { slot, due } = await new Slots(other).attempt({ host });
+    const { slot, due } = await new Slots(other).attempt({ host, sender: 'bob', recipients: 2 });
     assert(slot && !due);
+    hello = 'ok protocol=1 version=0.3.0';
+    assert((await new Slots(other).acquire({ host, sender: 'bob', send: true })).slot);
+    await assert.rejects(new Slots(other).attempt({ host }));
+    hello = 'ok protocol=1 version=0.4.0';
+    await assert.rejects(new Slots(other).acquire({ host, sender: 'bob', send: true }));
     service.close();
 }
 
