@@ -10,6 +10,7 @@ import contextlib
 import fcntl
 import os
 import pwd
+import smtplib
 import socket
 import ssl
 import subprocess
@@ -22,6 +23,7 @@ import mailserver
 
 PATIENCE_S = 30
 REFUSAL, REPLY = "the probe refuses this", "451 4.3.0 the probe defers this"
+LOGIN, RECIPIENTS = "probe-login", ["a@probe.invalid", "b@probe.invalid"]
 INHERITED = ("command_directory", "daemon_directory", "meta_directory", "shlib_directory", "mail_owner", "setgid_group")
 QUEUES = "incoming", "active", "deferred", "defer", "bounce", "trace", "corrupt", "private", "public", "maildrop", "data"
 MASTER_CF = """\
@@ -31,9 +33,11 @@ qmgr unix n - n 300 1 qmgr
 rewrite unix - - n - - trivial-rewrite
 bounce unix - - n - 0 bounce
 defer unix - - n - 0 bounce
+retry unix - - n - 1 error
 tlsmgr unix - - n - 1 tlsmgr
 postlog unix-dgram n - n - 1 postlogd
 probe unix - - n - 1 smtp
+submit unix n - n - 1 smtpd
 """
 
 
@@ -54,7 +58,8 @@ def serve(listener: socket.socket, talk: Callable[[socket.socket], None]) -> Non
 class Peers:
     """The watcher, which refuses the first connection, and a receiver that defers both recipients inside TLS."""
 
-    def __init__(self) -> None:
+    def __init__(self, by_sender: bool) -> None:
+        self.by_sender = by_sender
         self.requests: list[str] = []
         self.sessions = 0
         self.tls = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)  # anonymous, so that it needs no certificate
@@ -74,6 +79,8 @@ class Peers:
             answer = f"d{REFUSAL}" if verb == "connect" and not self.has(verb) else "r"
             self.requests.append(request)
             if verb in ("turn", "connect", "reuse", "send"):
+                if self.by_sender:
+                    client.send(b"s")  # VERDICT_BY_SENDER
                 client.send(answer.encode())
 
     def receive(self, client: socket.socket) -> None:
@@ -88,7 +95,7 @@ class Peers:
                     client, offer = stack.enter_context(self.tls.wrap_socket(client, server_side=True)), ""
 
 
-def prepare(directory: str, library: str, port: int) -> None:
+def prepare(directory: str, library: str, port: int, by_sender: bool) -> None:
     inherited = mailserver.must("postconf", "-x", *INHERITED)
     owner = pwd.getpwnam(mailserver.must("postconf", "-xh", "mail_owner"))
     os.chmod(directory, 0o755)
@@ -100,6 +107,9 @@ def prepare(directory: str, library: str, port: int) -> None:
         "maillog_file": f"{directory}/log", "maillog_file_prefixes": directory, "myhostname": "sender.invalid",
         "mydestination": "", "inet_protocols": "ipv4", "inet_interfaces": "127.0.0.1", "in_flow_delay": "0",
         "default_transport": f"probe:[127.0.0.1]:{port}", "smtp_tls_security_level": "may",
+        "initial_destination_concurrency": "1" if by_sender else "5",  # with 1, a single failure suspends the destination
+        "smtpd_authorized_xclient_hosts": "127.0.0.1", "mynetworks": "127.0.0.1", "smtpd_peername_lookup": "no",
+        "local_recipient_maps": "", "alias_maps": "",
         "import_environment": f"MAIL_CONFIG LANG=C ${{{{$process_name}} == {{master}} ? {{LD_PRELOAD={library}}}}}"}
     main_cf = "".join(f"{name} = {value}\n" for name, value in settings.items())
     for name, text in (("main.cf", f"{inherited}\n{main_cf}"), ("master.cf", MASTER_CF)):
@@ -125,13 +135,29 @@ def running_master(directory: str) -> Iterator[subprocess.Popen[bytes]]:
             os.close(lock)
 
 
-def deliver_twice(directory: str, library: str, peers: Peers) -> str:
-    """Return the log."""
+def submit_with_login(directory: str) -> bool:
+    """Return false if this Postfix is built without SASL, and so knows no logins."""
+    with socket.socket(socket.AF_UNIX) as connection:
+        connection.settimeout(PATIENCE_S)
+        connection.connect(f"{directory}/public/submit")
+        client = smtplib.SMTP(local_hostname="sender.invalid")
+        client.sock = connection
+        client.getreply()
+        has_login = client.docmd("XCLIENT", f"LOGIN={LOGIN}")[0] == 220
+        client.sendmail("", RECIPIENTS, "\r\n")
+        client.close()
+    return has_login
+
+
+def deliver_twice(directory: str, library: str, peers: Peers) -> tuple[str, set[str]]:
+    """Return the log, and the senders that the shim must have named."""
+    senders = {"uid:0"}
+
     def deferrals() -> int:
         return mailserver.read(f"{directory}/log").count("status=deferred")
 
     with socket.create_server(("127.0.0.1", 0)) as receiver, socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as watcher:
-        prepare(directory, library, receiver.getsockname()[1])
+        prepare(directory, library, receiver.getsockname()[1], peers.by_sender)
         watcher.bind(f"{directory}/slotshare/socket")
         os.chmod(f"{directory}/slotshare/socket", 0o666)
         watcher.listen()
@@ -140,26 +166,35 @@ def deliver_twice(directory: str, library: str, peers: Peers) -> str:
         sendmail = mailserver.must("postconf", "-xh", "sendmail_path")
         with running_master(directory) as master:
             for count in (2, 4):
-                status, text = mailserver.call(sendmail, "-C", directory, "-f", "", "a@probe.invalid", "b@probe.invalid")
+                if peers.by_sender and count == 4:
+                    status, text = 0, ""
+                    senders |= {LOGIN} if submit_with_login(directory) else set()
+                else:
+                    status, text = mailserver.call(sendmail, "-C", directory, "-f", "", *RECIPIENTS)
                 if status == 0:
                     mailserver.wait_for(lambda n=count: deferrals() >= n or master.poll() is not None, PATIENCE_S)  # type: ignore[misc]
                 if deferrals() < count:
                     log = mailserver.read(f"{directory}/log").strip()
                     raise Inconclusive(text or log.rpartition("\n")[2] or "its master(8) does not start")
-    return mailserver.read(f"{directory}/log")
+    return mailserver.read(f"{directory}/log"), senders
 
 
-def failed_assumptions(library: str) -> list[str]:
-    """Return what the shim could not do in the smtp(8) of the selected Postfix. Needs root."""
-    peers = Peers()
+def failed_assumptions(library: str, by_sender: bool = False) -> list[str]:
+    """Return what the shim could not do in the smtp(8) of the selected Postfix. Needs root. by_sender: also what limits for
+    senders need"""
+    peers = Peers(by_sender)
     try:
         with tempfile.TemporaryDirectory(prefix="slotshare-probe.", dir="/tmp", ignore_cleanup_errors=True) as directory:
-            log = deliver_twice(directory, library, peers)
+            log, senders = deliver_twice(directory, library, peers)
     except (OSError, mailserver.Failure) as error:
         raise Inconclusive(error.args[-1]) from None
     if not peers.has("connect"):
         return ["see its connections"]
-    holds = {"see its service and queue file": peers.has("job 1 probe ") and not peers.has("job 1 probe -"),
+    if "temporarily suspended" in log:
+        return ["defer one sender's mail without that of the others"]
+    named = {request.split()[-1] for request in peers.requests if request.startswith("job ")}
+    holds = {"see the sender of a message": senders <= named or not by_sender,
+             "see its service and queue file": peers.has("job 1 probe ") and not peers.has("job 1 probe -"),
              "refuse a connection": peers.sessions == 1,
              "give the reason of a refusal": REFUSAL in log,
              "count recipients": peers.has("send 2"),
