@@ -114,13 +114,14 @@ def login_of_haraka(t):
 
 
 def behind_a_campaign(t, **limit):
-    t.receiver("mx.one.example", "one.example", message_s=0.2)
+    receiver = t.receiver("mx.one.example", "one.example", message_s=0.5)
     t.limit(host="mx.one.example", **limit)
     t.limit(scope=False, per="sender", messages=(100000, 1))
-    t.start(on=["--set", "wait=4"])
+    t.start(on=["--set", "wait=8"])
     campaign = t.send(to("one.example", t.scaled(150)))
     t.until_arrived(t.send(to("one.example", 1, "password@sender.example")), "the single message has arrived")
     t.require(t.missing(campaign) > len(campaign) / 4, "the single message has waited for the campaign")
+    receiver.message_s = 0
     t.finish()
     require_no_suspension(t)
 

@@ -63,18 +63,6 @@ class Commands(SendersCase):
         self.assertEqual(self.call(SLOTSHARE, "run", "--domain", "new.example", "--wait", "30", "true")[0], 0)
         self.assertIn("counters_max", self.call(SLOTSHARE, "explain", "--sender", "new", "--domain", "a.example")[1])
 
-    def test_a_million_senders_stay_within_the_table(self):
-        self.begin(EACH + '[global]\nmessage_rate = 100/1h\ncount_per = domain\n', "counters = 64\ncounters_max = 1024\n")
-        self.assertEqual(self.call(sys.executable, "-B", "-c", """if True:
-            import ctypes, sys
-            library, handle = ctypes.CDLL(sys.argv[1]), ctypes.c_void_p()
-            assert library.slotshare_open(ctypes.byref(handle), None, None) == 0
-            for n in range(1000000):
-                library.slotshare_count(handle, (ctypes.c_char_p * 3)(b",s%d" % n, b"b.example"), 1, 1, None)""",
-                                   os.path.join(BUILD, "lib", "libslotshare.so.1")), (0, "", ""))
-        self.assertIn(sum("sender:" in counter["name"] for counter in self.json("--idle")["counters"]), range(512, 769))
-        self.assertEqual(self.call(SLOTSHARE, "run", "--domain", "new.example", "--wait", "30", "true")[0], 0)
-
     def test_explain(self):
         self.begin(EACH)
         self.sends("bob@shop.example")

@@ -507,6 +507,32 @@ class WatcherTest(WatcherCase):
         eventually("the youngest is retried", lambda: "B" in self.retried())
         self.assertLess(self.retried().index("B"), 20)
 
+    def test_a_campaign_is_deferred_only_for_a_rival(self):
+        def list_active(*messages):
+            lines = [{"queue_name": "active", "queue_id": f"Q{n}", "sender": sender, "arrival_time": int(time.time()),
+                      "recipients": [{"address": to}]}
+                     for n, (sender, to) in enumerate(messages)]
+            os.rename(self.write("listing.new", "".join(f"{json.dumps(line)}\n" for line in lines)), self.path("listing"))
+
+        def mail_arrives():
+            os.utime(self.path("incoming"))
+            return os.path.getsize(self.path("listed"))
+
+        self.begin(ONE + '[limit "other"]\nsenders = nobody\nmessage_rate = 99/1\n')
+        os.mkdir(self.path("incoming"))
+        self.connected()
+        campaign = [self.job(name=f"Q{n} {int(time.time())} 1 1 news") for n in range(2)]
+        mail = [("news+1@b", "x@a.example"), ("news+2@b", "y@a.example"), ("other@b", "x@b.example")]
+        list_active(*mail)
+        listed = mail_arrives()
+        eventually("it has read that listing", lambda: mail_arrives() >= listed + 3)
+        self.assertTrue(all(map(self.is_waiting, campaign)))
+        list_active(*mail, ("other@b", "x@A.example"))
+        mail_arrives()
+        first = select.select(campaign, [], [], PATIENCE)[0][0]
+        self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
+        self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
+
     def test_an_unknown_sender_is_a_problem_if_limits_need_it(self):
         """Without a count of recipients, the shim has not understood the queue manager's request."""
         self.begin(ONE + '[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n')

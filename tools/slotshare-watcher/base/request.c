@@ -9,6 +9,7 @@
 #include <jansson.h>
 
 #include "conf/base/sender.h"
+#include "shm/util/json_fields.h"
 #include "tools/lib/safe_call.h"
 
 #define TIME_MAX_S (INT64_C(1) << 40) /* so that no sum of times overflows */
@@ -211,25 +212,20 @@ static bool parse_deferral_reason(const char *text, struct deferral *out) {
     return strcmp(text, ">") == 0 || (is_copy && strcmp(text, NO_RETRY ">") == 0);
 }
 
-static const char *json_text_field(const json_t *object, const char *key) {
-    const char *text = json_string_value(json_object_get(object, key));
-    return text != NULL ? text : "";
-}
-
 static bool is_same_route(const struct deferral *a, const struct deferral *b) {
     return strcmp(a->host, b->host) == 0 && strcmp(a->domain, b->domain) == 0 &&
            strcmp(a->service, b->service) == 0;
 }
 
 static bool parse_listed_message(const json_t *line, struct listed_message *out) {
-    const char *id = json_text_field(line, "queue_id");
+    const char *id = field_text(line, "queue_id");
     const int64_t arrival = json_integer_value(json_object_get(line, "arrival_time"));
     /* Postfix lists the null sender as empty_address_recipient, which is MAILER-DAEMON. */
-    *out = (struct listed_message){
-        .arrival = arrival > 0 && arrival <= TIME_MAX_S ? arrival : 0,
-        .is_active = strcmp(json_text_field(line, "queue_name"), "active") == 0,
-        .is_held = strcmp(json_text_field(line, "queue_name"), "hold") == 0,
-        .is_notice = strchr(json_text_field(line, "sender"), '@') == NULL};
+    *out =
+        (struct listed_message){.arrival = arrival > 0 && arrival <= TIME_MAX_S ? arrival : 0,
+                                .is_active = strcmp(field_text(line, "queue_name"), "active") == 0,
+                                .is_held = strcmp(field_text(line, "queue_name"), "hold") == 0,
+                                .is_notice = strchr(field_text(line, "sender"), '@') == NULL};
     return is_queue_id(id) && copy_word(out->queue_id, sizeof out->queue_id, id, strlen(id));
 }
 
@@ -244,11 +240,11 @@ void listing_parse(const char *line, size_t length, const struct listing_handler
         return;
     }
     /* A message that was in delivery during `postfix reload` ends up in the incoming queue. */
-    const char *queue = json_text_field(parsed, "queue_name");
+    const char *queue = field_text(parsed, "queue_name");
     bool waits = strcmp(queue, "deferred") == 0 || strcmp(queue, "incoming") == 0;
     const json_t *recipients = json_object_get(parsed, "recipients");
     for (size_t i = 0; i < json_array_size(recipients); i++) {
-        const char *reason = json_text_field(json_array_get(recipients, i), "delay_reason");
+        const char *reason = field_text(json_array_get(recipients, i), "delay_reason");
         struct deferral next = {.arrival = message.arrival};
         /* `postqueue -i` would override that. */
         waits = waits && strcmp(reason, "deferred transport") != 0;

@@ -63,8 +63,7 @@ const char *job_sender(const struct job *job) {
 
 void job_send_verdict(struct job *job, enum verdict verdict, const char *text) {
     char packet[1024];
-    if (job->awaits_note && segment_uses_senders()) {
-        job->awaits_note = false;
+    if (job->due_at != 0 && segment_uses_senders()) {
         (void)send(job->client, &(char){VERDICT_BY_SENDER}, 1, MSG_DONTWAIT | MSG_NOSIGNAL);
     }
     (void)snprintf(packet, sizeof packet, "%c%s", verdict, text);
@@ -112,23 +111,28 @@ void job_refuse(struct job *job, const struct route *route) {
     job_defer(job, route, reason);
 }
 
-static struct job *first_job_of_sender(const char *sender) {
-    struct job *job;
+/* Return the first job that is the second one of its sender; NULL: there is none, or `sender` has a
+ * job already. Senders with the same hash count as one. */
+static struct job *find_place_of_new_sender(const char *sender) {
+    enum { HASHES = 16384 };
+    bool is_seen[HASHES] = {false};
+    struct job *job, *place = NULL;
     TAILQ_FOREACH(job, &jobs, link) {
+        bool *seen = &is_seen[limits_hash_name(job->sender) % HASHES];
         if (strcmp(job->sender, sender) == 0) {
-            break;
+            return NULL;
         }
+        if (*seen && place == NULL) {
+            place = job;
+        }
+        *seen = true;
     }
-    return job;
+    return place;
 }
 
 /* The first job of a sender is served before the second one of any other. */
 static void insert_in_turn(struct job *job) {
-    const bool is_first = segment_uses_senders() && first_job_of_sender(job->sender) == NULL;
-    struct job *next = is_first ? TAILQ_FIRST(&jobs) : NULL;
-    while (next != NULL && first_job_of_sender(next->sender) == next) {
-        next = TAILQ_NEXT(next, link);
-    }
+    struct job *next = segment_uses_senders() ? find_place_of_new_sender(job->sender) : NULL;
     if (next != NULL) {
         TAILQ_INSERT_BEFORE(next, job, link);
     } else {
@@ -156,12 +160,9 @@ struct job *job_begin(int client, const struct request *request) {
     memcpy(job->service, request->service, sizeof job->service);
     memcpy(job->queue_id, request->queue_id, sizeof job->queue_id);
     memcpy(job->sender, request->sender, sizeof job->sender);
-    job->awaits_note = request->due_at != 0;
-    job->is_overdue =
-        request->due_at != 0 && (time(NULL) - request->due_at) * 1000 > settings->wait_ms / 4;
+    job->due_at = request->due_at;
     job->recipients = clamp_recipient_count(request->recipients);
     job->announced = request->recipients;
-    job->follows_retry = recent_facts_contain(RECENT_RETRIED, job->queue_id);
     job->deadline = now + settings->wait_ms;
     job->last_deadline = now + settings->longest_wait_ms;
     job->born_at = request->born_at != 0 ? request->born_at : time(NULL);

@@ -20,11 +20,13 @@
  *
  * Where limits depend on senders, a deferral affects no other mail, and another rule replaces that
  * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
- * there: see stands_in_the_way(). In the deferred queue, senders take turns (backlog_retry.c).
+ * there if it has a rival: see stands_in_the_way(). In the deferred queue, senders take turns
+ * (backlog_retry.c).
  *
  * None of that applies to mail that a deferral would bounce (expiry.c): see
  * must_wait_to_avoid_bounce(). */
 #include <string.h>
+#include <time.h>
 
 #include <slotshare/stat.h>
 
@@ -101,6 +103,11 @@ static bool may_defer_early(const struct job *job) {
     return job->retried_for[0] == '\0';
 }
 
+/* Has the watcher retried the message, perhaps for another next hop? */
+static bool follows_retry(const struct job *job) {
+    return !may_defer_early(job) || recent_facts_contain(RECENT_RETRIED, job->queue_id);
+}
+
 /* A few deferrals of any mail make Postfix suspend the destination, and defer all its mail. */
 static bool deferral_could_bounce(const struct job *job) {
     const struct job *other;
@@ -152,13 +159,25 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
             (job->state == JOB_WAITING || count_slow_waiters(job->service) < processes / 2));
 }
 
+static bool is_part_of_backlog(const struct job *job, const struct route *route) {
+    const bool is_overdue =
+        job->due_at != 0 && (time(NULL) - job->due_at) * 1000 > settings->wait_ms / 4;
+    return backlog_has_mail_for(route) ||
+           (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
+}
+
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool stands_in_the_way(const struct job *job, const struct route *route) {
     if (service_is_in_defer_transports(job->service)) {
         return false; /* the operator has flushed it, and the watcher would not retry it */
     }
-    return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
-           (job->is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
+    if (route_sender_is_over_own_limit(route)) {
+        return true;
+    }
+    /* It takes seconds to find a rival and defer a backlog, for which urgent mail must not wait. */
+    return is_part_of_backlog(job, route) &&
+           (segment_has_urgent_senders() || active_queue_is_nearly_full() ||
+            rivals_wait_behind(job));
 }
 
 static bool would_clog_active_queue(const struct job *job, const struct route *route) {
@@ -514,7 +533,7 @@ static void try_to_admit_connect(struct job *job) {
     if (job->announced > 1 && rates_refuse_oversized_message(job, route, job->announced)) {
         return;
     }
-    if (job->follows_retry && next_hop_is_paused(job->next_hop) && !deferral_could_bounce(job)) {
+    if (follows_retry(job) && next_hop_is_paused(job->next_hop) && !deferral_could_bounce(job)) {
         job_defer(job, route, "not tried: the last deliveries to this destination have failed");
         return;
     }

@@ -34,6 +34,7 @@ enum {
     SNAPSHOTS_MAX = 100, /* in one pass, so that 10,000 routes do not block the loop */
     SORT_EVERY_MS = 250,
     TURNS = 4096,
+    DESTINATIONS_MAX = 50000, /* beyond that, a new one must have no sender */
     SCAN_MIN_MS = 1000,
     SCAN_MAX_MS = 10000,
     SCAN_IDLE_MS = 60000,
@@ -128,7 +129,9 @@ static struct destination *find_destination(const char *service, const char *sen
     (void)snprintf(wanted->route.host, sizeof wanted->route.host, "%s", host);
     (void)snprintf(wanted->route.sender, sizeof wanted->route.sender, "%s", sender);
     wanted->turn = find_turn(sender, 0);
-    struct destination **found = tsearch(wanted, &by_names, by_route);
+    const bool has_room = destination_count < DESTINATIONS_MAX || sender[0] == '\0';
+    struct destination **found =
+        has_room ? tsearch(wanted, &by_names, by_route) : tfind(wanted, &by_names, by_route);
     if (found != NULL && *found == wanted) {
         LIST_INSERT_HEAD(&destinations, wanted, link);
         destination_count++;
@@ -197,6 +200,10 @@ void backlog_expect_more_deferrals(void) {
     refused_at = now;
 }
 
+bool active_queue_is_nearly_full(void) {
+    return pressure == PRESSURE_ACUTE;
+}
+
 enum pressure active_queue_pressure(void) {
     if (segment_uses_senders()) {
         return PRESSURE_NONE;
@@ -206,7 +213,10 @@ enum pressure active_queue_pressure(void) {
 }
 
 enum pressure backlog_pressure_on_route(const struct route *route) {
-    for (unsigned i = 0; pressure != PRESSURE_NONE && i < route->limits.count; i++) {
+    if (pressure == PRESSURE_NONE || segment_uses_senders()) {
+        return PRESSURE_NONE;
+    }
+    for (unsigned i = 0; i < route->limits.count; i++) {
         const uint64_t line = route_line(route, &route->limits.bound[i]);
         const size_t row = line % (sizeof waited / sizeof *waited);
         if (waited[row].line == line && now - waited[row].at < WAITED_MS) {
@@ -242,7 +252,7 @@ void backlog_add(const char *queue_id, const struct route *route, const struct e
         destination->equal = *equal;
         destination->turn = find_turn_at_full_limit(route);
     }
-    if (queue_id[0] == '\0') {
+    if (queue_id[0] == '\0' || destination == NULL) {
         return;
     }
     map_put_creating_map(&refused, queue_id,
@@ -280,6 +290,7 @@ static void record_message_in_listing(const struct listed_message *message) {
         backlog_expect_more_deferrals();
     }
     expiry_note_queued_message(message);
+    rivals_note_message(message);
     census_note_message(message);
 }
 
@@ -402,6 +413,7 @@ static void apply_queue_listing(bool succeeded) {
     free_unused_destinations();
     json_object_clear(tried);
     expiry_on_queue_listing_end();
+    rivals_end_listing();
     census_end_listing(succeeded, scan_began_at);
     if (succeeded) {
         forget_old_refusals(oldest - SCAN_IDLE_MS);
@@ -415,14 +427,14 @@ static void apply_queue_listing(bool succeeded) {
     }
     if (is_overflowing) {
         problem_set(PROBLEM_LISTING,
-                    "there is no memory for more than %zu deferred messages, so the "
-                    "others wait until those have left",
+                    "there is no memory for more than %zu deferred messages, or for more of their "
+                    "senders, so the "
+                    "others wait until those have left, or for Postfix's next retry",
                     entry_count);
     }
     pressure = active >= nearly_full_active_queue()              ? PRESSURE_ACUTE
                : active + deferred >= settings->active_limit / 2 ? PRESSURE_LATENT
                                                                  : PRESSURE_NONE;
-    pressure = segment_uses_senders() ? PRESSURE_NONE : pressure;
     is_scanning = is_overflowing = false;
     scan_ended_at = now;
 }
@@ -442,6 +454,8 @@ static void scan_if_due(void) {
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
     pause = may_grow && pause > SCAN_MAX_MS ? SCAN_MAX_MS : pause;
     const bool may_clog = pressure == PRESSURE_ACUTE || now - waited_at < SCAN_MIN_MS;
+    const bool may_have_rival = rivals_need_listing();
+    pause = may_have_rival ? SCAN_MIN_MS : pause;
     if (may_clog && ms_until_active_queue_can_fill() < pause) {
         pause = ms_until_active_queue_can_fill();
     }
@@ -449,7 +463,7 @@ static void scan_if_due(void) {
     const int64_t duty = may_clog && pressure == PRESSURE_LATENT ? 1 : SCAN_DUTY;
     const int64_t took = scan_ended_at - scan_began_at;
     const int64_t rested = now - scan_ended_at;
-    const bool is_needed = may_grow || may_clog || entry_count > 0;
+    const bool is_needed = may_grow || may_clog || may_have_rival || entry_count > 0;
     const bool is_due = is_needed && rested >= pause && rested >= duty * took;
     if (is_scanning || (!is_due && rested < census_pause_ms(took))) {
         return;
@@ -457,6 +471,7 @@ static void scan_if_due(void) {
     scan_began_at = now;
     is_scanning = true;
     active = 0;
+    rivals_begin_listing();
     if (!queue_scan_start(&handlers, apply_queue_listing)) {
         apply_queue_listing(false);
     }
