@@ -34,8 +34,8 @@ enum statement_stage {
 
 /** What a taker repeats while statement_is_announced(). */
 struct statement_message {
-    const char *counter;  /**< its name, for the driver */
-    uint64_t id;          /**< random; not 0 */
+    const char *counter;  /**< the name of the quota's counter, for the driver */
+    uint64_t id;          /**< identifies the statement: random, and not 0 */
     uint64_t epoch, term; /**< the configuration and the leadership under which it is valid */
     int32_t used;
     size_t takers; /**< at most CORE_MEMBERS_MAX */
@@ -49,7 +49,7 @@ struct statement_message {
 struct statement {
     enum statement_stage stage;
     uint64_t id, epoch, term;
-    uint64_t previous_id; /**< of the statement before, whose late messages are ignored */
+    uint64_t previous_id; /**< the id of the statement before, whose late messages are ignored */
     uint32_t key;
     int32_t used, set_aside;
     uint32_t takers;
@@ -58,7 +58,7 @@ struct statement {
     bool covered;             /**< as in the message */
     uint64_t began, ended;
     int32_t count;  /**< what the segment counted when this node began */
-    int32_t part;   /**< of this node */
+    int32_t part;   /**< this node's part of the stated usage */
     int32_t hidden; /**< the driver subtracts this from usage and demand for the core */
 };
 

@@ -51,7 +51,8 @@ enum { WATCHDOG_TICK_MS = 1000 };
 
 /** Initialise with zeros. */
 struct watchdog {
-    uint32_t ticks_max; /**< end the process after so many without an iteration */
+    /** The process ends after so many ticks without an iteration of the loop. */
+    uint32_t ticks_max;
     uint32_t tick_ms;
     int fd;        /**< where the last line is logged */
     timer_t timer; /**< sends SIGABRT if the last line cannot be logged in time */
@@ -63,7 +64,7 @@ struct watchdog {
 
     /* Used by the thread alone; `ticks` is atomic because tests read it. */
     uint64_t turns_seen;
-    _Atomic uint64_t ticks; /**< since the start */
+    _Atomic uint64_t ticks; /**< ticks since the start */
     uint32_t quiet;         /**< ticks since the last iteration was seen */
 };
 

@@ -22,7 +22,7 @@ struct line {
     bool quiet; /* too many of its kind: only keep it in `events` */
     enum log_level level;
     const char *event;
-    int64_t time_ms; /* since 1970 */
+    int64_t time_ms; /* the time of the event, in ms since 1970 */
     size_t head;     /* length of time, level and event */
     size_t length;
     char text[WRITER_LINE_MAX];

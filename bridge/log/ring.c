@@ -8,7 +8,7 @@
 #include "shm/util/text.h"
 
 struct event {
-    uint64_t number; /* 0: free */
+    uint64_t number; /* the number of the event; 0: the entry is free */
     int64_t time_ms;
     const char *level, *event;
     char text[EVENTS_TEXT_MAX];
@@ -16,9 +16,9 @@ struct event {
 
 struct event_ring {
     pthread_mutex_t lock;
-    uint64_t number;                     /* of the last one */
-    size_t added[2];                     /* of rare and frequent events */
-    struct event event[2 * EVENTS_KEPT]; /* first the rare ones */
+    uint64_t number;                     /* the number of the last event */
+    size_t added[2];                     /* how many rare and frequent events were added */
+    struct event event[2 * EVENTS_KEPT]; /* the rings, that of the rare events first */
 };
 
 struct event_ring *event_ring_create(void) {

@@ -39,9 +39,10 @@ struct subscriber {
     uint64_t next_probe_ms;
     struct net_probe *probe;
     int family; /**< address family to dial, as a probe has found; AF_UNSPEC: the first address */
-    char reason[sizeof((struct net_probe_result *)0)->reason]; /**< the last one that was logged */
-    uint64_t next_log_ms;                                      /**< when to log it again */
-    uint32_t closed; /**< id of the connection that was closed last */
+    /** The last reason for a failure that was logged. */
+    char reason[sizeof((struct net_probe_result *)0)->reason];
+    uint64_t next_log_ms; /**< when to log it again */
+    uint32_t closed;      /**< id of the connection that was closed last */
     unsigned lost; /**< failures of nng in a row: a probe reached the member, or a closed connection
                       did not end */
 };
@@ -57,7 +58,7 @@ struct net {
     const struct log *log;
     int event_fd; /**< readable when a connection to a member was opened or closed */
     struct refusal_stats book;
-    struct net_tls_files files; /**< in use now; all NULL without TLS */
+    struct net_tls_files files; /**< the certificates in use now; all NULL without TLS */
     _Atomic int64_t
         certificates_end; /**< tls_context_certificate_expiry(); other threads read it */
     struct net_watch watch;
@@ -66,9 +67,9 @@ struct net {
 
     /* The publisher. */
     struct net_own {
-        char url[CONF_URL_MAX + 1]; /**< to listen on */
-        bool changed;               /**< ... but it still listens on an earlier one */
-        struct net_probe *probe;    /**< finds its addresses */
+        char url[CONF_URL_MAX + 1]; /**< the URL to listen on */
+        bool changed; /**< the URL has changed, but the publisher still listens on an earlier one */
+        struct net_probe *probe; /**< finds the addresses of that URL */
         uint64_t next_ms;
         struct log_rate rate;
     } own;
@@ -82,7 +83,7 @@ struct net {
     size_t connections;
     struct known {
         char name[SLOTSHARE_BINDING_MAX + 1]; /**< "": never used, like all after it */
-        bool member;                          /**< false: it was one */
+        bool member;                          /**< it is a member now; false: it was one */
     } known[NET_NAMES_MAX];
     size_t next_known; /**< the entry to use next, unless it has a member */
     struct conf_join join[CONF_JOINS_MAX];

@@ -24,11 +24,11 @@ enum { RUNS, FINISHED, ABANDONED };
 
 struct net_probe {
     atomic_int state;
-    struct conf_member member; /* without a name: only find its addresses */
+    struct conf_member member; /* the member to reach; without a name: only find its addresses */
     mbedtls_net_context socket;
     struct tls_context *side; /* NULL: no TLS */
     mbedtls_ssl_context session;
-    char name[REFUSAL_NAME_MAX + 1]; /* the first one in its certificate */
+    char name[REFUSAL_NAME_MAX + 1]; /* the first name in its certificate */
     struct net_probe_result result;  /* the owner reads it when the state is FINISHED */
 };
 

@@ -42,22 +42,23 @@ extern const uint8_t connection_publisher[CONNECTION_HEADER];
 struct connection {
     mbedtls_net_context socket;
     uint64_t since_ms;              /**< when it was accepted; later: when it was admitted */
-    char address[INET6_ADDRSTRLEN]; /**< of the other side */
+    char address[INET6_ADDRSTRLEN]; /**< the address of the other side */
 
     struct tls_context *tls; /**< NULL: plain TCP */
     bool has_session;
     mbedtls_ssl_context session;
     char name[REFUSAL_NAME_MAX + 1]; /**< the first name in its certificate */
     int member; /**< set by the publisher: the member that its certificate names */
-    char visitor[SLOTSHARE_BINDING_MAX + 1]; /**< the same: its name, if that may join by itself */
+    /** Set by the publisher: its name, if that may join by itself. */
+    char visitor[SLOTSHARE_BINDING_MAX + 1];
 
     uint8_t greeting[CONNECTION_HEADER];
-    size_t greeting_size; /**< received so far */
+    size_t greeting_size; /**< bytes of its greeting that were received so far */
     bool admitted;        /**< set by the publisher: it receives published messages */
     bool ended;           /**< the publisher has to close it */
     enum refusal refusal; /**< why it was ended; REFUSALS: it was not refused */
 
-    struct message *queue[CONNECTION_QUEUE]; /**< a ring */
+    struct message *queue[CONNECTION_QUEUE]; /**< the messages to send, as a ring */
     unsigned first, queued;
     size_t first_sent; /**< bytes of the first message */
 };

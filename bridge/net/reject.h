@@ -41,7 +41,7 @@ enum {
 /** Initialise the rest with zeros. */
 struct refusal_stats {
     const struct log *log;
-    _Atomic uint64_t count[REFUSALS]; /**< other threads read them */
+    _Atomic uint64_t count[REFUSALS]; /**< the refusals, by reason; other threads read them */
     struct refusal_log_entry {
         enum refusal why;
         char address[INET6_ADDRSTRLEN];

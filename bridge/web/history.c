@@ -29,18 +29,18 @@ struct hour {
 
 struct series {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    int limit;                /* -1: it never had one */
-    uint64_t takes, refusals; /* at the last reading */
+    int limit;                /* the counter's limit; -1: it never had one */
+    uint64_t takes, refusals; /* the counter's totals at the last reading */
     uint64_t used;            /* hour of the last connection, since 1970; 0: without a limit */
-    uint64_t worth;           /* retention_score() the whole week */
+    uint64_t worth;           /* retention_score() of the whole week */
     uint64_t prior,
         added; /* retention_score() its counter when the series was added, and the hour */
     struct hour hour[HISTORY_HOURS]; /* by the hour since 1970 % HISTORY_HOURS */
     struct recent {
-        uint32_t reading; /* its number; 0: none */
+        uint32_t reading; /* the number of the reading; 0: none */
         uint32_t refused;
         int in_use, cluster_in_use;
-    } recent[RECENT]; /* by reading % RECENT */
+    } recent[RECENT]; /* the latest readings, by their number % RECENT */
 };
 
 struct history {
@@ -62,7 +62,7 @@ struct history {
     struct series room[HISTORY_COUNTERS];    /* the system provides only the memory that is used */
     struct seen {
         uint32_t name, takes, refusals; /* a hash, and the totals at the last reading */
-    } seen[SEEN];                       /* of counters without a series, by their index % SEEN */
+    } seen[SEEN]; /* the totals of counters without a series, by their index % SEEN */
 };
 
 /* ---- readings ---- */

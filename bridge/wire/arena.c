@@ -8,7 +8,7 @@ enum { CHUNK_MIN = 16 * 1024 };
 
 struct arena_chunk {
     struct arena_chunk *next;
-    size_t size; /* of bytes */
+    size_t size; /* the number of bytes in the chunk */
     alignas(max_align_t) unsigned char bytes[];
 };
 

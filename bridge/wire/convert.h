@@ -19,7 +19,7 @@ bool wire_body_encode(struct arena *arena, const struct wire_message *from,
 /** What a receiver needs of a message. */
 struct body_reader {
     uint64_t from, self;            /**< name_hash() of the sender and of this node */
-    const struct wire_names *names; /**< of this node */
+    const struct wire_names *names; /**< converts between this node's keys and names */
     bool records;                   /**< take the records of a heartbeat, too */
 };
 

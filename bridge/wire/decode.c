@@ -17,7 +17,7 @@ enum {
 
 struct wire_decoder {
     struct arena arena;
-    ProtobufCAllocator allocator; /* of the arena */
+    ProtobufCAllocator allocator; /* allocates from the arena */
     char cluster[SLOTSHARE_NAME_MAX + 1];
     char from[SLOTSHARE_BINDING_MAX + 1];
     uint64_t from_hash, self;

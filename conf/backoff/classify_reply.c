@@ -93,7 +93,8 @@ int reply_add_rule(struct conf *conf, enum reply_meaning meaning, const char *te
 /* A reply in lower case. */
 struct reply {
     char raw[REPLY_READ + 1];
-    char words[REPLY_READ + 1]; /* of all lines, without their codes, one space before each */
+    /* The words of all lines, without their codes, with one space before each. */
+    char words[REPLY_READ + 1];
     size_t raw_length, length;
     char code[4];
     char status[STATUS_MAX + 1]; /* the enhanced status code; "": none */

@@ -31,7 +31,7 @@ extern const char *const reply_option[];
 
 /** The rule that matches a reply. */
 struct reply_rule {
-    const char *text; /**< without the option; not terminated */
+    const char *text; /**< the rule as written, without the option; not terminated */
     size_t length;
     const char *source; /**< software or receiver; NULL: a line of slotshare.ini */
 };

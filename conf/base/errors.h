@@ -13,14 +13,15 @@
 enum { ERRORS_MAX = 1000 }; /* a file with more errors is not a configuration file */
 
 struct errors {
-    const char *file;  /**< its path; must outlive this */
-    const char *files; /**< as in struct conf */
+    const char *file;  /**< the path of the file; must outlive this */
+    const char *files; /**< the further files, as in struct conf */
     struct conf_errors found;
     uint32_t
-        line[ERRORS_MAX + 2]; /**< of each error, sorted; two more for errors_sort_and_export() */
-    bool quiet;               /**< ignore errors */
-    bool cut;                 /**< there were more than ERRORS_MAX */
-    bool no_memory;           /**< out of memory, which is always an error */
+        /** The line of each error, sorted; two more for errors_sort_and_export(). */
+        line[ERRORS_MAX + 2];
+    bool quiet;     /**< ignore errors */
+    bool cut;       /**< there were more than ERRORS_MAX */
+    bool no_memory; /**< out of memory, which is always an error */
 };
 
 /** Add an error. line 0: about the file as a whole. Copies both texts. */

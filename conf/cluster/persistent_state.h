@@ -26,10 +26,10 @@ struct core_session {
  * end.
  */
 struct core_persistent {
-    uint64_t generation;         /**< of the bridge: it grows with each start */
+    uint64_t generation;         /**< counts the starts of the bridge */
     uint64_t sequence;           /**< heartbeats sent so far, rounded up */
-    struct core_term term;       /**< the highest seen */
-    struct core_session session; /**< number 0: none */
+    struct core_term term;       /**< the highest term that was seen */
+    struct core_session session; /**< the present session; number 0: none */
     uint64_t session_end; /**< from then on, workers keep to what is not lent of the reserve */
     uint64_t grant_floor;
     uint64_t vote_member, vote_boot,

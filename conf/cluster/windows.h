@@ -9,7 +9,8 @@
 /** The longest windows of the rate limits that members share, in seconds; 0: there is none. */
 struct conf_windows {
     uint32_t longest;
-    uint32_t unstored; /**< of those up to CONF_SECONDS_STORED, whose usage no bridge stores */
+    /** The longest of those up to CONF_SECONDS_STORED, whose usage no bridge stores. */
+    uint32_t unstored;
 };
 
 static inline struct conf_windows conf_longest_rate_windows(const struct conf *conf) {

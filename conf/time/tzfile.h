@@ -10,9 +10,10 @@ enum { ZONE_STEPS = 512 };
 
 /** The UTC offsets of a time zone from 2020 to 2100. */
 struct zone {
-    uint32_t steps; /**< at least 1 */
+    uint32_t steps; /**< the number of offsets, at least 1 */
     struct zone_step {
-        uint32_t minute;        /**< since 1970, UTC; they rise, and the first one is 0 */
+        /** When each offset begins, in minutes since 1970, UTC; the first one is 0. */
+        uint32_t minute;
         int32_t utc_offset_min; /**< minutes that local time is ahead of UTC from then on */
     } step[ZONE_STEPS];
 };

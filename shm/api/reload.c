@@ -71,7 +71,7 @@ struct change {
     bool drained;
     struct conf *file;                   /* to put in force instead; free it with conf_free() */
     bool ends_ceiling;                   /* of reload_set_ceiling_rules() */
-    bool no_limits;                      /* it may have none */
+    bool no_limits;                      /* the new configuration may have no limits */
     const struct error_text *difference; /* what it changes */
     unsigned differences;
 };

@@ -105,10 +105,10 @@ int caps_resolve_counter(const struct segment *segment, const char *name,
 
 /* A counter under one rule set. */
 struct computed {
-    struct node_limit part; /* of this node */
+    struct node_limit part; /* this node's part of the limit */
     struct share_holders members;
     uint64_t self;
-    bool shared; /* by the nodes of a cluster */
+    bool shared; /* the nodes of a cluster share the limit */
 };
 
 /* Return the limit of the file if an override raises it, and otherwise the limit in force. */
@@ -404,7 +404,7 @@ uint64_t caps_compute_without_storing(const struct segment *segment,
  * in between changes nothing. */
 struct recomputation {
     uint64_t limits_gen, cap, ceiling, span;
-    uint32_t generation; /* of the counter */
+    uint32_t generation; /* the generation of the counter */
 };
 
 /* Return the time of a rate limit. While the next set has another time, the longer one applies. */

@@ -40,7 +40,7 @@ struct node_limit {
     int32_t limit;
     int32_t base_share; /* share at the initial allocation */
     int32_t reserve;
-    uint32_t seconds; /* of a rate limit; else 0 */
+    uint32_t seconds; /* the window of a rate limit; else 0 */
     bool observed;    /* the limit refuses nothing */
 };
 
@@ -49,7 +49,7 @@ struct counter_setup {
     struct node_limit now;
     int32_t unraised;       /* the committed limit, but that of the file if an override raises it */
     bool node;              /* a limit of this node alone */
-    uint32_t line;          /* of the limit in the config file */
+    uint32_t line;          /* the line of the limit in the config file */
     uint64_t until;         /* end of the override that sets the limit (UTC, s); 0: no override */
     bool waits;             /* a lower limit, of that override or of a file, is not committed yet */
     uint32_t ceiling_limit; /* a lower limit that cannot be proposed yet, + 1; 0: none */
@@ -58,12 +58,13 @@ struct counter_setup {
     enum slotshare_scope scope;
     uint64_t rules;         /* generation of the rule set in force */
     uint64_t pending;       /* generation of the next one; 0: none */
-    bool changes;           /* the next one allocates this counter differently: */
-    struct node_limit next; /* like this, */
-    bool keeps;             /* but shares stay, because it is a rate limit */
-    bool absent;            /* and some members have no part of it */
+    bool changes;           /* the next rule set allocates this counter differently */
+    struct node_limit next; /* this node's part under the next rule set */
+    bool keeps;             /* shares stay at that change, because it is a rate limit */
+    bool absent;            /* some members have no part of it under the next rule set */
     uint32_t lowered;       /* what a throttle has left of the limit, + 1; 0: there is none */
-    char reply[CONF_REPLY_MAX + 1]; /* that has caused it; "": an operator has */
+    /* The reply that has caused the throttle; "": an operator has. */
+    char reply[CONF_REPLY_MAX + 1];
     uint32_t
         ceiling; /* most slots in use by the third rule set, + 1; 0: it does not lower the limit */
 };

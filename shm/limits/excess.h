@@ -16,9 +16,9 @@ struct slot_age {
 
 /** A thread's cached result for the counter that it checked last. */
 struct excess_known {
-    uint32_t counter;   /* (index + 1) */
+    uint32_t counter;   /* the counter (index + 1) */
     uint32_t count;     /* slots in excess */
-    uint64_t word, cap; /* of the counter then */
+    uint64_t word, cap; /* the word and the cap that the counter had then */
     struct slot_age last;
 };
 

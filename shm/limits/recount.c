@@ -89,7 +89,7 @@ bool read_connection_names(const struct segment *segment, slotshare_slot slot, c
 
 /* Counters with a limit that a connection needs. */
 struct needs {
-    uint64_t key; /* of its names */
+    uint64_t key; /* the key of the connection's names */
     uint32_t count;
     uint32_t counter[SLOTSHARE_COUNTERS_MAX];
 };
@@ -153,9 +153,9 @@ struct miss {
 struct pass {
     const struct segment *segment;
     uint32_t me, number;
-    uint64_t limits_gen;    /* connections need the same counters since this limits generation */
-    struct needs known[64]; /* of the last names, by their keys, because many connections have the
-                               same */
+    uint64_t limits_gen; /* connections need the same counters since this limits generation */
+    /* The counters of the last names, by their keys, because many connections have the same. */
+    struct needs known[64];
     struct miss *miss;
     size_t misses, room;
 };

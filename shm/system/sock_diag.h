@@ -29,8 +29,8 @@ bool sock_diag_query_smtp(const struct inet_diag_req_v2 *wanted, const struct po
 struct sock_diag_traffic {
     uint64_t acked;             /**< bytes that the other end has received */
     uint64_t received;          /**< bytes from the other end */
-    uint32_t sent_ms, heard_ms; /**< since the last data in each direction */
-    uint32_t acked_ms;          /**< since the last acknowledgement from the other end */
+    uint32_t sent_ms, heard_ms; /**< time since the last data in each direction */
+    uint32_t acked_ms;          /**< time since the last acknowledgement from the other end */
     uint32_t segment;           /**< most bytes of data that it sends in one packet */
 };
 

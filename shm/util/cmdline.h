@@ -21,14 +21,14 @@ enum option_kind {
 };
 
 struct option_row {
-    int letter; /**< 0: none */
+    int letter; /**< its short form; 0: none */
     enum option_kind kind;
-    const char *name;     /**< without the dashes */
+    const char *name;     /**< its long form, without the dashes */
     const char *argument; /**< as --help names it; NULL: takes none */
     size_t offset;
     int64_t low, high; /**< range of the value as stored; of a text: high is its longest length, 0:
                           any */
-    const char *help;  /**< may have several lines */
+    const char *help;  /**< its description, which may have several lines */
 };
 
 /** The end of every table: --help, and a row without a name. */

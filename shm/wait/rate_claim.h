@@ -25,11 +25,11 @@ enum { RATE_CLAIM_MS = 1000, RATE_CLAIMS_ALSO = 3 };
 
 /** A caller's state for a message that a rate limit keeps refusing. Times are on clock_boot(). */
 struct rate_claim {
-    struct counter *counter; /* NULL: there is no such message */
-    uint32_t count;          /* that it needs at once */
-    uint32_t word;           /* that it has stored in the counter; 0: it claims nothing yet */
-    uint64_t since;          /* its first refusal */
-    uint64_t due;            /* from then on, it claims */
+    struct counter *counter; /* the counter that refuses it; NULL: there is no such message */
+    uint32_t count;          /* the events that the message needs at once */
+    uint32_t word;           /* the claim that it has stored in the counter; 0: none yet */
+    uint64_t since;          /* when it was first refused */
+    uint64_t due;            /* when it begins to claim */
     uint64_t expires;        /* if it has not tried again by then, it is gone */
     uint64_t turnover;       /* at its first refusal: rate_claim_on_refusal() */
     struct rate_claim_word {

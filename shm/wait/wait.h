@@ -45,20 +45,20 @@ uint32_t wait_register(struct counter *counter, uint32_t bit);
 
 /** A thread's history at a counter, from which its place among the waiters follows. */
 struct wait_pass {
-    const struct counter *counter; /* where it had its turn, waiting or not */
-    uint32_t round;                /* and in which round */
-    const struct counter *refused; /* where it was refused */
-    uint64_t tried;                /* and when; 0: it has had a slot since */
-    uint64_t pause;                /* between its last two tries; in QUARTERS like `tried` */
-    struct owner *owner;           /* its record while it waits; NULL: it takes no wait entry */
-    uint32_t binding;              /* of what it waits for, as fairness_add_waiter() takes it */
+    const struct counter *counter; /* the counter where it had its last turn, waiting or not */
+    uint32_t round;                /* the round of that turn */
+    const struct counter *refused; /* the counter where it was last refused */
+    uint64_t tried;                /* when it was refused; 0: it has had a slot since */
+    uint64_t pause;      /* the time between its last two tries, in QUARTERS like `tried` */
+    struct owner *owner; /* its record while it waits; NULL: it takes no wait entry */
+    uint32_t binding;    /* of what it waits for, as fairness_add_waiter() takes it */
 };
 
 /** The turn of a waiter. */
 struct wait_turn {
     uint32_t bit;   /* the futex bit that it sleeps with; 0: it has not slept yet */
-    uint32_t first; /* the value when it first slept */
-    uint64_t since; /* and the time: CLOCK_MONOTONIC, in QUARTERS of a millisecond */
+    uint32_t first; /* the futex value when it first slept */
+    uint64_t since; /* when it first slept: CLOCK_MONOTONIC, in QUARTERS of a millisecond */
 };
 
 /**

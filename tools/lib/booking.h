@@ -20,7 +20,7 @@
 /** The reservation of one message. All 0: there is none. Cancel it before freeing it. */
 struct booking {
     uint64_t key;        /**< the message_key of its limits */
-    unsigned recipients; /**< of the message; 0: nothing is reserved */
+    unsigned recipients; /**< the recipients of the message; 0: nothing is reserved */
     unsigned count;
     struct booked {
         uint16_t bucket; /**< where the reservations of its limit are added up */

@@ -21,13 +21,13 @@ enum { NAME_BYTES = SLOTSHARE_DOMAIN_MAX + 1 };
 /** The recipients' domain, and the MX host as in the MX record. */
 struct names {
     char domain[NAME_BYTES], host[NAME_BYTES];
-    uint16_t preference; /**< in the MX record; 0: there is none */
+    uint16_t preference; /**< the MX host's preference; 0: there is no MX record */
 };
 
 /** The cache. It is initially zero, and the newest entries replace the oldest. */
 struct dns_cache {
-    uint64_t count;             /**< ever added */
-    uint32_t hash[NAMES_FACTS]; /**< of each key; 0: the row is not in use */
+    uint64_t count;             /**< the number of entries that were ever added */
+    uint32_t hash[NAMES_FACTS]; /**< the hash of each row's key; 0: the row is not in use */
     /** What a name or an address stands for: a host of an MX or SRV record, the target of a CNAME
      * record, or the address of a host. */
     struct dns_cache_entry {

@@ -17,7 +17,7 @@
 /** All 0: there is none. */
 struct keeper {
     pid_t pid;
-    int lifeline; /**< this process's end of it */
+    int lifeline; /**< this process's end of the line to the keeper */
 };
 
 /** Start a keeper in a session of its own, so that signals for the holder do not reach it. The

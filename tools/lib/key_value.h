@@ -13,7 +13,7 @@ enum key_value_kind {
 struct key_value_row {
     const char *word; /**< with its "=" if a value follows; NULL: the last row */
     enum key_value_kind kind;
-    size_t offset; /**< of the value */
+    size_t offset; /**< where the value is stored */
     double low, high, unit;
 };
 

@@ -23,8 +23,8 @@ struct bound {
      * or a counter without a limit finds a table full. */
     bool is_closed;
     int limit, share, in_use, cluster_in_use, waiting; /**< as in struct slotshare_limit */
-    int64_t window_ms;                                 /**< of a rate limit; 0: it is none */
-    int64_t retry_ms; /**< time until a rate limit may have capacity; -1: unknown */
+    int64_t window_ms; /**< the window of a rate limit; 0: it is none */
+    int64_t retry_ms;  /**< time until a rate limit may have capacity; -1: unknown */
 };
 
 /** All 0: no limit applies. */

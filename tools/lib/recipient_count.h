@@ -13,7 +13,7 @@ enum { RECIPIENT_COUNTS_MAX = 4096 };
 
 /** The latest counts. All 0: there are none. */
 struct recipient_counts {
-    uint32_t next; /**< row to replace */
+    uint32_t next; /**< the row to replace next */
     struct recipient_count {
         uint64_t key;
         pid_t process;

@@ -46,7 +46,7 @@ struct supervisor {
     uint32_t uses;       /**< slots that the service must not lose if opening fails halfway */
     int64_t opened_at;   /**< time of the last attempt to open, in ms */
     int64_t failed_at;   /**< when `result` was last set, in ms */
-    int64_t due_at;      /**< of the next attempt or check, in ms */
+    int64_t due_at;      /**< when the next attempt or check is due, in ms */
 };
 
 static inline bool supervisor_is_retiring(const struct supervisor *self) {

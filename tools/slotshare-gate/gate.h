@@ -52,8 +52,8 @@ struct settings {
     bool ends_idle_early;    /**< --idle was given, or it is a relay */
     bool has_zones;          /**< the kernel has conntrack zones; only known in the direct mode */
     int64_t slot_wait_ms;    /**< wait_ms, or less if connect() would give up before */
-    struct ports further;    /**< of `ports` */
-    struct binding *binding; /**< of `bindings` */
+    struct ports further;    /**< the parsed form of `ports` */
+    struct binding *binding; /**< the parsed form of `bindings` */
     size_t binding_count, binding_room;
     const struct mode *mode;
     char segment[BRIDGE_PATH_MAX]; /**< a path next to the gate's files */
@@ -114,7 +114,7 @@ struct mode {
 
     /* ---- on a flow (flow.h) ---- */
 
-    size_t part_size; /**< of its own part of a flow */
+    size_t part_size; /**< the size of the mode's own part of a flow */
     /** A waiting flow has got its names. Can be NULL */
     void (*named)(struct flow *flow);
     /** NULL: each flow is ready */
@@ -166,7 +166,8 @@ struct devices {
 };
 
 struct host_networks {
-    struct devices uplinks; /**< with a default route: what arrives there is from other hosts */
+    /** The devices with a default route: what arrives there is from other hosts. */
+    struct devices uplinks;
     struct devices bridges;
 };
 extern struct host_networks host_networks;
@@ -257,7 +258,7 @@ uint32_t slot_owner_count_slots(pid_t pid);
 extern struct supervisor gate_segment;
 
 struct segment_facts {
-    uint64_t rules; /**< changes when the limits do */
+    uint64_t rules; /**< a number that changes when the limits do */
     bool is_clustered;
 };
 extern struct segment_facts segment_facts;

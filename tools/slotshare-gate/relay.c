@@ -518,7 +518,7 @@ static void check_connection(struct flow *flow, int64_t now) {
 /* ---- start and stop ---- */
 
 struct listener {
-    struct watcher watcher; /* the first field */
+    struct watcher watcher; /* its entry in the event loop; must be the first field */
     int fd;
 };
 

@@ -11,7 +11,7 @@ enum { NAMES_MAX = 100000 };
 
 /** Something that KumoMTA limits by this name: leases, or a rate limit. Or a site, or a queue. */
 struct limited {
-    struct limited *next; /* with the same hash */
+    struct limited *next; /* the next entry with the same hash */
     struct lease *leases;
     double whole_at;      /* when the rate limit's whole burst is available again, in ms */
     int64_t quiet_until;  /* earliest time to log about it again, in ms */

@@ -56,9 +56,9 @@ struct pending_lease {
     pid_t pid;
     int64_t since; /* when the client has asked */
     int64_t until; /* then the client is refused, or the pending lease is over */
-    int64_t lasts; /* the lease, in ms */
+    int64_t lasts; /* how long the lease lasts, in ms */
     char id[sizeof((struct lease *)0)->id];
-    uint64_t segment;        /* of the slots */
+    uint64_t segment;        /* the generation of the segment that the slots are from */
     struct site_slots slots; /* for the next request */
     char name[];
 };

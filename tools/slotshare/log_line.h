@@ -13,7 +13,7 @@
 struct log_line {
     const char *text;           /**< the line from the reply's code on; without one, all of it */
     char reply[REPLY_READ + 1]; /**< as the receiver sent it; "": the line has none of a receiver */
-    char host[SLOTSHARE_DOMAIN_MAX + 1]; /**< that has replied; "": not known */
+    char host[SLOTSHARE_DOMAIN_MAX + 1]; /**< the MX host that has replied; "": not known */
 };
 
 /** Parse a line without its line feed. out->text points into it. */

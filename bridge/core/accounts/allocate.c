@@ -8,19 +8,19 @@
 struct demand {
     struct account_entry *entry;
     int32_t base_share, most; /* its base share, and the most that it takes */
-    int32_t asks;             /* on the level that is divided, above its target */
+    int32_t asks;             /* slots that it wants above its target, on the level being divided */
     int32_t target;
     int32_t first; /* part of the target that is for priority callers */
-    bool odd;      /* the target has a slot that does not divide */
+    bool odd;      /* its target includes a slot that is left over by the division */
     bool ends;     /* `first` is above what the others get, so it is the whole target */
     bool bursts;
 };
 
 struct table {
-    struct demand demand[CORE_MEMBERS_MAX]; /* of members with a session */
+    struct demand demand[CORE_MEMBERS_MAX]; /* the demands of the members that have a session */
     int count;
-    int64_t cap;     /* what they can have together */
-    int64_t left;    /* what the targets leave of that */
+    int64_t cap;     /* the most slots that these members can have together */
+    int64_t left;    /* the part of `cap` that their targets leave */
     int64_t lowered; /* free slots of a lower limit, if there is one */
     bool recalls;    /* the loans of that limit end, because a member lacks its proposal */
 };

@@ -15,7 +15,7 @@ struct breakdown {
     struct daemon *daemon;
     struct ruleset_match match;
     int64_t counted, assumed;
-    int64_t rest;         /* of the limit, which no member in contact counts or may send */
+    int64_t rest;         /* the part of the limit that no member in contact counts or may send */
     uint64_t released_at; /* as stated_usage_released_at() */
     json_t *reasons;
 };
@@ -183,7 +183,7 @@ struct ranking {
     struct candidate {
         int32_t in_use;
         char name[SLOTSHARE_COUNTER_MAX + 1];
-    } row[CANDIDATES + 1]; /* the last one is spare */
+    } row[CANDIDATES + 1]; /* the quotas, and one spare row */
 };
 
 static void rank_counter_by_usage(const char *name, const struct member_usage *usage, void *arg) {

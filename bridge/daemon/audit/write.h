@@ -28,8 +28,8 @@ struct auditor {
 
 /** The operator to whom a change that was just made is attributed. */
 struct attribution {
-    const char *kind; /**< of the entry */
-    const char *of;   /**< as in the entry; "": all */
+    const char *kind; /**< the kind of the audit entry */
+    const char *of;   /**< the subject, as the audit entry names it; "": all */
     struct conf_note note;
 };
 

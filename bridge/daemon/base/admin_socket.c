@@ -16,7 +16,7 @@
 #include "shm/util/text.h"
 
 struct client {
-    int fd; /* -1: none */
+    int fd; /* its socket; -1: none */
     size_t used;
     char request[ADMIN_REQUEST_MAX];
     char *reply; /* NULL: the request is not complete */
@@ -27,7 +27,7 @@ struct admin {
     int listener, epoll;
     struct sockaddr_un at;
     struct client *answering;
-    uint32_t clients; /* so far */
+    uint32_t clients; /* the number of clients so far */
     struct client client[ADMIN_CLIENTS_MAX];
 };
 

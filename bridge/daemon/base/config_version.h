@@ -10,9 +10,9 @@
 
 struct config_version {
     struct conf *conf; /**< NULL: empty */
-    char *text;        /**< of the file, then the operators' changes, if any */
+    char *text;        /**< the text of the file, followed by the operators' changes, if any */
     size_t size;
-    size_t file_size; /**< of the file's part */
+    size_t file_size; /**< the length of the file's part of `text` */
     uint64_t digest;  /**< conf_digest(); 0: empty */
 };
 

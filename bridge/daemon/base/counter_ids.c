@@ -14,10 +14,10 @@ struct key {
     char *name; /* NULL: the key is free */
     uint64_t hash;
     uint64_t asked;
-    uint32_t index; /* in the segment, when bound */
-    int32_t limit;  /* as defined in the core */
+    uint32_t index; /* the counter's index in the segment, once it is bound */
+    int32_t limit;  /* the limit with which the core knows the counter */
     uint32_t next;  /* of a free key: the next one, + 1; 0: none */
-    bool observed;  /* as defined in the core */
+    bool observed;  /* the core knows the counter as only observed */
     bool bound, contended;
     bool removed; /* a commit has removed its limit */
 };
@@ -29,8 +29,8 @@ struct counter_ids {
     uint32_t fresh;     /* keys from here on have never been used */
     uint32_t free;      /* list of keys that were used before and are free */
     uint32_t hand;      /* where the next sweep starts */
-    void *tree;         /* of tsearch(3): the entries that have a name */
-    struct key entry[]; /* by key */
+    void *tree;         /* the entries that have a name, as a tree of tsearch(3) */
+    struct key entry[]; /* all entries, indexed by key */
 };
 
 struct counter_ids *counter_ids_create(uint32_t max, struct control *control, struct core *core) {

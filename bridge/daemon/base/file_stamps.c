@@ -13,7 +13,8 @@
 
 struct file_stamp {
     uint64_t inode, size;
-    uint64_t born_ns; /* inode numbers are reused; 0: the file system does not know it */
+    /* When the file was created, because inode numbers are reused; 0: not known. */
+    uint64_t born_ns;
 };
 
 static void add_file_stamp(struct file_stamps *stamps, int directory, const char *name) {

@@ -48,7 +48,7 @@ struct usage_member_state {
     bool incomplete; /**< messages were lost, or sent before this node listened, so a sweep should
                         be requested */
     bool no_session;
-    int32_t connections; /**< that hold slots; -1: unknown */
+    int32_t connections; /**< its connections that hold slots; -1: unknown */
 };
 struct usage_member_state usage_member_state(const struct usage_table *totals, uint32_t member);
 
@@ -83,14 +83,14 @@ void usage_send_end(struct usage_table *totals, struct usage_table_range part);
 /** One member's usage of one counter. */
 struct member_usage {
     int32_t in_use;
-    int32_t share;      /**< -1: unlimited, or not sent */
-    int32_t wants;      /**< in use and requested */
+    int32_t share;      /**< its share of the limit; -1: unlimited, or not sent */
+    int32_t wants;      /**< slots that are in use or requested */
     uint64_t oldest_ms; /**< how long its oldest slot has been held, to the second; 0: none, or not
                            sent */
     bool drains;        /**< drain_end is known */
     uint64_t drain_end; /**< when the first slot above its share should end, to the second, on the
                            clock of `now`; 0: it should have ended */
-    int32_t assumed;    /**< as in struct wire_total, but at most in_use */
+    int32_t assumed;    /**< the part of in_use that may not have been sent */
     uint32_t assumed_cause;
     uint64_t assumed_ms;
 };

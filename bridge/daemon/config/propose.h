@@ -18,8 +18,8 @@ struct reload_outcome {
     struct conf_errors errors; /**< free with conf_errors_free() */
     uint64_t digest;
     bool pushed;           /**< what a member has sent replaces this node's file */
-    char difference[1000]; /**< from the committed one */
-    unsigned differences;  /**< their number */
+    char difference[1000]; /**< how the file differs from the committed one */
+    unsigned differences;  /**< the number of these differences */
     enum net_renewal certificates;
     char certificates_error[1000];
     struct conf_note note; /**< of changes: the user that has made all of this difference */
@@ -32,7 +32,7 @@ void daemon_validate_config_change(const struct daemon *daemon, const struct con
 void daemon_log_warnings(const struct daemon *daemon, const struct conf *conf);
 /** How to load the file. */
 struct reload_request {
-    bool asked;     /**< by an operator */
+    bool asked;     /**< an operator has asked for the reload */
     bool no_limits; /**< load it even if it loses all limits */
     bool own; /**< even if another member has sent a file to use instead. It will be sent to all, so
                  refuse one that is too large for that */

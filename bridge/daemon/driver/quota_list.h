@@ -9,8 +9,9 @@
 #include "shm/control/control.h"
 
 struct quota_list {
-    uint32_t within, above;      /**< quotas so far, by their base shares after all quarantines */
-    enum core_omits omits;       /**< for a report */
+    /** The quotas so far that are within their base shares after all quarantines, and above. */
+    uint32_t within, above;
+    enum core_omits omits;       /**< what a report leaves out */
     bool omits_above_base_share; /**< by the present base share, which a join refers to */
 };
 

@@ -104,8 +104,8 @@ struct reading {
     bool found; /* as in checkpoint_load() */
     bool unlisted;
     size_t dropped; /* lines whose counter has found no room */
-    uint64_t clock; /* of the last record */
-    uint64_t age;   /* of this record, from checkpoint_age_seconds() */
+    uint64_t clock; /* the clock of the last record */
+    uint64_t age;   /* the age of this record, from checkpoint_age_seconds() */
     uint64_t ms;    /* what its ages have grown since it was written */
 };
 

@@ -22,21 +22,22 @@
 
 struct hand_over {
     struct {
-        uint64_t epoch; /**< that this node has promised; 0: nothing is under way */
+        uint64_t epoch; /**< the epoch that this node has promised; 0: no hand-over is under way */
         uint64_t heir, id, offset;
-        char *piece;     /**< that the heir has not answered; NULL: none */
-        uint32_t cursor; /**< first counter of the next one; UINT32_MAX: this is the last */
+        char *piece;     /**< the piece that the heir has not answered; NULL: none */
+        uint32_t cursor; /**< the first counter of the next piece; UINT32_MAX: this is the last */
         uint64_t send_next, give_up;
         bool done, failed;
     } out;
     struct inheritance {
         uint64_t from, id, offset;
         bool refused;
-        struct control_assumed crashes; /**< that it assumes for counters without a line */
-        uint32_t raised;                /**< next counter of this node that gets them */
-    } in[CONF_MEMBERS_MAX];             /**< by member.place */
-    bool forgets;                       /**< counters are left to forget: call hand_over_tick() */
-    uint32_t forgotten;                 /**< the next one */
+        /** The crashes that the heir assumes for counters without a line. */
+        struct control_assumed crashes;
+        uint32_t raised;    /**< next counter of this node that gets them */
+    } in[CONF_MEMBERS_MAX]; /**< hand-overs that this node receives, by member.place */
+    bool forgets;           /**< counters are left to forget: call hand_over_tick() */
+    uint32_t forgotten;     /**< the next counter to forget */
     /** CORE_INHERIT_FROM_DEAD makes it due, and hand_over_tick() does the rest. */
     enum { FROM_DEAD_NOTHING, FROM_DEAD_DUE, FROM_DEAD_STORING } from_dead;
     uint64_t from_dead_age_ms;

@@ -8,12 +8,12 @@
 #include "bridge/daemon/driver/quota_list.h"
 
 struct quota_report {
-    uint64_t epoch; /**< under which the last pass began */
+    uint64_t epoch; /**< the epoch under which the last pass began */
     uint64_t again; /**< time of the next pass, if the last one omitted quotas; 0: none */
     bool reads;     /**< a pass has quotas left: call quota_report_tick() */
-    uint32_t next;  /**< the first of them */
+    uint32_t next;  /**< the first quota that is left */
     struct quota_list list;
-    enum core_omits omits; /**< of the last whole pass */
+    enum core_omits omits; /**< what the last whole pass has left out */
 };
 
 /** Make a whole pass for a new core, before its first event. */

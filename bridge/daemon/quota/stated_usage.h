@@ -18,9 +18,9 @@ struct stated_usage {
 
     /** The counters that were stated under the present coordinator, which keeps their accounts. */
     struct stated_counter {
-        uint64_t hash;        /**< of its name; 0: the entry is free */
+        uint64_t hash;        /**< name_hash() of the counter; 0: the entry is free */
         uint64_t at, until;   /**< when it was stated, and when that has left the window */
-        uint64_t term, epoch; /**< as in the statement */
+        uint64_t term, epoch; /**< the leadership and the configuration of the statement */
         bool released;        /**< nothing from before `at` is set aside any more */
     } recent[CONTROL_STATEMENTS];
 };

@@ -41,7 +41,7 @@ struct silence {
     bool lasts; /**< false: it receives messages, and all other fields are 0 */
     bool never; /**< it has received nothing since its own start */
     int64_t ms;
-    int64_t since;   /**< in seconds since 1970 */
+    int64_t since;   /**< when the silence began, in seconds since 1970 */
     const char *url; /**< where it tries to reach the other node */
 };
 
@@ -60,7 +60,7 @@ struct member_status {
     /* what all nodes report, so that this is the same on each of them */
     enum member_condition condition;
     struct silence silence;     /**< the best known one, if it is down */
-    int64_t connections, wants; /**< -1: it is down */
+    int64_t connections, wants; /**< its open connections, and its demand; -1: it is down */
 };
 
 /** An override of a section, or a throttle of one counter, that has not ended. */
@@ -72,12 +72,12 @@ struct override_status {
 };
 
 struct status {
-    struct member_status member[CORE_MEMBERS_MAX]; /**< of both configurations */
+    struct member_status member[CORE_MEMBERS_MAX]; /**< the members of both configurations */
     size_t members;
     /** Those whose condition is known, by name, which is the same order on all nodes. */
     const struct member_status *listed[CORE_MEMBERS_MAX];
     size_t listed_count;
-    bool majority; /**< most of these are not down */
+    bool majority; /**< most of the listed members are not down */
 
     struct override_status override[CONF_OVERRIDES_ROOM + THROTTLES_MAX];
     size_t overrides;

@@ -15,10 +15,10 @@ struct history;
 
 /** All of this must exist until the process ends. */
 struct sampler_options {
-    const char *name, *directory;     /**< of the segment, which need not exist yet */
-    struct bypass_detector *detector; /**< NULL: none */
-    struct history *history;          /**< NULL: none */
-    struct web *web;                  /**< NULL: none */
+    const char *name, *directory;     /**< where the segment is, which need not exist yet */
+    struct bypass_detector *detector; /**< finds connections without a slot; NULL: none */
+    struct history *history;          /**< the history to add samples to; NULL: none */
+    struct web *web;                  /**< the status page to pass them to; NULL: none */
 };
 
 /** Start the thread, which runs until the process ends. @return NULL: no memory, or no thread */

@@ -26,23 +26,24 @@ struct acquired_slots {
 /** The state of a caller that retries until it gets a slot. Counters are identified by their index
  * in a slotshare_counters. */
 struct waiter {
-    uint32_t recipients;      /* of its message; 0: one */
-    uint32_t refused;         /* the counter that refused the last try */
-    uint32_t at;              /* the counter where it waits */
-    bool patient;             /* it will wait if it is refused */
-    bool woken;               /* a free slot is claimed for it */
-    bool slept;               /* at this counter */
-    uint32_t seen;            /* there, from wait_register() */
-    struct wait_turn turn;    /* there */
-    uint32_t in_vain;         /* moves after a sleep, since its last reservation */
-    bool has_lost;            /* there have been enough of those for a reservation */
-    bool knows_first;         /* the next one is set */
-    uint32_t first;           /* bit i: `first` lists its binding for counter number i */
-    uint64_t keeps_until;     /* CLOCK_BOOTTIME, ms; 0: it reserves nothing */
+    uint32_t recipients;   /* the recipients of its message; 0: one */
+    uint32_t refused;      /* the counter that refused the last try */
+    uint32_t at;           /* the counter where it waits */
+    bool patient;          /* it will wait if it is refused */
+    bool woken;            /* a free slot is claimed for it */
+    bool slept;            /* it has slept at the counter where it waits */
+    uint32_t seen;         /* the futex value of that counter, from wait_register() */
+    struct wait_turn turn; /* its place among the waiters of that counter */
+    uint32_t in_vain;      /* moves after a sleep, since its last reservation */
+    bool has_lost;         /* there have been enough of those for a reservation */
+    bool knows_first;      /* `first` has been computed */
+    uint32_t first;        /* bit i: `first` lists its binding for counter number i */
+    /* When its reservation ends, in ms of CLOCK_BOOTTIME; 0: it reserves nothing. */
+    uint64_t keeps_until;
     uint32_t keeps;           /* the number of leading counters of which it keeps a slot */
     uint32_t keeps_rate;      /* the rate limit whose capacity it claims until then, + 1; 0: none */
     uint32_t lapsed;          /* reservations that have run out */
-    struct rate_claim *claim; /* of its thread, or of its requests in a queue */
+    struct rate_claim *claim; /* the claim of its thread, or of its requests in a queue */
     struct acquired_slots acquired;
 };
 

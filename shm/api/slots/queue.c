@@ -30,13 +30,14 @@ enum {
 };
 
 struct request {
-    struct cds_list_head place; /* in queue.waiting, queue.watched or queue.ready */
+    struct cds_list_head place; /* its link in queue.waiting, queue.watched or queue.ready */
     struct group *group;        /* where it waits; NULL: it does not */
-    uint64_t number;            /* in the order of arrival */
-    uint64_t since, deadline;   /* CLOCK_BOOTTIME, ms */
-    uint32_t turn;              /* fairness_hash_binding() */
-    uint32_t recipients;        /* as in find_counters_of_connection() */
-    uint32_t first;             /* find_priority_counters() */
+    uint64_t number;            /* its number in the order of arrival */
+    uint64_t since, deadline;   /* when it came, and when it fails, in ms of CLOCK_BOOTTIME */
+    uint32_t turn;              /* the turn of its binding, from fairness_hash_binding() */
+    /* The recipients of its message, as find_counters_of_connection() takes them. */
+    uint32_t recipients;
+    uint32_t first; /* the counters at which it has priority, from find_priority_counters() */
     struct slotshare_ready ready;
     /* The names of the connection, to find its counters again after a reload. */
     char binding[SLOTSHARE_BINDING_MAX + 1];
@@ -46,17 +47,18 @@ struct request {
 /* Requests for as much of the same counters, in order. Their bindings take turns, as in fairness.h.
  */
 struct group {
-    struct cds_list_head place;  /* in queue.groups */
+    struct cds_list_head place;  /* its link in queue.groups */
     slotshare_counters counters; /* with the names of the last request that was tried for */
-    uint32_t weight;             /* of each request, in rate limits of recipients */
-    void *requests;              /* tree, by compare_round_robin_order() */
+    uint32_t weight;             /* what each request counts in rate limits of recipients */
+    void *requests; /* its requests, as a tree ordered by compare_round_robin_order() */
     struct rate_claim claim;
     uint64_t due;         /* the next try, unless a counter changes */
-    struct waiter waiter; /* for the first request */
+    struct waiter waiter; /* the waiting state of the first request */
     uint32_t came; /* wait_current_round() since when the first request waits at its counter */
     uint32_t next; /* when the group last set WAIT_NEXT there, as wait_register() has returned */
     uint32_t
-        last_turn[2]; /* of the request that was served last: [0] without priority, [1] with it */
+        /* The turn of the request that was served last: [0] without priority, [1] with it. */
+        last_turn[2];
 };
 
 struct slotshare_queue {
@@ -64,20 +66,20 @@ struct slotshare_queue {
     int event;
     pid_t pid;
     pthread_t thread;
-    pthread_mutex_t mutex; /* for everything below */
+    pthread_mutex_t mutex; /* guards everything below */
     bool stop;
-    uint32_t owner;    /* record of the thread; OWNER_NOBODY: none yet */
-    uint64_t requests; /* so far */
+    uint32_t owner;    /* the owner record of the queue's thread; OWNER_NOBODY: none yet */
+    uint64_t requests; /* the number of requests so far */
     uint32_t group_count;
-    uint64_t watch_next;          /* CLOCK_BOOTTIME, ms */
-    struct cds_list_head groups;  /* the one that was served last is last */
+    uint64_t watch_next; /* when to check the watched slots again, in ms of CLOCK_BOOTTIME */
+    struct cds_list_head groups;  /* all groups; the one that was served last is last */
     struct cds_list_head waiting; /* requests, in the order of arrival */
     struct cds_list_head watched; /* requests that watch a slot for an excess */
     struct cds_list_head ready;   /* requests with a result */
     /* Trees of tsearch(3), so that no operation walks all requests. */
     void *by_cookie;   /* all requests */
-    void *by_deadline; /* the waiting ones that have one */
-    void *by_counters; /* groups */
+    void *by_deadline; /* the waiting requests that have a deadline */
+    void *by_counters; /* the groups, by their counters */
 };
 
 /* ---- trees ----------------------------------------------------------------------------------- */

@@ -68,7 +68,7 @@ static const char *find_full_table(const struct segment *segment, bool counted) 
 struct decisive {
     bool room;               /* its cap leaves a free slot, whether it is enforced or not */
     bool of_node;            /* the limit applies to this node alone */
-    const char *full;        /* as find_full_table() */
+    const char *full;        /* the table that is full, from find_full_table() */
     uint32_t count;          /* events that the message needs of a rate limit */
     bool too_small;          /* the limit never admits so many */
     char closed[HOURS_TEXT]; /* until when its hours close it; "": they do not */
@@ -77,7 +77,7 @@ struct decisive {
 /* A connection or a counter that is being explained. */
 struct question {
     struct readonly_view view;
-    uint64_t rules; /* of the matches that are being added */
+    uint64_t rules; /* the rule set of the matches that are being added */
     uint32_t recipients;
     const char *binding; /* "": none */
     bool yields;         /* the next slot of some limit is for a binding with priority */

@@ -33,15 +33,15 @@ enum {
 struct bypass_detector {
     struct segment_reader own; /* the segment that the caller named; its path tells the directory */
     struct connections connections, later;
-    struct ignored now;   /* shared by `connections` and `later` */
+    struct ignored now;   /* the ignored networks, shared by `connections` and `later` */
     struct ports further; /* extra ports, also shared by them */
     uint64_t old_now;
     uint32_t found[SAMPLES];
     uint32_t samples;
-    json_t *holders;   /* of the last search */
+    json_t *holders;   /* the result of the last search for holders */
     json_t *idle;      /* as in the result; NULL: none */
-    int64_t was_idle;  /* slots, at the search before */
-    uint32_t slots;    /* in use at the last poll */
+    int64_t was_idle;  /* the slots that were idle at the search before */
+    uint32_t slots;    /* the slots in use at the last poll */
     char reason[1024]; /* why that is unknown */
     struct periodic_task repeat;
     pthread_mutex_t lock; /* guards what follows. What is above is of the thread */

@@ -17,9 +17,9 @@
 struct connection_row {
     uint64_t cookie;    /**< the kernel's number of the socket, never used twice */
     struct in6_addr to; /**< an IPv4 address in IPv6's form for it */
-    uint32_t inode;     /**< of the socket */
-    uid_t user;         /**< the socket's */
-    pid_t pid;          /**< for the caller; 0 */
+    uint32_t inode;     /**< the inode of the socket */
+    uid_t user;         /**< the user of the socket */
+    pid_t pid;          /**< 0; the caller can store the process here */
 };
 
 /** Networks of which connections are omitted. */
@@ -31,9 +31,10 @@ struct ignored {
 /** A list of SMTP connections. Zero it, and then set `ignored` and `further`. */
 struct connections {
     const struct ignored *ignored;
-    const struct ports *further; /**< than those that are always for mail */
-    bool omits_connecting;       /**< because slotshare-gate holds SYNs that have no slot yet */
-    struct connection_row *row;  /**< sorted by cookie */
+    const struct ports *further; /**< ports to list beside those that are always for mail */
+    /** Leave out unanswered ones, because slotshare-gate holds SYNs that have no slot yet. */
+    bool omits_connecting;
+    struct connection_row *row; /**< sorted by cookie */
     size_t count, room;
     size_t local;   /**< further connections that lead to this host itself: its mail server accepts
                        mail from local programs, and acquires a slot when it delivers it */

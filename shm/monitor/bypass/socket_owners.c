@@ -48,7 +48,7 @@ static void read_process_name(pid_t pid, char out[16]) {
 /* ---- the processes that hold slots ---- */
 
 struct owner_slots {
-    uint32_t index; /* first, for array_compare_numbers() */
+    uint32_t index; /* its owner record; the first field, for array_compare_numbers() */
     pid_t pid;
     uid_t user; /* (uid_t)-1: unknown, because the process has ended, or is of a container */
     char program[16];

@@ -27,8 +27,8 @@ struct holders_found {
     int64_t without_slot; /**< connections that no slot can belong to */
     json_t *holders;      /**< those with most of them, as bypass_detect_once() describes */
     int64_t idle;         /**< old slots that no connection can belong to */
-    int64_t oldest_ms;    /**< of the processes that have these */
-    json_t *idlers;       /**< some of these processes */
+    int64_t oldest_ms;    /**< the longest time for which such an idle slot has been held */
+    json_t *idlers;       /**< some of the processes that have idle slots */
 };
 
 /** Match connections against slots. This reorders the connections, and sets their `pid`. */

@@ -136,7 +136,7 @@ const void **view_list_rows(const struct snapshot *snapshot, enum view_name name
 struct sorting {
     const struct view_column *column, *then;
     bool reverse;
-    bool held_first; /* counters that delay mail */
+    bool held_first; /* counters that delay mail come first */
 };
 
 int view_compare(const struct view_column *column, const void *a, const void *b) {

@@ -39,13 +39,13 @@ enum { VIEW_BAR = 8 /**< width of the bar, and of its title */ };
 enum { VIEW_JSON = 1, VIEW_TEXT = 2, VIEW_LIVE = 4, VIEW_ALL = 7 };
 
 struct view_column {
-    const char *field; /**< in JSON, and for metrics */
-    const char *title; /**< NULL: only in JSON */
+    const char *field; /**< the column's name in JSON, and for metrics */
+    const char *title; /**< its heading; NULL: it is only in JSON */
     enum view_type type;
     enum view_format format;
     unsigned where;
     size_t offset;
-    const char *help; /**< one line */
+    const char *help; /**< its description, in one line */
 };
 
 enum view_name {
@@ -61,12 +61,12 @@ enum view_name {
 };
 
 struct view {
-    const char *name; /**< in JSON, and as a title */
+    const char *name; /**< the view's name in JSON, and its title */
     const char *help; /**< what it is in JSON */
     const struct view_column *column;
     size_t columns;
     size_t row_size;
-    size_t rows, count; /**< offsets in struct snapshot */
+    size_t rows, count; /**< the offsets of its rows, and of their number, in struct snapshot */
     unsigned filter;    /**< bits: the columns that a filter searches */
     size_t sort;        /**< the column for the initial order */
 };

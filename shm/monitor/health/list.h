@@ -47,14 +47,14 @@ struct problem_facts {
     const char *node;  /**< "": the cluster; NULL: this node, and `what` begins with its name */
     const char *about; /**< a counter, a receiver, or another node */
     int64_t since;     /**< seconds since 1970; 0: unknown */
-    int64_t wait_ms;   /**< of PROBLEM_WAITS: the longest wait of a process */
-    bool closed;       /**< of PROBLEM_WAITS: the mail waits for the hours of its limit */
+    int64_t wait_ms;   /**< for PROBLEM_WAITS: the longest wait of a process */
+    bool closed;       /**< for PROBLEM_WAITS: the mail waits for the hours of its limit */
     const char *cost, *advice, *command;
     const char *plain; /**< for a terminal and the page, in place of `what` and `cost` */
 };
 
 struct problem_list {
-    char node[SLOTSHARE_BINDING_MAX + 1]; /**< this one; "": a single host */
+    char node[SLOTSHARE_BINDING_MAX + 1]; /**< this node's name; "": a single host */
     const char *name,
         *directory; /**< of the segment, for the commands (suggested_command.h); can be NULL */
     size_t count;
@@ -65,7 +65,7 @@ struct problem_list {
         char kind[32], node[SLOTSHARE_BINDING_MAX + 1], about[SLOTSHARE_COUNTER_MAX + 1];
         char what[PROBLEM_PART_MAX], cost[PROBLEM_PART_MAX], advice[PROBLEM_PART_MAX],
             command[PROBLEM_PART_MAX], plain[PROBLEM_PART_MAX];
-    } row[PROBLEMS_MAX + 1]; /**< the worst first; the last one is spare */
+    } row[PROBLEMS_MAX + 1]; /**< the problems, the worst first, and one spare row */
 };
 
 /** Make the list empty. node: as in struct problem_list */

@@ -13,9 +13,10 @@ enum { REPLY_BYTES = 512 };
 /** Initially zero. */
 struct dialogue {
     bool has_mail, has_quit, in_data;
-    bool may_begin_mail; /**< after EHLO, HELO or RSET, unless STARTTLS has followed */
+    /** MAIL can follow: after EHLO, HELO or RSET, unless STARTTLS has come since. */
+    bool may_begin_mail;
     unsigned recipients;
-    unsigned unanswered;               /**< commands */
+    unsigned unanswered;               /**< the number of commands that have no reply yet */
     char command[sizeof "MAIL FROM:"]; /**< beginning of the line that is being written */
     size_t command_length;
     char code[sizeof "250"]; /**< the first 4 bytes of the line that is being read */

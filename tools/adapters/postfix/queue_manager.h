@@ -29,17 +29,18 @@ enum request_field {
 
 /** What the last request has said about its delivery. */
 struct delivery_request {
-    unsigned recipients; /**< 0: the request was not understood */
-    off_t offset;        /**< of the message's text in its queue file */
+    unsigned recipients; /**< their number; 0: the request was not understood */
+    off_t offset;        /**< where the message's text begins in its queue file */
     bool has_client;     /**< the message has come over the network */
-    char login[SLOTSHARE_SENDER_MAX + 1], from[SLOTSHARE_SENDER_MAX + 1]; /**< as senders */
+    /** The SASL login and the envelope sender, written as senders. */
+    char login[SLOTSHARE_SENDER_MAX + 1], from[SLOTSHARE_SENDER_MAX + 1];
 };
 
 /** Initially zero. */
 struct queue_manager {
-    int fd; /**< on which the last request has begun */
+    int fd; /**< the descriptor on which the last request has begun */
     enum { REQUEST_NONE, REQUEST_IN_NAME, REQUEST_IN_VALUE } state;
-    enum request_field field; /**< whose value is being read */
+    enum request_field field; /**< the field whose value is being read */
     char word[4096]; /**< beginning of that name or value; twice Postfix's line_length_limit */
     size_t length;
     struct delivery_request request;

@@ -16,12 +16,12 @@
 enum { HANDSHAKE_WRITES = 6 };
 
 static struct session {
-    int fd;               /* -1: none */
-    enum verdict verdict; /* of its slot. VERDICT_DEFER: each write fails */
+    int fd;               /* the socket to the receiver; -1: none */
+    enum verdict verdict; /* the watcher's answer for its slot. VERDICT_DEFER: each write fails */
     bool is_used;         /* Postfix has read or written, so it was established */
-    bool may_continue;    /* on a socket to tlsproxy */
+    bool may_continue;    /* the session can go on through a socket to tlsproxy */
     bool is_encrypted;    /* the socket carries TLS records */
-    unsigned unseen;      /* writes of TLS records */
+    unsigned unseen;      /* writes of TLS records whose text the shim has not seen */
     bool sees_tls;        /* SSL_write() was called for it */
     unsigned allowed;     /* recipients that the watcher has counted */
     struct dialogue dialogue;

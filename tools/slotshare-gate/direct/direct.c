@@ -22,7 +22,7 @@ static int log_fd = -1, queue_fd = -1;
  * the labels, the log, the queue, conntrack and the raw socket, and no packet leaves the host. */
 static struct {
     bool is_logged, is_queued;
-    int error; /* of the refusal */
+    int error; /* the errno of the refusal */
 } probe;
 
 static bool is_self_test_packet(const struct packet *packet) {

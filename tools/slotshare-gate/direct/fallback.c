@@ -34,7 +34,7 @@ enum {
 /* A cache by hash. An address that is displaced is learnt again from its next attempt. */
 static struct silence {
     union address address;
-    int64_t noted_at; /* 0: none */
+    int64_t noted_at; /* when the address was found silent; 0: the row is free */
 } silences[SILENT_ADDRESSES];
 
 static struct silence *find_silent_address_entry(const union address *address) {

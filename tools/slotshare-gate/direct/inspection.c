@@ -16,8 +16,9 @@ struct inspection {
     struct smtp_tracker smtp;
     bool is_in_step;   /* `followed` is known */
     uint32_t followed; /* the program's next sequence number that has not passed */
-    uint32_t seen;     /* the same that the gate has not seen */
-    uint32_t heard;    /* the same of the receiver, if is_hearing */
+    uint32_t seen;     /* the program's next sequence number that the gate has not seen */
+    /* The receiver's next sequence number that the gate has not seen, if is_hearing. */
+    uint32_t heard;
     bool is_hearing;
 };
 

@@ -12,7 +12,7 @@
 /** A packet that waits in the kernel, and the gate's copy of it. */
 struct held_packet {
     struct ticket ticket;
-    struct packet packet; /**< bytes: NULL: no copy */
+    struct packet packet; /**< the copy; its bytes are NULL if there is none */
     int64_t since;
 };
 
@@ -21,7 +21,7 @@ enum attempt_role { ATTEMPT_ALONE, ATTEMPT_FIRST, ATTEMPT_FALLBACK };
 /** A flow as one of its program's attempts to reach a receiver. All zero after a restart. */
 struct attempt {
     int64_t began_at;       /**< when its first SYN came */
-    uint64_t guest;         /**< as in struct queued */
+    uint64_t guest;         /**< the link-layer address of a guest, as in struct queued */
     uint32_t inode;         /**< the number of its local socket; 0: not known */
     enum attempt_role role; /**< its part in a pair of happy eyeballs */
     struct tuple first;     /**< the ends of the attempt whose fallback it is */

@@ -16,7 +16,7 @@ enum {
 
 static struct credit {
     uint64_t key;
-    int64_t paid_at; /* 0: none */
+    int64_t paid_at; /* when its message was counted; 0: the row is free */
 } credits[CREDITS];
 static int64_t credits_until; /* no credit is valid after this */
 

@@ -10,7 +10,7 @@
 struct lender {
     pid_t pid;
     const struct slotshare_explanation *limits;
-    uint32_t counter; /* index */
+    uint32_t counter; /* the index of the counter */
     int64_t slots;
     uint64_t found; /* hash of a counter with a slot to spare */
 };

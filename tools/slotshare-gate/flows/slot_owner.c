@@ -27,10 +27,10 @@
 enum { PATH_BYTES = 64 };
 
 struct question {
-    pid_t pid;       /* that holds slots; 0: the question is for a sibling */
+    pid_t pid;       /* the process that holds slots; 0: the question is for a sibling */
     uint32_t serves; /* nonzero: it is slotshare-socket, and holds them for its clients */
-    uint32_t inode;  /* of the socket */
-    uid_t user;      /* the same */
+    uint32_t inode;  /* the inode of the socket */
+    uid_t user;      /* the user of the socket */
     uint32_t others[SIBLINGS_MAX];
 };
 
@@ -133,7 +133,7 @@ static bool is_in_family(const struct question *question) {
 }
 
 struct sibling_search {
-    int sockets_left; /* so that a host with a million of them does not stall the gate */
+    int sockets_left; /* a bound for the search, so that a million sockets do not stall the gate */
     int first;        /* index into `others`; SIBLINGS_MAX: none */
 };
 

@@ -28,25 +28,27 @@ struct doubtful_commands {
 
 struct smtp_tracker {
     uint32_t awaited;    /**< replies that the receiver owes */
-    uint32_t messages;   /**< that have begun */
-    uint32_t recipients; /**< that the program has named since MAIL */
+    uint32_t messages;   /**< the number of messages that have begun */
+    uint32_t recipients; /**< the recipients that the program has named since MAIL */
     uint32_t until_354;  /**< awaited replies up to that to DATA; 0: it has come */
-    int code;            /**< of the last reply */
-    bool in_mail;        /**< after MAIL, until the message is sent or given up */
-    bool has_seen_mail;  /**< else `in_mail` is only what smtp_tracker_join() assumes */
+    int code;            /**< the code of the last reply */
+    bool in_mail;        /**< a message is under way: after MAIL, until it is sent or given up */
+    /** MAIL was seen; else `in_mail` is only what smtp_tracker_join() assumes. */
+    bool has_seen_mail;
     bool in_data;        /**< the program sends the text of a message */
     bool asks_tls;       /**< the program has sent STARTTLS */
-    bool in_tls;         /**< neither side can be followed any more */
+    bool in_tls;         /**< TLS has begun, so neither side can be followed any more */
     bool is_lost;        /**< the program's side cannot be followed any more */
     bool is_unique;      /**< `hello` does not restore the state of the receiver, as after AUTH */
     bool is_answered;    /**< the receiver has sent last */
     bool uses_bare_lf;   /**< the DATA command had no CR */
     bool may_have_ended; /**< the last line of the text was a dot with a bare LF */
     bool only_counts;    /**< go on after an unexpected reply; then the phase is not reliable */
-    bool text_has_ended; /**< since the last DATA */
+    bool text_has_ended; /**< the text has ended since the last DATA */
     bool is_joining;     /**< no reply has come since smtp_tracker_join() */
-    struct doubtful_commands doubtful; /**< that have passed meanwhile */
-    struct line hello;                 /**< the last EHLO or HELO, with its line end */
+    /** The commands that have passed since smtp_tracker_join(). */
+    struct doubtful_commands doubtful;
+    struct line hello; /**< the last EHLO or HELO, with its line end */
     struct line command, reply;
 };
 

@@ -27,14 +27,15 @@ struct label_bits {
 struct label_bits conntrack_label_bits(unsigned labels);
 
 struct tracked {
-    struct tuple tuple;  /**< as its first packet had it, before NAT */
+    struct tuple tuple;  /**< its ends as its first packet had them, before NAT */
     union address outer; /**< its source after NAT */
     enum tcp_conntrack state;
     unsigned labels;
-    uint16_t zone, reply_zone; /**< of each direction */
+    uint16_t zone, reply_zone; /**< the conntrack zone of each direction */
     bool server_closed_first;
-    bool is_assured;   /**< the client has completed the handshake */
-    bool is_offloaded; /**< to a flowtable, so no rule sees its packets; it leaves that when idle */
+    bool is_assured; /**< the client has completed the handshake */
+    /** It is in a flowtable, so no rule sees its packets; it leaves that when idle. */
+    bool is_offloaded;
 };
 
 /** Is it past the SYN, and has at most one side closed it? */

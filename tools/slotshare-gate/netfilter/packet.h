@@ -42,9 +42,9 @@ static inline bool seq_after(uint32_t one, uint32_t other) {
 struct packet {
     struct tuple tuple;
     uint8_t *bytes;
-    size_t size;            /**< of `bytes` */
-    size_t tcp_at, data_at; /**< offsets in `bytes` */
-    uint32_t data_size;     /**< on the wire; at least size - data_at */
+    size_t size;            /**< the length of `bytes` */
+    size_t tcp_at, data_at; /**< the offsets of the TCP header and of the data in `bytes` */
+    uint32_t data_size;     /**< the length of the data on the wire; at least size - data_at */
     uint32_t seq, ack;
     uint8_t flags;
     bool is_forged; /**< it looks like a packet of packet_build() */
@@ -81,7 +81,7 @@ struct tcp_fields {
     uint8_t flags;
     uint32_t seq, ack;
     const void *data;
-    size_t size; /**< of `data`; at most PACKET_TEXT_MAX bytes are used */
+    size_t size; /**< the length of `data`; at most PACKET_TEXT_MAX bytes are used */
 };
 
 /** @return the size of the packet */

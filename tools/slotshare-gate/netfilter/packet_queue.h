@@ -28,7 +28,7 @@ struct queued {
     struct packet packet;
     struct route route;
     bool is_local;  /**< it is from a socket of this network namespace */
-    uint64_t guest; /**< else the link-layer address that it came from; 0: none */
+    uint64_t guest; /**< the link-layer address that a packet from elsewhere came from; 0: none */
 };
 
 /** Bind both queues, and load the rules that fill them. These end with the process.

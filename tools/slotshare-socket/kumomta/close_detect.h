@@ -26,9 +26,9 @@ struct outgoing {
     uint64_t heard;   /**< bytes that the receiver has sent */
     int64_t closing;  /**< when it was first seen closed by this side, in ms; 0: it is open */
     int64_t since;    /**< when it was first seen, in ms */
-    uint16_t port;    /**< of the receiver */
-    uid_t user;       /**< of an open one */
-    uint32_t idle_ms; /**< since the last reply; UINT32_MAX: it waits for one */
+    uint16_t port;    /**< the receiver's port */
+    uid_t user;       /**< the user of the socket, while it is open */
+    uint32_t idle_ms; /**< time since the last reply; UINT32_MAX: it waits for one */
     bool unsure;      /**< it has sent at the time of that reply, so it may wait for another one */
 };
 

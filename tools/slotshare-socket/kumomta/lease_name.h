@@ -14,7 +14,7 @@ struct lease_name {
     const char *site;               /**< KumoMTA's name for these hosts */
     const char *skip; /**< closed hosts that KumoMTA does not connect to, separated by commas */
     int64_t idle_s;   /**< a delay of this length flushes the ready queue; 0: not known */
-    int64_t capacity; /**< of the ready queue */
+    int64_t capacity; /**< the size of the ready queue */
 };
 
 enum name_kind {

@@ -14,7 +14,7 @@ enum { KEPT_MAX = 65536, POLL_MS = 50 };
 
 /* Shared with the keeper, which reads it only after the watcher has ended. */
 static struct table {
-    int rows;                             /* ever used */
+    int rows;                             /* the number of rows that were ever used */
     struct connection_ends row[KEPT_MAX]; /* family AF_UNSPEC: free */
 } * table;
 

@@ -18,7 +18,7 @@ enum { REPEAT_MS = 5 * 60 * 1000 };
 static struct {
     char text[1024]; /* "": there is no such problem now */
     int64_t set_at, quiet_until;
-    bool is_due; /* for postlogd */
+    bool is_due; /* it is still to be sent to postlogd */
 } problems[PROBLEMS];
 
 static int postlog = -1;

@@ -42,8 +42,8 @@ struct request {
     enum verb verb;
     char service[SERVICE_BYTES];
     char queue_id[QUEUE_ID_BYTES]; /**< "": unknown */
-    int64_t born_at;               /**< of the queue file, in seconds since 1970; 0: unknown */
-    int64_t due_at; /**< when this attempt could have begun, likewise; 0: an earlier shim */
+    int64_t born_at; /**< when the queue file was made, in seconds since 1970; 0: unknown */
+    int64_t due_at;  /**< when this attempt could have begun, likewise; 0: an earlier shim */
     char sender[SENDER_BYTES]; /**< "": none */
     uint64_t cookie;
     char address[INET6_ADDRSTRLEN]; /**< "": a socket to tlsproxy */
@@ -64,7 +64,7 @@ bool request_parse(char *packet, struct request *out);
 /** Recipients of a message in the deferred queue that have one kind of reason. */
 struct deferral {
     char queue_id[QUEUE_ID_BYTES];
-    int64_t arrival; /**< seconds since 1970 */
+    int64_t arrival; /**< when the message came, in seconds since 1970 */
     unsigned recipients;
     /** The route tag. If Postfix has suspended the destination after a lost connection, only `host`
      * is set. With any other reason, all are empty. */
@@ -77,7 +77,7 @@ struct listed_message {
     int64_t arrival;
     bool is_active, is_held;
     bool is_notice;            /**< it has the null sender */
-    bool has_route_tag;        /**< in the reason of a recipient */
+    bool has_route_tag;        /**< the reason of some recipient has slotshare's tag */
     const struct json_t *line; /**< all that Postfix has listed; valid only during the call */
 };
 

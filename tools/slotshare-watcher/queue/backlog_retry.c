@@ -50,10 +50,10 @@ static struct turn {
 struct destination {
     struct route route; /* without a snapshot until it is needed */
     LIST_ENTRY(destination) link;
-    int64_t look_at;          /* no retry before */
-    int64_t aborted_at;       /* of the last refusal within a session; 0: none */
-    int64_t refused_at;       /* of the last refusal of any kind; 0: none */
-    struct equal_hosts equal; /* as of that refusal */
+    int64_t look_at;          /* no mail for it is retried before this time */
+    int64_t aborted_at;       /* when it was last refused within a session; 0: never */
+    int64_t refused_at;       /* when it was last refused in any way; 0: never */
+    struct equal_hosts equal; /* the equal MX hosts at that refusal */
     struct turn *turn;
     bool has_entries; /* since they were last sorted by turn */
     bool is_used;
@@ -62,7 +62,7 @@ struct destination {
 struct parked {
     char queue_id[QUEUE_ID_BYTES];
     struct destination *destination; /* NULL: it is void */
-    int64_t arrival;                 /* seconds since 1970 */
+    int64_t arrival;                 /* when the message came, in seconds since 1970 */
     int64_t noted_at, due_at;
     unsigned recipients;
     unsigned round; /* in which its sender's turn comes to it */

@@ -15,7 +15,7 @@ enum { CENSUS_MINUTE_S = 60 };
 
 struct tally {
     int64_t messages, recipients;
-    int64_t first_arrival; /**< seconds since 1970 */
+    int64_t first_arrival; /**< when the oldest message came, in seconds since 1970 */
 };
 
 struct mail_class {
@@ -24,10 +24,10 @@ struct mail_class {
     uint64_t key;       /**< identifies the limits of that route when the class was made */
     struct tally queued, being_listed;
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
-    int64_t listed_messages; /**< in the last listing */
+    int64_t listed_messages; /**< the number of its messages in the last listing */
     bool is_draining; /**< that had fewer than the one before, so `queued` follows what is sent */
     unsigned sent[CENSUS_MINUTE_S]; /**< messages in each second up to sent_at, as a ring */
-    int64_t sent_at;                /**< of the last message; 0: none yet */
+    int64_t sent_at;                /**< when the last message was sent; 0: none was yet */
     int64_t sending_since;          /**< the first message after a minute without any */
     int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
     int64_t used_at;

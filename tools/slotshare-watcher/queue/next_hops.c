@@ -18,8 +18,8 @@ enum {
 
 static struct failing_hop {
     uint64_t id;
-    unsigned failures; /* in a row */
-    int64_t failed_at; /* of the last one */
+    unsigned failures; /* the number of failures in a row */
+    int64_t failed_at; /* when the last one happened */
 } rows[ROWS];
 
 uint64_t next_hop_id(const char *service, const char *domain) {

@@ -18,7 +18,7 @@ static struct scan {
     struct event_source source;
     pid_t pid;
     int output;
-    char *text; /* that is not parsed yet */
+    char *text; /* output that is not parsed yet */
     size_t length, size;
     const struct listing_handlers *found;
     void (*ended)(bool succeeded);

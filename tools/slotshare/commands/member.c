@@ -35,7 +35,7 @@ static const struct option_row option_rows[] = {
 /* ---- the file: edited line by line, to keep comments and order ---- */
 
 struct edit {
-    char *path; /* of the file itself, not of a symbolic link */
+    char *path; /* the path of the file itself, not of a symbolic link */
     char *text;
     struct conf *conf; /* parsed text */
 };

@@ -12,27 +12,28 @@
 #include "tools/slotshare/explain/target.h"
 
 struct found {
-    const struct ask *ask; /* names the segment */
+    const struct ask *ask; /* says which segment to read */
     struct target target;
-    struct slotshare_connection connection; /* its names */
-    unsigned recipients;                    /* of the message */
+    struct slotshare_connection connection; /* the names of the connection to explain */
+    unsigned recipients;                    /* the recipients of the message */
     struct conf *conf;                      /* the file; NULL: not known */
     struct slotshare_explanation why;
-    struct slotshare_detail detail[SLOTSHARE_LIMITS_MAX]; /* of why.counter */
+    struct slotshare_detail detail[SLOTSHARE_LIMITS_MAX]; /* the details of each counter in `why` */
     unsigned step_line[SLOTSHARE_STEPS];                  /* only from a file; 0: none */
     struct slotshare_step step[SLOTSHARE_STEPS];          /* not of a counter */
-    bool brief;                                           /* for a terminal */
-    struct backlog backlog;                               /* only then */
+    bool brief;                                           /* print the short form, for a terminal */
+    struct backlog backlog; /* the mail server's queue; only in the short form */
     /* from a file */
     const char *file; /* NULL: from a segment. `share` of a limit is that of this node before any
                          node has requested a slot */
     /* from a segment */
-    struct snapshot snapshot;            /* of the decisive counter alone */
-    json_t *changes;                     /* changes_list() */
-    json_t *status;                      /* of the bridge; NULL: it does not answer */
-    json_t *quota[SLOTSHARE_LIMITS_MAX]; /* of why.counter: explain_quota_breakdown_of() */
-    const json_t *held_sender;           /* explain_find_held_sender() */
-    char problem[1024];                  /* error of the request to the bridge; "": none */
+    struct snapshot snapshot; /* of the decisive counter alone */
+    json_t *changes;          /* changes_list() */
+    json_t *status;           /* the bridge's status; NULL: it does not answer */
+    /* The parts of each quota in `why`, from explain_quota_breakdown_of(). */
+    json_t *quota[SLOTSHARE_LIMITS_MAX];
+    const json_t *held_sender; /* explain_find_held_sender() */
+    char problem[1024];        /* error of the request to the bridge; "": none */
 };
 
 /** Return the limit that the reason is about. */

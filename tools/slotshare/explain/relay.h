@@ -7,7 +7,7 @@
 #include <slotshare/slotshare.h>
 
 struct relay {
-    char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< "": there is none */
+    char name[SLOTSHARE_DOMAIN_MAX + 1]; /**< the name of the relay; "": there is none */
     bool is_host;                        /**< it is in brackets, so it has no MX hosts */
     bool is_certain;                     /**< no table can choose another route */
 };

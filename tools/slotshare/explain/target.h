@@ -10,7 +10,7 @@
 #include "tools/slotshare/mx_lookup.h"
 
 struct target {
-    const char *text; /**< as typed */
+    const char *text; /**< the operand, as it was typed */
     /* The connection to explain: of all MX hosts and bindings, the one that waits, or that is next
      * to its limit. */
     char binding[SLOTSHARE_BINDING_MAX + 1];
@@ -19,8 +19,9 @@ struct target {
     struct mx_list mx;  /**< none: see `status` */
     size_t full;        /**< MX hosts to which this binding gets no slot now */
     int status;         /**< EX_TEMPFAIL: no name server answers, so limits by host are left out */
-    struct relay relay; /**< of Postfix; if is_certain, the connection is to it */
-    char counter[SLOTSHARE_COUNTER_MAX + 1]; /**< or this one: the text is not of a connection */
+    struct relay relay; /**< Postfix's relay; if is_certain, the connection is to it */
+    /** The counter to explain, if the text does not name a connection. */
+    char counter[SLOTSHARE_COUNTER_MAX + 1];
     char other[SLOTSHARE_COUNTER_MAX +
                1]; /**< a counter that delays the mail of that one; "": none */
 };
