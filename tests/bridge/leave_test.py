@@ -101,6 +101,21 @@ class Leave(Case):
         self.assertEqual(first.command("leave", "--force")[0], 0)
         self.assertEqual(self.cluster.worker(0).take_all(), 12)
 
+    def test_a_quota_waits_after_a_boot_and_a_forced_leave(self):
+        """The member's file of usage has only its own mail."""
+        first, second = self.host("mta1", QUOTA), self.host("mta2")
+        self.add(second, self.found(first))
+        relay = self.cluster.worker(1, "relay.example")
+        send(relay, 5)
+        relay.close()
+        first.kill()
+        second.kill(signal.SIGTERM)
+        second.reboot()
+        self.assertIn("Nobody knows", second.command("leave", "--force")[1])
+        second.start(found=False)
+        wait_for("the offer", lambda: "quota set-used" in second.ask("explain", "--host", "relay.example")[1])
+        self.assertEqual(self.cluster.worker(1, "relay.example").take(), 0)
+
     def test_the_last_member_does_not_know_what_a_dead_one_has_sent(self):
         first, second = self.host("mta1", QUOTA), self.host("mta2")
         self.add(second, self.found(first))
