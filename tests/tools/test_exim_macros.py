@@ -35,6 +35,12 @@ class MacrosTest(unittest.TestCase):
         used = set(re.findall(r"Slotshare_[a-z_]+", main + read("*.transport") + read("*.retry")))
         self.assertEqual(used - defined(main), set())
 
+    def test_the_earlier_names_keep_their_own_settings(self):
+        for macro in "WAIT_S", "BURST_S", "QUEUE", "ELSE_HOLD":
+            self.assertIn(f".ifdef SLOTSHARE_{macro}\n", read("slotshare-light.main"))
+            self.assertNotIn(f"SLOTSHARE_{macro}", read("slotshare-heavy.main"))
+        self.assertIn("\nSLOTSHARE_SETTINGS ==\n", read("slotshare-light.main"))
+
     def test_the_adapter_runs_no_program(self):
         self.assertNotRegex(read("slotshare.*"), r"\$\{(run|dlfunc)")
 

@@ -66,6 +66,11 @@ class EximTest(Case):
         self.assertEqual(self.call(SLOTSHARE, "override", "set", "--host", "shut.example", "1", "--for", "1h")[0], 0)
         self.assertEqual(self.ask("address"), "ok")
 
+    def test_new_mail_is_held_if_all_hosts_that_the_operator_names_are_closed(self):
+        self.assertRegex(self.ask("address", more="mxs=shut.example"), "^no")
+        for more in "mxs=shut.example,one.example", "mxs=shut.example connected", "mxs=":
+            self.assertEqual(self.ask("address", more=more), "ok")
+
     def test_postponed_mail_stays_off_the_fallback_host(self):
         self.ask("routed", "shut.example")
         self.assertEqual(self.ask("routed", HOST, "address="), CLOSED)

@@ -11,6 +11,7 @@ struct facts {
     struct segment_location place;
     const char *event, *missing, *mark;
     const char *address; /**< of the host */
+    const char *mxs;     /**< all hosts of the domain, if the operator names them */
     const char *source;  /**< the local address that the transport will bind; NULL: unknown */
     int64_t burst_ms, max_rcpt, port;
     /* nonzero: yes */
@@ -19,6 +20,7 @@ struct facts {
     int64_t is_refused;   /**< the process remembers a refusal, perhaps of an earlier service */
     int64_t is_single;    /**< the connection has one recipient */
     int64_t is_callout;
+    int64_t else_hold; /**< SLOTSHARE_ELSE_HOLD is defined */
 };
 
 /** The addresses of one message in one domain. If it is forgotten, Exim routes them once more. */

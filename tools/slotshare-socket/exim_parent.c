@@ -43,18 +43,21 @@ void before_routing(struct service *service, struct client *client, const struct
     struct part *part = part_in_delivery(client);
     bool holds = false;
     part->recipients++;
+    request->wait_ms = request->wait_ms > 0 ? request->wait_ms : 1; /* 0 asks only for waiters */
     if (part->held_until > service_clock() && !facts->is_connected) {
         request->to.host = part->host[0] != '\0' ? part->host : NULL;
         drop_alias_of_other_host(request);
-        request->wait_ms =
-            request->wait_ms > 0 ? request->wait_ms : 1; /* 0 asks only for waiters */
         holds = look_for_slot(service, request) == SLOTSHARE_FULL;
+    } else if (facts->mxs != NULL && !facts->is_connected) {
+        request->to.host = facts->mxs;
+        request->alias = NULL;
+        holds = look_at_each_host(service, client) == SLOTSHARE_FULL;
     }
     if (holds) {
         request->recipients = part->recipients;
         backlog_note_wait(service, request);
     }
-    client_append(client, holds ? "no mail waits for the same limit as before\n" : "ok\n");
+    client_append(client, holds ? "no mail waits: its host has no slot\n" : "ok\n");
 }
 
 /* ---- the reservation ---- */

@@ -22,6 +22,7 @@ static const struct key_value_row rows[] = {
     {"domain=", KEY_VALUE_TEXT, AT(request.to.domain), 0, LINE_BYTES, 0},
     {"host=", KEY_VALUE_TEXT, AT(request.to.host), 0, LINE_BYTES, 0},
     {"address=", KEY_VALUE_TEXT, AT(address), 0, LINE_BYTES, 0},
+    {"mxs=", KEY_VALUE_TEXT, AT(mxs), 0, LINE_BYTES, 0},
     {"port=", KEY_VALUE_NUMBER, AT(port), -1, UINT16_MAX, 1},
     {"alias=", KEY_VALUE_TEXT, AT(request.alias), 0, LINE_BYTES, 0},
     {"ends=", KEY_VALUE_TEXT, AT(request.ends), 0, LINE_BYTES, 0},
@@ -31,6 +32,7 @@ static const struct key_value_row rows[] = {
     {"refused", KEY_VALUE_FLAG, AT(is_refused), 0, 0, 1},
     {"single", KEY_VALUE_FLAG, AT(is_single), 0, 0, 1},
     {"callout", KEY_VALUE_FLAG, AT(is_callout), 0, 0, 1},
+    {"else_hold", KEY_VALUE_FLAG, AT(else_hold), 0, 0, 1},
     /* SLOTSHARE_SETTINGS */
     {"wait=", KEY_VALUE_NUMBER, AT(request.wait_ms), 0, WAIT_MAX_S, 1000},
     {"burst=", KEY_VALUE_NUMBER, AT(burst_ms), 0, WAIT_MAX_S, 1000},
@@ -74,7 +76,7 @@ static const char *parse_facts(struct facts *facts, char *words) {
         request->wait_ms = WAIT_MS;
     }
     request->reply = find_reply(data);
-    request->needs_limits = facts->place.config != NULL ||
+    request->needs_limits = facts->place.config != NULL || facts->else_hold ||
                             (facts->missing != NULL && strcmp(facts->missing, "hold") == 0);
     return wrong;
 }

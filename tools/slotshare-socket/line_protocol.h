@@ -31,6 +31,10 @@ int explain_request(struct service *service, const struct request *request,
 /** Is a slot for this request free, or worth waiting for? @return as slotshare_acquire() */
 int look_for_slot(struct service *service, const struct request *request);
 
+/** The same for any of several hosts, with commas between them. They must be in the client's line.
+ * The request keeps the first. */
+int look_at_each_host(struct service *service, struct client *client);
+
 /** Find a lease of this client or its process. Without an id in the request, that is the newest one
  * that is not tied. @return NULL: none */
 struct lease *find_own_lease(const struct service *service, const struct client *client);
