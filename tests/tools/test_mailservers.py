@@ -152,6 +152,23 @@ class EximTest(Case):
                 self.assertRegex(self.effective(path), rf"^message_size_limit = 50M .* \+slotshare.transport {merged} begin retry")
             self.assertEqual(self.command.restored(self.command.read(path)), text)
 
+    def test_a_size_that_the_operator_writes_into_our_line_stays(self) -> None:
+        for own, ours in ("", "= Slotshare_reserve"), ("  message_size_limit = 1M\n", "= Slotshare_reserve 1M"):
+            path = self.write("exim.conf", f"begin transports\nout:\n  driver = smtp\n{own}{RETRY}")
+            self.turn_on(path)
+            self.write("exim.conf", self.command.read(path).replace(ours, "= Slotshare_reserve 20M"))
+            self.turn_on(path)
+            self.assertIn("+slotshare.transport message_size_limit = Slotshare_reserve 20M begin retry", self.effective(path))
+            self.assertEqual(self.command.restored(self.command.read(path)),
+                             f"begin transports\nout:\n  driver = smtp\nmessage_size_limit = 20M\n{RETRY}")
+
+    def test_the_line_that_starts_the_service_is_removed(self) -> None:
+        path = self.write("exim.conf", CONFIGURATION)
+        configuration = self.command.Configuration([path])
+        configuration.add_parts("slotshare.main", starts_service=True)
+        self.assertRegex(configuration.texts()[path], r"\nSlotshare_start = .*/exim-start-service ")
+        self.assertEqual(self.command.restored(configuration.texts()[path]), CONFIGURATION)
+
     def test_the_hosts_of_routers_and_transports(self) -> None:
         path = self.write("hubs.txt", "# no.example: no.example\nkey.example: One.example::587:two.example byname\n"
                                       "  three.example\n*.key.example four.example/MX\n")
