@@ -381,13 +381,16 @@ class ReadyQueueTest(KumoCase):
         self.assertEqual(self.delay(), -1)
 
     def test_the_stricter_of_two_limits_for_messages(self) -> None:
+        """The windows are short, because a new segment refuses all messages during the first one."""
         rate = "outbound_throttle_messages"
-        self.serve(limit("100/60", 'limit "all"', rate) + f"hosts = {HOST}\n" +
-                   limit("2/60", 'limit "b"', rate) + "domains = b.example\n")
+        self.serve(limit("100000/1", 'limit "all"', rate) + f"hosts = {HOST}\n" +
+                   limit("2/1", 'limit "b"', rate) + "domains = b.example\n")
         self.pool.ask("START")
         self.announce("b.example")
         self.connect()
-        self.assertLessEqual([self.delay() for _ in range(5)].count(-1), 2)
+        eventually("a message passes", lambda: self.delay() == -1)
+        self.assertEqual([(self.counter(f"limit:{name},messages") or {}).get("takes") for name in ("all", "b")], [1, 1])
+        eventually("a message waits", lambda: any(self.delay() > 0 for _ in range(5)))
 
     def test_a_tenant_counts_only_for_the_limits_of_senders(self) -> None:
         rate = "outbound_throttle_messages"
