@@ -1,5 +1,6 @@
 # SPDX-License-Identifier: MIT
-"""The kumod that $KUMOD names, because no distribution packages it. Any user must be able to read that file."""
+"""The kumod that $KUMOD names, because no distribution packages it. Any user must be able to read that file, and
+../share/policy-extras beside it. The policy is that of KumoMTA's user guide: its stock shaping, and its helpers for sources and queues."""
 
 import collections
 import json
@@ -9,10 +10,17 @@ import urllib.request
 from mail_server import OUTPUT, MailServer
 from unpack import Missing
 
-HOME = "/srv/kumomta"
+HOME, SETTINGS = "/srv/kumomta", "/opt/kumomta/etc/policy"
+SHARE = os.path.normpath(os.path.join(os.environ.get("KUMOD", ""), "../../share"))
 POLICY = """\
 local kumo = require 'kumo'
-local function read(name) return kumo.serde.json_load('/srv/kumomta/' .. name .. '.json') end
+package.path = 'SHARE/?.lua;' .. package.path
+local site = kumo.serde.json_load '/opt/kumomta/etc/policy/site.json'
+require('policy-extras.sources'):setup { '/opt/kumomta/etc/policy/sources.json' }
+local shaper = require('policy-extras.shaping'):setup_with_automation {
+  no_default_files = true,
+  extra_files = { 'SHARE/policy-extras/shaping.toml', '/opt/kumomta/etc/policy/shaping.json' },
+}
 local function note(name, text)
   local file = assert(io.open('/srv/kumomta/' .. name, 'a'))
   file:write(text .. '\\n')
@@ -24,20 +32,15 @@ kumo.on('init', function()
   kumo.configure_accounting_db_path '/srv/kumomta/accounting.db'
   kumo.define_spool { name = 'data', path = '/srv/kumomta/data' }
   kumo.define_spool { name = 'meta', path = '/srv/kumomta/meta' }
-  if read('site').webhook then
+  shaper.setup_publish()
+  if site.webhook then
     kumo.configure_log_hook { name = 'webhook' }
-  end
-end)
-kumo.on('smtp_server_message_received', function(message)
-  if read('site').campaigns then
-    message:set_meta('campaign', message:id())
   end
 end)
 kumo.on('get_queue_config', function(domain)
   if domain == 'webhook' then
     return kumo.make_queue_config { protocol = { custom_lua = { constructor = 'make.webhook' } } }
   end
-  return kumo.make_queue_config(read 'queue')
 end)
 kumo.on('make.webhook', function()
   return { send = function(_, message)
@@ -45,12 +48,21 @@ kumo.on('make.webhook', function()
     return '250 noted'
   end }
 end)
-local function shaper() return read 'path' end
-"""
-WITHOUT = "kumo.on('get_egress_path_config', function() return kumo.make_egress_path(shaper()) end)\n"
+local queue_helper = require('policy-extras.queue'):setup { '/opt/kumomta/etc/policy/queues.json' }
+kumo.on('smtp_server_message_received', function(message)
+  queue_helper:apply(message)
+  if site.campaigns then
+    message:set_meta('campaign', message:id())
+  end
+  if site.tenants then
+    message:set_meta('tenant', message:sender().user)
+  end
+end)
+""".replace("SHARE", SHARE)
+WITHOUT = "kumo.on('get_egress_path_config', shaper.get_egress_path_config)\n"
 WITH = """\
 local slotshare = dofile '/usr/share/slotshare/kumomta/slotshare.lua'
-kumo.on('get_egress_path_config', slotshare.setup { shaper = shaper })
+kumo.on('get_egress_path_config', slotshare.setup { shaper = assert(shaper, 'shaper is not defined') })
 """
 
 
@@ -63,24 +75,27 @@ class KumoMTA(MailServer):
 
     @staticmethod
     def fetch(cache, _release):
-        if not os.access(os.environ.get("KUMOD", ""), os.X_OK):
-            raise Missing("set KUMOD to the path of a kumod")
+        if not os.access(os.environ.get("KUMOD", ""), os.X_OK) or not os.path.isdir(f"{SHARE}/policy-extras"):
+            raise Missing("set KUMOD to the path of a kumod that has ../share/policy-extras, such as /opt/kumomta/sbin/kumod")
         os.makedirs(f"{cache}/nothing", exist_ok=True)
         return f"{cache}/nothing"
 
     def configure(self, relay="", quick_retries=False, connect_timeout=0, max_age="7d", before="", after="", path=None, **site):
         """before, after: Lua around the lines of slotshare; path: more for make_egress_path. site: `campaigns` gives each
         message a queue of its own, which queue commands need; `webhook` adds a log hook whose queue calls records();
-        `bridge` starts one on a single host."""
+        `tenants` takes the tenant from the envelope sender; `bridge` starts one on a single host."""
         self.before, self.after, self.bridge = before, after, site.get("bridge")
         queue = {"retry_interval": "3s" if quick_retries else "10m", "max_retry_interval": "3s" if quick_retries else "1h",
-                 "max_age": max_age, "timerwheel_tick_interval": "1s",
+                 "max_age": max_age, "egress_pool": "pool", "timerwheel_tick_interval": "1s",
                  **({"protocol": {"smtp": {"mx_list": [relay]}}} if relay else {})}
         path = {"enable_tls": "OpportunisticInsecure", "ehlo_domain": "mta.sender.example", "connection_limit": 20,
-                "refresh_strategy": "Epoch",  # as the shaping helper sets it
                 "connect_timeout": f"{connect_timeout or 60}s", **(path or {})}
-        for name, value in {"queue": queue, "path": path, "site": site}.items():
-            self.host.write(f"{HOME}/{name}.json", json.dumps(value))
+        files = {"queues": {"default_tenant": "tenant", "tenant": {"tenant": {"overall_max_message_rate": "1000/s"}},
+                            "queue": {"default": queue}},
+                 "sources": {"source": {"ip-1": {"ehlo_domain": "mta.sender.example"}}, "pool": {"pool": {"ip-1": {"weight": 1}}}},
+                 "shaping": {"default": path}, "site": site}
+        for name, value in files.items():
+            self.host.write(f"{SETTINGS}/{name}.json", json.dumps(value))
         self.host.write(f"{HOME}/init.lua", POLICY + before + WITHOUT + after)
         self.host.run("chown", "nobody", HOME)
 

@@ -7,6 +7,7 @@ import time
 
 import sites
 from mail_server import OUTPUT
+from sites_senders import counted_senders
 from trial import SENDER, site, to
 
 for common in (sites.backup_mx, sites.shared_mx, sites.closed_on_shared_mx, sites.closed_limits, sites.many_tenants,
@@ -236,6 +237,38 @@ def two_message_limits(t):
     time.sleep(4)
     t.until_arrived(t.send(to("open.example", 1)), "the first message has arrived")
     t.send(to("limited.example", 12))
+    t.finish()
+
+
+@site("kumomta")
+def tenants(t):
+    """Mail of a stopped tenant waits, while that of others passes. Each message counts once, also if a shared rate puts it off."""
+    t.receiver("mx1.one.example", "one.example", message_s=0)
+    t.receiver("mx2.one.example", "one.example", preference=20)
+    t.limit(scope=False, per="sender", messages=(1000, 30))
+    t.limit(scope=False, domain="one.example", messages=(3, 4))
+    t.start(tenants=True)
+    operator = t.servers[0]
+    if t.with_slotshare:
+        operator.host.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
+        for server in t.servers:
+            t.until("all hosts have the override", lambda server=server: "mallory" in server.host.run("slotshare", "override", "list"))
+    flood = t.send(to("one.example", 4, "mallory@sender.example"))
+    t.until_arrived(t.send(to("one.example", 6, "alice@sender.example")), "other mail has arrived")
+    t.require(t.missing(flood) == len(flood), "mail of the stopped tenant has left")
+    if t.with_slotshare:
+        t.require(counted_senders(t) == {"alice": 6}, f"counted {counted_senders(t)}")
+        operator.host.run("slotshare", "override", "clear", "--sender", "mallory")
+    t.finish()
+
+
+@site("kumomta")
+def tenant_rate(t):
+    """Two tenants send more than the rate that each has."""
+    t.receiver("mx.one.example", "one.example", tls="none", message_s=0)
+    t.limit(scope=False, per="sender", messages=(2, 8))
+    t.start(tenants=True)
+    t.send(to("one.example", 8, "bob@sender.example") + to("one.example", 8, "alice@sender.example"))
     t.finish()
 
 
