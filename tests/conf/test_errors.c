@@ -140,7 +140,8 @@ TEST(options_in_general) {
          "2: unknown option \"member a\": this section has name, "
          "segment, directory, state, follow, log, "
          "log_level, listen, "
-         "http, ignore_connections_to, source_address, counters, counters_max, owners, slots\n"},
+         "http, record_senders, ignore_connections_to, source_address, counters, counters_max, "
+         "owners, slots\n"},
         {CLUSTER "slots = 3\n",
          "7: unknown option \"slots\": this section has name, replicate, member NAME, witness "
          "NAME, reserve, session, drain, take_over_after, tls, insecure, certificate, key, ca\n"},
@@ -172,10 +173,11 @@ TEST(options_in_general) {
          "\"cluster_max_outbound_connections\"?\n"},
         {"[binding_group \"g\"]\nbindings = a\nbinding = b\n",
          "3: unknown option \"binding\": did you mean \"bindings\"?\n"},
-        {"[node]\n= 3\n", "2: unknown option \"\": this section has name, segment, directory, "
-                          "state, follow, log, log_level, "
-                          "listen, http, ignore_connections_to, source_address, counters, "
-                          "counters_max, owners, slots\n"},
+        {"[node]\n= 3\n",
+         "2: unknown option \"\": this section has name, segment, directory, "
+         "state, follow, log, log_level, "
+         "listen, http, record_senders, ignore_connections_to, source_address, counters, "
+         "counters_max, owners, slots\n"},
         {"[node]\nhttp = 127.0.0.1:80\n", "2: 127.0.0.1:80 is not an address: it does not begin "
                                           "with http://; write http://HOST:PORT\n"},
         {"[node]\nhttp = http://127.0.0.1\n", "2: http://127.0.0.1 is not an address: it has no "
@@ -370,7 +372,8 @@ TEST(enforce) {
         {"[node]\nenforce = no\n",
          "2: unknown option \"enforce\": this section has name, segment, directory, state, follow, "
          "log, "
-         "log_level, listen, http, ignore_connections_to, source_address, counters, counters_max, "
+         "log_level, listen, http, record_senders, ignore_connections_to, source_address, "
+         "counters, counters_max, "
          "owners, slots\n"},
     };
     SUPPORT_WRONG(rows);

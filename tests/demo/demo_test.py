@@ -299,8 +299,11 @@ class DeliveryTest(Case):
         _, port = self.listen()
         witness = self.opened(Witness(port, "mx;0;*/*"))
         config = self.config('[host "mx.example.org"]\ncluster_max_outbound_connections = 0\n')
-        done = self.mailworker(port, "--seconds", "1", "--wait", "50", config=config)
-        totals = json.loads(done.stdout)
+        for seconds in ("1", "5", "25"):  # on a busy machine, the time can be over before its first try
+            done = self.mailworker(port, "--seconds", seconds, "--wait", "50", config=config)
+            totals = json.loads(done.stdout)
+            if totals["refused"] or totals["connections"]:
+                break
         self.assertEqual(done.returncode, 0)
         self.assertGreater(totals["refused"], 0)
         self.assertEqual((totals["delivered"], totals["failed"], totals["connections"]),
