@@ -2,6 +2,8 @@
 # SPDX-License-Identifier: MIT
 # Labels: unsanitized
 """slotshare leave, while workers hold their handles and slots."""
+import os
+import shutil
 import signal
 import unittest
 from pathlib import Path
@@ -115,6 +117,13 @@ class Leave(Case):
         second.start(found=False)
         wait_for("the offer", lambda: "quota set-used" in second.ask("explain", "--host", "relay.example")[1])
         self.assertEqual(self.cluster.worker(1, "relay.example").take(), 0)
+
+    @unittest.skipUnless(os.geteuid() == 0, "needs root")
+    def test_the_printed_command_runs_the_bridge_as_the_owner_of_its_state(self):
+        host = self.host("mta1")
+        shutil.chown(host.state, "nobody")
+        _, out = host.command("init", "--address", "127.0.0.1", "--port", host.port, "--enroll-port", host.enroll_port)
+        self.assertIn(f"runuser -u nobody -- slotshare-bridge --config {host.config}", out)
 
     def test_the_last_member_does_not_know_what_a_dead_one_has_sent(self):
         first, second = self.host("mta1", QUOTA), self.host("mta2")

@@ -272,13 +272,20 @@ class Host:
         if status != 0:
             raise Failure(UNAVAILABLE, f"the files are written, but 'systemctl {' '.join(words)}' failed:\n{text}")
 
+    def bridge_command(self) -> str:
+        """Return the command that runs the bridge as the owner of its state. It refuses the state of another user."""
+        state = self.committed_path().parent
+        is_of_other = state.exists() and state.stat().st_uid != os.geteuid()
+        prefix = f"runuser -u {state.owner()} -- " if is_of_other else ""
+        return f"{prefix}slotshare-bridge --config {self.path}"
+
     def start(self, bridge: bool) -> str:
         """Start the enrollment service again, and perhaps the bridge. Return what is left for the operator to start."""
         if not self.has_units():
             if bridge and self.path in CONFIGS and not self.status():
                 self.stop()  # the bridge of the single host, which 'on' has started
             return ("Start these as services, and restart them if they run:\n"
-                    + (f"    slotshare-bridge --config {self.path}\n" if bridge else "")
+                    + (f"    {self.bridge_command()}\n" if bridge else "")
                     + f"    slotshare enroll --config {self.path}")
         units = [BRIDGE_UNIT, ENROLL_UNIT] if bridge else [ENROLL_UNIT]
         self.systemctl("enable", *units)

@@ -155,5 +155,5 @@ def main(words: list[str]) -> int:
         print("Nobody knows what the other members have sent, so mail under each rate limit waits for one window. To end that\n"
               "for a quota, state what is used of it:\n    sudo slotshare quota set-used COUNTER NUMBER")
     if not host.has_units():
-        print(f"Start this again as a service:\n    slotshare-bridge --config {host.path}")
+        print(f"Start this again as a service:\n    {host.bridge_command()}")
     return 0
