@@ -73,6 +73,7 @@ class Commands(SendersCase):
         self.assertRegex(out, r"^bob@shop.example: mail WAITS")
         self.assertRegex(out, r"\nsender +bob@shop.example\n")
         self.assertNotIn(",bob", out)
+        self.assertRegex(out, "allow more.*that applies to all senders")
 
     def test_a_sender_is_stopped_and_released(self):
         self.begin(EACH + DOMAINS)
@@ -182,7 +183,7 @@ class Commands(SendersCase):
         out = self.call(SLOTSHARE, "check", self.config(EACH + ACME + DOMAINS))[1]
         for words in ("3 messages per hour, for each sender, not from the senders *@acme.example",
                       "4 messages per hour, from the senders *@acme.example", "for each domain of senders",
-                      "Senders are not known for mail of KumoMTA"):
+                      "Senders are not known for mail of the gate"):
             self.assertIn(words, out)
 
 

@@ -142,7 +142,7 @@ void print_limits_in_words(const struct conf *conf) {
         print_limit_in_words("", conf, order[i]);
     }
     if (conf_names_senders(conf)) {
-        print_wrapped(4, "Senders are not known for mail of KumoMTA, the gate and the preloaded "
+        print_wrapped(4, "Senders are not known for mail of the gate and the preloaded "
                          "library, so that mail passes their limits.");
     }
     free(order);

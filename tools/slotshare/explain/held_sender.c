@@ -19,16 +19,19 @@ static bool counts_receiver(const struct found *found, const struct conf_limit *
            section_matches_name(found->conf, limit, HOST, *to->host != '\0' ? to->host : NULL);
 }
 
-/* One sender has a row only while its limit is full, which can be on another host. */
-static bool row_is_full_limit(const char *row, const struct conf_limit *limit, slotshare *handle) {
+/* A sender's limit can be full on another host, which only its queued mail shows here. */
+static bool row_is_full_limit(const json_t *entry, const struct conf_limit *limit,
+                              slotshare *handle) {
+    const char *row = field_text(entry, "name");
     char counter[2 * SLOTSHARE_COUNTER_MAX];
     struct slotshare_explanation why;
-    const size_t length = (size_t)snprintf(counter, sizeof counter, "limit:%s,", limit->binding);
-    if (conf_counts_per_sender(limit)) {
-        return strncmp(row, counter, length) == 0;
-    }
-    if (strncmp(row, counter, length - 1) != 0 || row[length - 1] != '\0') {
+    const size_t length = (size_t)snprintf(counter, sizeof counter, "limit:%s", limit->binding);
+    const bool is_per_sender = conf_counts_per_sender(limit);
+    if (strncmp(row, counter, length) != 0 || row[length] != (is_per_sender ? ',' : '\0')) {
         return false;
+    }
+    if (is_per_sender && field_number(entry, "queued") > 0) {
+        return true;
     }
     (void)snprintf(counter, sizeof counter, "%s%s", row, name_option[limit->option].suffix);
     return slotshare_explain_counter(handle, counter, &why) == SLOTSHARE_OK && !why.would_admit;
@@ -46,7 +49,7 @@ const json_t *explain_find_held_sender(const struct found *found, slotshare *han
              k++) {
             const struct conf_limit *limit = &found->conf->limit[k];
             if (conf_is_by_sender(limit) && counts_receiver(found, limit) &&
-                row_is_full_limit(field_text(row, "name"), limit, handle)) {
+                row_is_full_limit(row, limit, handle)) {
                 return row;
             }
         }
