@@ -234,6 +234,7 @@ def unknown_limit(t):
     for half a minute."""
     t.options.nodes, counts = 2, collections.deque(maxlen=150)  # t.until() looks five times a second
     strict = t.receiver("mx.strict.example", "strict.example", accepts=20, greeting_s=2, message_s=1)
+    t.uncompared.append(strict)
     t.limit(host=strict.name, connections=30, back_off="90% for 10s")
     t.start(quick_retries=True, **HOLD)
     t.send(to("sender.example", 1))
@@ -242,4 +243,3 @@ def unknown_limit(t):
     t.until_arrived(t.sent[:1], "mail without a limit has arrived")
     if t.with_slotshare:
         t.until("90% of 20 connections are open", lambda: counts.append(strict.open) or sum(counts) / counts.maxlen >= 0.9 * 20)
-        t.ledger.sessions.clear()  # only this trial has mail for that receiver, so its refusals have nothing to be compared with
