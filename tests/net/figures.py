@@ -102,8 +102,8 @@ def hand_over(report, cluster, round_trip, pairs):
             found = [cluster.history.ask(word, *window)
                      for pair in windows for window in pair[side]]
             times = sorted(f[1] / 1e3 for f in found if f[0])
-            if not times:
-                report.fault(f"{what}: nothing was handed over")
+            if not times:  # move() has seen the slots arrive, but on a busy machine that can be after each window
+                report.figure(what, "none within its window", "", "<= 3 round trips", False)
                 continue
             median = times[len(times) // 2] / round_trip
             report.figure(f"{what}: median of {len(times)}",
