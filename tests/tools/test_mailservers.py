@@ -162,6 +162,14 @@ class EximTest(Case):
             self.assertEqual(self.command.restored(self.command.read(path)),
                              f"begin transports\nout:\n  driver = smtp\nmessage_size_limit = 20M\n{RETRY}")
 
+    def test_light_gets_all_settings_under_its_earlier_name(self) -> None:
+        path = self.write("exim.conf", CONFIGURATION)
+        configuration = self.command.Configuration([path])
+        configuration.add_parts("slotshare-light.main")
+        self.command.write(configuration.texts())
+        self.assertIn("Slotshare_all_settings='yes' +slotshare-light.main", self.effective(path))
+        self.assertEqual(self.command.restored(self.command.read(path)), CONFIGURATION)
+
     def test_the_line_that_starts_the_service_is_removed(self) -> None:
         path = self.write("exim.conf", CONFIGURATION)
         configuration = self.command.Configuration([path])
