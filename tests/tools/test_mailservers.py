@@ -60,7 +60,8 @@ class EximTest(Case):
     def effective(self, path: str) -> str:
         """Return the lines that Exim reads, on one line."""
         text = self.command.read(path).replace(f".include {self.command.PARTS}/", "+")
-        return " ".join(re.sub(r"(?m)^\s*#.*", "", text).split())
+        text = " ".join(re.sub(r"(?m)^\s*#.*", "", text).split())
+        return re.sub(r"\.ifdef Slotshare_reserve (.*?) \.endif", r"\1", text)
 
     def test_each_smtp_transport_gets_its_part(self) -> None:
         path = self.write("exim.conf", CONFIGURATION)
@@ -161,6 +162,12 @@ class EximTest(Case):
             self.assertIn("+slotshare.transport message_size_limit = Slotshare_reserve 20M begin retry", self.effective(path))
             self.assertEqual(self.command.restored(self.command.read(path)),
                              f"begin transports\nout:\n  driver = smtp\nmessage_size_limit = 20M\n{RETRY}")
+
+    def test_the_reservation_needs_the_main_part(self) -> None:
+        path = self.write("exim.conf", CONFIGURATION)
+        self.turn_on(path)
+        self.assertIn(".ifdef Slotshare_reserve\nmessage_size_limit = Slotshare_reserve\n.endif\n",
+                      self.command.read(path).replace(f"{self.command.ADDED}\n", ""))
 
     def test_light_gets_all_settings_under_its_earlier_name(self) -> None:
         path = self.write("exim.conf", CONFIGURATION)
