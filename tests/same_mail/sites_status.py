@@ -36,8 +36,9 @@ def unknown_cause(t):
     t.receiver("mx.free.example", "free.example")
     t.limit(host="mx.one.example", connections=2)
     t.start()
-    # One that is stopped while it starts the watcher would keep the lock for that.
+    # One that is stopped while it starts the watcher would keep the lock for that, and a delivery that waits for it would never end.
     t.until_arrived(t.send(to("free.example", len(t.servers))), "Postfix works")
+    t.finish()
     t.until("each has a queue manager", lambda: len(managers()) == len(t.servers))
     signal_managers(signal.SIGSTOP)
     t.send(to("one.example", 5))
