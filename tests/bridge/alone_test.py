@@ -174,6 +174,16 @@ class Alone(unittest.TestCase):
         self.assertRegex(done.stdout, r" started +version=")
         self.assertIn("this is for clusters", self.node.ask("member", "remove", "x")[2])
 
+    def test_the_page_listens_on_a_host_without_ipv6(self):
+        network = ["unshare", "-rn", "sh", "-c",
+                   'PATH=$PATH:/usr/sbin; ip link set lo up && ip addr add 192.0.2.1/32 dev lo && exec "$@"', "sh"]
+        if subprocess.run([*network, "true"], capture_output=True, check=False).returncode != 0:
+            self.skipTest("needs a network namespace")
+        self.configure(DAY, "http = http://*:8946\n")
+        self.node.prefix = network
+        self.node.start(found=False)
+        self.assertFalse(self.node.says("http_not_served"))
+
     def test_page_and_reload(self):
         port = free_ports(1)[0]
         limit = f'[host "{HOST}"]\ncluster_max_outbound_connections = '
