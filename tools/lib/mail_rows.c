@@ -146,6 +146,20 @@ void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
     }
 }
 
+void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
+                          const struct bound *full, const struct mail_figures *own) {
+    const struct slotshare_limit *limit = &class->why.counter[full->index];
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(limit->counter, name);
+    json_t *row = find_or_add_row(rows, name);
+    add_number(row, "queued", own->queued);
+    add_number(row, "recipients", own->recipients);
+    add_number(row, "sent", own->sent);
+    add_number(row, "closed", full->is_closed ? own->queued : 0);
+    raise_number(row, "oldest_s", own->oldest_s);
+    add_limit(row, class, full, limit);
+}
+
 static bool goes_before(const json_t *a, const json_t *b) {
     static const char *const keys[] = {"stuck_s", "queued", "sent"};
     for (size_t i = 0; i < sizeof keys / sizeof *keys; i++) {

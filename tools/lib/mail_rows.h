@@ -23,6 +23,11 @@ struct mail_class_view {
 /** Add a class to an object that has a row for each name. */
 void mail_rows_add(json_t *rows, const struct mail_class_view *class);
 
+/** Add a row for the one sender whose limit is `full`. own: the part of the class that is its mail
+ */
+void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
+                          const struct bound *full, const struct mail_figures *own);
+
 /** Return a new array with the rows that matter most, in that order.
  * @param left_out  set if others have queued mail */
 json_t *mail_rows_choose(json_t *rows, bool *left_out);
