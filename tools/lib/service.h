@@ -16,7 +16,7 @@ void service_log(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 enum { SERVICE_WARNING_BYTES = 400 };
 
-/** Log a fault that an operator must mend, and keep it for the service's report. */
+/** Log a fault that an operator must fix, and keep it for the service's report. */
 void service_warn(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
 /** Copy the last warning. Nothing says when its cause is gone, so it is "" after ten minutes. */

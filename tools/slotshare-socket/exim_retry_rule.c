@@ -108,7 +108,7 @@ void exim_answer_open_socket(struct service *service) {
 
 /* Only hosts with Exim need it, so the first delivery opens it. */
 void ensure_open_socket(struct service *service) {
-    enum { RETRY_MS = 10000, FOLDER_MODE = 0755, SOCKET_MODE = 0666 };
+    enum { RETRY_MS = 10000, DIRECTORY_MODE = 0755, SOCKET_MODE = 0666 };
     static int64_t retry_at;
     char path[PATH_MAX];
     const char *file = service->socket != NULL ? strrchr(service->socket, '/') : NULL;
@@ -116,12 +116,12 @@ void ensure_open_socket(struct service *service) {
         return;
     }
     retry_at = service_clock() + RETRY_MS;
-    const int folder = (int)(file - service->socket);
-    (void)snprintf(path, sizeof path, "%.*s-open", folder, service->socket);
-    if (mkdir(path, FOLDER_MODE) == 0) {
-        (void)chmod(path, FOLDER_MODE);
+    const int directory_length = (int)(file - service->socket);
+    (void)snprintf(path, sizeof path, "%.*s-open", directory_length, service->socket);
+    if (mkdir(path, DIRECTORY_MODE) == 0) {
+        (void)chmod(path, DIRECTORY_MODE);
     }
-    (void)snprintf(path, sizeof path, "%.*s-open%s", folder, service->socket, file);
+    (void)snprintf(path, sizeof path, "%.*s-open%s", directory_length, service->socket, file);
     (void)unlink(path); /* it belongs to the service that has the other socket */
     if (!service_listen(service, path, SOCKET_MODE, &service->listen_open)) {
         (void)close(service->listen_open);
