@@ -34,7 +34,11 @@ static bool row_is_full_limit(const json_t *entry, const struct conf_limit *limi
         return true;
     }
     (void)snprintf(counter, sizeof counter, "%s%s", row, name_option[limit->option].suffix);
-    return slotshare_explain_counter(handle, counter, &why) == SLOTSHARE_OK && !why.would_admit;
+    if (slotshare_explain_counter(handle, counter, &why) != SLOTSHARE_OK || why.would_admit) {
+        return false;
+    }
+    /* Below its share, a quota refuses only until the bridge has stored it. */
+    return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
 
 const json_t *explain_find_held_sender(const struct found *found, slotshare *handle) {
