@@ -111,6 +111,11 @@ class EximTest(Case):
         self.assertRegex(request(self.path("run/socket"), f"take host={HOST} message=d"), "^ok")
         eventually("two messages wait", lambda: self.backlog() == {"host:shut.example": (2, 1)})
 
+    def test_status_warns_if_exim_cannot_ask_for_its_retry_rule(self):
+        with open(self.path("run-open"), "x", encoding="utf-8"):  # a file in place of the directory
+            self.ask("routed", HOST)
+        eventually("status warns", lambda: "never bounce" in self.call(SLOTSHARE, "status")[1])
+
     def test_only_check_minds_an_invalid_setting(self):
         self.assertRegex(self.ask("check", more="mark=/x wiat=3"), "^no the setting 'wiat=3'")
         self.assertRegex(self.ask("routed", HOST, "mark=/x wiat=3"), "^ok")

@@ -11,7 +11,7 @@
 
 #include "tools/slotshare-socket/backlog.h"
 
-enum { PARTS = 1 << 15, WAYS = 4, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
+enum { PARTS = 1 << 15, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
 
 uint64_t exim_hash(const char *text, uint64_t seed) {
     text = text != NULL ? text : "";
@@ -21,16 +21,11 @@ uint64_t exim_hash(const char *text, uint64_t seed) {
 struct part *part_of(const struct request *request) {
     static struct part parts[PARTS];
     const uint64_t key = exim_hash(request->to.domain, exim_hash(request->message, 0));
-    struct part *set = &parts[key % (PARTS / WAYS) * WAYS], *part = set;
-    for (int i = 1; i < WAYS && part->key != key; i++) {
-        if (set[i].key == key || set[i].used_at < part->used_at) {
-            part = &set[i];
-        }
+    struct part *part = CACHE_PLACE(parts, key);
+    if (part->cached.key != key) {
+        *part = (struct part){.cached.key = key};
     }
-    if (part->key != key) {
-        *part = (struct part){.key = key};
-    }
-    part->used_at = service_clock();
+    part->cached.used_at = service_clock();
     return part;
 }
 

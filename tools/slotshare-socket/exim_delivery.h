@@ -2,6 +2,7 @@
 #pragma once
 /** What the service knows of Exim's deliveries (exim_delivery.c), and the steps of one: see exim.h.
  */
+#include "tools/slotshare-socket/cache.h"
 #include "tools/slotshare-socket/exim.h"
 #include "tools/slotshare-socket/line_protocol.h"
 
@@ -25,9 +26,9 @@ struct facts {
 
 /** The addresses of one message in one domain. If it is forgotten, Exim routes them once more. */
 struct part {
-    uint64_t key;
-    int64_t used_at, held_until; /**< in ms */
-    char host[HOST_BYTES];       /**< the last one that has had no slot */
+    struct cached cached;  /**< in ms */
+    int64_t held_until;    /**< in ms */
+    char host[HOST_BYTES]; /**< the last one that has had no slot */
     /* The rest is about one delivery. */
     pid_t parent;
     unsigned recipients;   /**< 0: unknown, because the delivery is forced */

@@ -67,7 +67,7 @@ static void on_reservation(struct service *service, const struct client *client,
     const bool is_counted = limits_enforce_unit(&client->limits, SLOTSHARE_UNIT_CONNECTIONS) ||
                             (client->limits.message_key != 0 && client->counting == COUNT_NOW);
     describe_lease(service, client, lease);
-    lease->exim.part = part_of(&client->request)->key;
+    lease->exim.part = part_of(&client->request)->cached.key;
     lease->until = service_clock() + (is_counted ? COUNTED_MS : RESERVED_MS);
 }
 

@@ -126,6 +126,7 @@ void ensure_open_socket(struct service *service) {
     if (!service_listen(service, path, SOCKET_MODE, &service->listen_open)) {
         (void)close(service->listen_open);
         service->listen_open = -1;
+        service_warn("Exim cannot ask for its retry rule, so real failures never bounce: run "
+                     "'slotshare exim check'");
     }
-    service->lacks_open_socket = service->listen_open < 0;
 }

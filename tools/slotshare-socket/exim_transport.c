@@ -54,7 +54,7 @@ static const struct request_hooks callout_hooks = {NULL, answer_no_slot};
 /* Batches of one part can have different hosts, so prefer a reservation with the same limits. */
 static void claim_reservation(struct service *service, const struct request *request,
                               const struct process *process) {
-    const uint64_t part = part_of(request)->key, limits = key_of_limits(service, request);
+    const uint64_t part = part_of(request)->cached.key, limits = key_of_limits(service, request);
     struct lease *best = NULL;
     for (struct lease *lease = service->leases; lease != NULL; lease = lease->next) {
         if (!lease->over && lease->exim.part == part &&

@@ -38,30 +38,21 @@ static void add_class(slotshare *handle, json_t *rows, const struct backlog_clas
     }
 }
 
-static json_t *warnings_json(const struct service *service) {
-    if (!service->lacks_open_socket) {
-        return json_array();
-    }
-    return json_pack("[{s:s, s:s}]", "about", "retry-rule", "text",
-                     "Exim cannot ask for its retry rule, so real failures never bounce: run "
-                     "'slotshare exim check'");
-}
-
 static json_t *report_json(const struct service *service) {
     const struct backlog_class *classes = backlog_count();
     json_t *rows = json_object();
     bool left_out = false;
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
-        if (classes[i].key != 0) {
+        if (classes[i].cached.key != 0) {
             add_class(service->segment.handle, rows, &classes[i]);
         }
     }
     json_t *limits = mail_rows_choose(rows, &left_out);
     json_decref(rows);
-    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:i, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
+    return json_pack("{s:i, s:s, s:I, s:[], s:b, s:i, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
                      "server", service->serves_exim ? "Exim" : service_program, "time",
-                     (json_int_t)time(NULL), "warnings", warnings_json(service), "listed", true,
-                     "untried", 0, "left_out", left_out, "limits", limits);
+                     (json_int_t)time(NULL), "warnings", "listed", true, "untried", 0, "left_out",
+                     left_out, "limits", limits);
 }
 
 void backlog_report(struct service *service) {
