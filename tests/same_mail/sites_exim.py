@@ -4,6 +4,7 @@
 import json
 import time
 
+from mail_server import OUTPUT
 from sites import EXIM
 from trial import SENDER, mixed, site, to
 
@@ -149,6 +150,22 @@ def as_earlier_versions_left_it(t):
             server.service.wait()
     until_refused(t, t.send([(SENDER, [f"u{n}@one.example" for n in range(count)]) for count in (1, 2, 5)]))
     t.open(closed)
+    t.finish()
+
+
+@site("exim-light", short=("exim-light",))
+def advice_without_systemd(t):
+    """The service does not run, and there is no systemd. The command that `check` names makes the mail leave."""
+    t.receiver("mx.one.example", "one.example")
+    t.limit(host="mx.one.example", connections=1)
+    t.start()
+    for server in t.servers * t.with_slotshare:
+        server.service.terminate()
+        server.service.wait()
+        advice = server.host.run("slotshare", "exim", "check", check=False).partition("does not answer: ")[2].partition("\n")[0]
+        t.require("'" in advice and "systemctl" not in advice, f"check advises: {advice}")
+        server.service = server.host.start(*advice.split("'")[1].split(), log=OUTPUT)
+    t.send(to("one.example", 2))
     t.finish()
 
 
