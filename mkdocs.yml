@@ -42,10 +42,12 @@ nav:
       - Messages: docs/reference/messages.md
       - Adapters: docs/reference/adapters.md
       - Clusters: docs/reference/cluster.md
+      - Imports: docs/reference/import.md
       - Platforms: docs/reference/platforms.md
       - Glossary: docs/reference/glossary.md
       - Compatibility: docs/reference/compatibility.md
       - Earlier releases: docs/reference/earlier-releases.md
+      - Advisory for Postfix: docs/reference/advisory-postfix.md
       - Changelog: CHANGELOG.md
       - The C API: docs/mta/your-own.md
       - The Python API: tools/adapters/python/README.md

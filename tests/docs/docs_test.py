@@ -16,18 +16,15 @@ README = "../README.md"
 PAGES = [README, *glob.glob("**/*.md", root_dir=DOCS, recursive=True)]
 BLOCK = re.compile(r"^(?:<!-- file: (\S+) -->\n)?```(\w+)\n(.*?)^```$", re.M | re.S)
 
-
 def read(name):
     with open(os.path.join(DOCS, name), encoding="utf-8") as page:
         return page.read()
-
 
 def headings(path):
     """Return the headings in the form of links."""
     with open(path, encoding="utf-8") as page:
         return [re.sub(r"[^\w -]", "", line.strip("# \n").lower()).replace(" ", "-")
                 for line in page if line.startswith("#")]
-
 
 class Docs(unittest.TestCase):
     def test_configurations(self):
@@ -44,7 +41,7 @@ class Docs(unittest.TestCase):
                                           capture_output=True, text=True, check=False)
                     self.assertEqual(done.returncode, 0, done.stderr + text)
                     if page == "recipes.md":
-                        self.assertEqual(re.sub(r".* does not exist on this host.*\n", "", done.stderr), "", text)
+                        self.assertEqual(re.sub(r".*(does not exist|unless slotshare-bridge runs) on this host.*\n", "", done.stderr), "", text)
 
     def test_limits_for_large_receivers(self):
         done = subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "check",
@@ -60,7 +57,7 @@ class Docs(unittest.TestCase):
     def test_no_recipe_multiplies_the_limit_of_an_address(self):
         """The recipes for customers and for priority, together. With count_per = binding instead, `check` warns."""
         blocks = dict(re.findall(r"<!-- file: (\S+) -->\n```ini\n(.*?)```", read("recipes.md"), re.S))
-        text = blocks["orange.ini"] + blocks["senders.ini"] + blocks["first.ini"]
+        text = blocks["orange.ini"] + "[node]\nfollow = yes\n" + blocks["customers.ini"] + blocks["first.ini"]
         with tempfile.NamedTemporaryFile("w", suffix=".ini") as file:
             def run(text, command, *words):
                 file.truncate(0), file.seek(0), file.write(text), file.flush()
@@ -130,7 +127,6 @@ class Docs(unittest.TestCase):
                 for link in links:
                     self.assertTrue(os.path.exists(os.path.join(os.path.dirname(page), link)),
                                     f"{os.path.relpath(page, folder)}: {link}")
-
 
 if __name__ == "__main__":
     unittest.main()
