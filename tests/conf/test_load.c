@@ -435,11 +435,11 @@ TEST(sections_with_first_cost_no_more_when_they_are_many) {
     assert_true(linear);
 }
 
-TEST(the_example_has_no_errors_or_warnings) {
+TEST(a_file_with_many_options_has_no_errors_or_warnings) {
     char path[512];
     const char *source = getenv("SLOTSHARE_SOURCE");
     assert_non_null(source);
-    (void)snprintf(path, sizeof path, "%s/conf/slotshare.ini.example", source);
+    (void)snprintf(path, sizeof path, "%s/tests/conf/many_options.ini", source);
     struct conf *conf = NULL;
     struct conf_errors errors;
     const int result = conf_load(path, &conf, &errors);

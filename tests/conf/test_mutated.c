@@ -18,7 +18,7 @@ static size_t read_example(char *out, size_t size) {
     char path[512];
     const char *source = getenv("SLOTSHARE_SOURCE");
     assert_non_null(source);
-    (void)snprintf(path, sizeof path, "%s/conf/slotshare.ini.example", source);
+    (void)snprintf(path, sizeof path, "%s/tests/conf/many_options.ini", source);
     FILE *file = fopen(path, "re");
     assert_non_null(file);
     const size_t length = fread(out, 1, size, file);

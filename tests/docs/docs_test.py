@@ -43,6 +43,17 @@ class Docs(unittest.TestCase):
                     if page == "recipes.md":
                         self.assertEqual(re.sub(r".*(does not exist|unless slotshare-bridge runs) on this host.*\n", "", done.stderr), "", text)
 
+    def test_the_example_file(self):
+        """It must load on a single host, as it is and with each option that it has as a comment."""
+        text = read("../conf/slotshare.ini.example")
+        for variant, limits in (text, "1 limit"), (re.sub(r"(?m)^;(?=\S)", "", text), "3 limits"):
+            with tempfile.NamedTemporaryFile("w", suffix=".ini") as file:
+                file.write(variant), file.flush()
+                done = subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "check", file.name],
+                                      capture_output=True, text=True, check=False)
+            self.assertEqual((done.returncode, done.stderr), (0, ""))
+            self.assertIn(f"good: {limits}", done.stdout)
+
     def test_limits_for_large_receivers(self):
         done = subprocess.run([os.path.join(BUILD, "bin", "slotshare"), "check",
                                os.path.join(SOURCE, "conf", "providers.ini.example")],
