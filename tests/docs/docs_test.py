@@ -41,7 +41,8 @@ class Docs(unittest.TestCase):
                                           capture_output=True, text=True, check=False)
                     self.assertEqual(done.returncode, 0, done.stderr + text)
                     if page == "recipes.md":
-                        self.assertEqual(re.sub(r".*(does not exist|unless slotshare-bridge runs) on this host.*\n", "", done.stderr), "", text)
+                        about_this_host = r".*(does not exist|unless slotshare-bridge runs) on this host.*\n"
+                        self.assertEqual(re.sub(about_this_host, "", done.stderr), "", text)
 
     def test_the_example_file(self):
         """It must load on a single host, as it is and with each option that it has as a comment."""
