@@ -43,7 +43,7 @@ static const struct option_row option_rows[] = {
      "(default: $SLOTSHARE_DIR, else /run/slotshare)"},
     {0, OPTION_FLAG, "found", NULL, AT(options.found), 0, 0,
      "found a new cluster with this file: do not wait until all members\n"
-     "have started with the same file. Only on one node: two that are\n"
+     "have started with the same file. Only on one host: two that are\n"
      "founded with different files can exceed limits. On a single host: it\n"
      "has sent nothing yet, so rate limits need not wait"},
     {'l', OPTION_TEXT, "log-level", "L", AT(level), 0, 0,
@@ -77,7 +77,7 @@ static const struct command command = {
         "If FILE has errors, a member of a cluster starts with the text that it has loaded last,\n"
         "and reports that as a problem.\n"
         "\n"
-        "If this node's address, its name or port, or the time of its certificate is not "
+        "If this host's address, its name or port, or the time of its certificate is not "
         "available\n"
         "yet, the bridge logs that and retries. If its main loop hangs for a minute, the bridge "
         "logs\n"

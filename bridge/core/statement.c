@@ -83,14 +83,14 @@ const char *statement_refusal(const struct statement *statement, const struct co
     if (message->done || message->id == statement->id || message->id == statement->previous_id ||
         is_outdated(core, message->epoch, message->term) ||
         taker_bit(message->taker, message->takers, core->self) == 0) {
-        return "this node is no member";
+        return "this host is no member";
     }
     if (members_change(core)) {
         return "a change of the members is not committed yet";
     }
     if (core->member.leaving || core_has_minority_leader(core, now) ||
         (core->holds && !core_in_session(core, now))) {
-        return "this node has no session";
+        return "this host has no session";
     }
     return has_holder(core, message) ? NULL : "no member that sends mail is in contact";
 }

@@ -30,11 +30,11 @@ function showWaits(facts) {
   const rows = entries.map(entry => [[entry.kind, entry.about], counterLink(entry.about),
     [entry.level !== "note" && make("b", {class: entry.level}, `${LEVELS[entry.level]}: `),
       entry.kind === "override" ? "No mail waits. " : entry.since > 0 && `Since ${when(entry.since)}: `,
-      sentence(entry.plain ? "full" : entry.cost || entry.what), line("quiet", causeOf(entry.about, changes.changes))],
+      sentence(entry.cost || entry.what), line("quiet", causeOf(entry.about, changes.changes))],
     use(entry.about), entry.wait_ms > 0 ? duration(entry.wait_ms / 1000) : "–", number(refusedLately(status, entry.about)),
     full.get(entry.about) > 0 ? duration(full.get(entry.about)) : "–"]);
   show("waits", rows.length === 0 ? note(mailSentence(status.mail) ? "No delivery waits for a slot now. The queued mail is above." : "No limit holds mail back.") : table("What waits",
-    ["receiver", "why, and until when", "#in use", "#longest wait of a process", "#held back here per minute", "#full today"], rows),
+    ["receiver", "why, and until when", "#in use", "#longest wait of a process", "#delays here per minute", "#full today"], rows),
   ofKind(status, "more").map(entry => note(sentence(entry.text))));
 }
 
@@ -60,8 +60,9 @@ function showToday({counters, since, error}) {
   show("today", note(error ?? `${least}${counted(full.length, "limit")} ${full.length === 1 ? "was" : "were"} full since ` +
     `${when(since)}${since > startOfDay(0) ? ", when the history of this host begins" : ""}.`),
   full.length > 0 && shortened("full limits", full, shown => table("Full today",
-    ["receiver", "#full for", "#admitted here", "#held back here", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
-      duration(c.full_s), number(c.sent), number(c.refused), c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"]))));
+    ["receiver", "#full for", "#from this host", "#delays here", "#longest wait of a process"], shown.map(c => [c.name, counterLink(c.name),
+      duration(c.full_s), counted(c.sent, /[,-](message|recipient)s$/.exec(c.name)?.[1] ?? "connection"),
+      number(c.refused), c.longest_wait_ms > 0 ? duration(c.longest_wait_ms / 1000) : "–"]))));
 }
 
 function showCounters(status) {
@@ -71,7 +72,7 @@ function showCounters(status) {
   show("counters", find && note(make("a", {href: addressOf(find)}, `Show the limits of ${find}`)),
     status.counters.length === 0 ? note(find ? "This host has no such counter." : "This host has no slots in use.")
       : shortened("limits", status.counters, shown => table("Limits",
-        ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here", "#held back here per minute"],
+        ["receiver", "remark", "#in use", "#on this host", "#its share", "#processes waiting here", "#delays here per minute"],
         shown.map(c => [c.name, counterLink(c.name), remark(c), usage({...c, in_use: c.cluster_in_use, partial: isPartial(status)}),
           number(c.in_use), number(c.share), number(c.waiting), number(refusedLately(status, c.name))])), status.left_out),
     note(status.left_out > 0 && "Type a part of a name to find the others. ",

@@ -96,9 +96,7 @@ const copyable = (command, label = "Copy") => make("span", {},
 const number = n => n >= 0 ? n.toLocaleString("en") : "–";
 const counted = (n, word) => `${number(n)} ${word}${n === 1 ? "" : "s"}`;
 const sum = list => list.reduce((all, n) => all + Math.max(n ?? 0, 0), 0);
-/* The bridge's texts keep the word "node" for scripts. As text_say_host(). */
-const sayHost = text => text.replace(/\b(this|that|a|each|other|another|the|all|any|no|new) node(?=s?([ ,;:.']|$))/gi, "$1 host");
-const sentence = text => text && sayHost(text) + (/[.!?]$/.test(text) ? "" : ".");
+const sentence = text => text && text + (/[.!?]$/.test(text) ? "" : ".");
 /* Names keep their case, so this is only for texts that begin with a word. */
 const capital = text => text.replace(/^[a-z](?=[a-z]*([ ,;:]|$))/, letter => letter.toUpperCase());
 const listed = names => new Intl.ListFormat("en").format(names);
@@ -180,14 +178,14 @@ const LEVELS = {critical: "Urgent", warning: "Warning", note: "Note"};
 const isAboutLimit = entry => ["mail-waits", "override", "more"].includes(entry.kind);
 
 const adviceOf = ({advice, command}) =>
-  (advice || command) && note(command ? [advice && `${capital(sayHost(advice))}: `, copyable(command)] : sentence(capital(advice)));
+  (advice || command) && note(command ? [advice && `${capital(advice)}: `, copyable(command)] : sentence(capital(advice)));
 
 function tasks(entries) {
   return make("ol", {class: "tasks", role: "list"}, entries.map(entry =>
     make("li", {class: "card", "data-level": entry.level, "data-key": [entry.kind, entry.node, entry.about]},
-      make("p", {}, make("b", {class: entry.level}, `${LEVELS[entry.level] ?? entry.level}: `), make("b", {}, entry.plain || sayHost(entry.what)),
+      make("p", {}, make("b", {class: entry.level}, `${LEVELS[entry.level] ?? entry.level}: `), make("b", {}, entry.what),
         entry.since > 0 && make("span", {}, ` since ${when(entry.since)} (${duration(Math.max(0, clock.now - entry.since))})`)),
-      !entry.plain && entry.cost && make("p", {}, sentence(capital(entry.cost))), adviceOf(entry))));
+      entry.cost && make("p", {}, sentence(capital(entry.cost))), adviceOf(entry))));
 }
 
 function authorOf({kind, user, nodes, how}) {

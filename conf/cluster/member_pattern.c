@@ -50,12 +50,12 @@ void parse_member_pattern(struct parse *parse, const char *name, const char *url
     if (name_normalize_binding(name, join.name, SLOTSHARE_BINDING_MAX) <= 0 ||
         strchr(strchr(join.name, '*') + 1, '*') != NULL) {
         parse_error(parse,
-                    "member %s: write one \"*\" in the name of nodes that may join by themselves",
+                    "member %s: write one \"*\" in the name of hosts that may join by themselves",
                     name);
     } else if (strlen(url) > CONF_URL_MAX || !expand_url_wildcard(url, "1", 1, example) ||
                !value_url_uses_tls(example)) {
         parse_error(parse,
-                    "%s is not an address of nodes that may join by themselves: write "
+                    "%s is not an address of hosts that may join by themselves: write "
                     "tls+tcp://HOST:PORT, with \"*\" for the part of the name that differs. They "
                     "need TLS, because a certificate proves their name",
                     url);

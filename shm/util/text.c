@@ -327,27 +327,3 @@ struct short_text text_hex(uint64_t number) {
     (void)snprintf(out.text, sizeof out.text, "%016" PRIx64, number);
     return out;
 }
-
-/* Only after these, because a host, a program and a section can have the name "node", too. */
-static bool follows_determiner(const char *text, const char *word) {
-    static const char *const before[] = {"this ", "that ", " a ",  "each ", "other ",
-                                         "the ",  "all ",  "any ", " no ",  "new "};
-    for (size_t i = 0; i < sizeof before / sizeof *before; i++) {
-        const size_t length = strlen(before[i]);
-        if ((size_t)(word - text) >= length && strncasecmp(word - length, before[i], length) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
-char *text_say_host(char *text) {
-    static const char host[] = {'h', 'o', 's', 't'};
-    for (char *at = text; (at = strstr(at, "node")) != NULL; at += sizeof host) {
-        const char *end = at + sizeof host + (at[sizeof host] == 's');
-        if (follows_determiner(text, at) && strchr(" ,;:.'", *end) != NULL) {
-            memcpy(at, host, sizeof host);
-        }
-    }
-    return text;
-}

@@ -103,7 +103,3 @@ json_t *text_json_if_nonempty(const char *in);
 /** Return the absolute path of a configuration file, as the segment stores it. It is valid until
  * the next call. NULL: there is none */
 const char *text_full_path(const char *path);
-
-/** Say "host" for "node" in a sentence for a terminal. Other output keeps the word, because scripts
- * may look for it. @return text */
-char *text_say_host(char *text);

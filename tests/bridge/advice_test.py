@@ -268,7 +268,7 @@ class SingleHost(Case):
         poll("its history, by the name of the host", lambda: type_on(node, f"slotshare history {HOST}")[0] == 0 or worker.take() < 0)
         for command in ("slotshare history", f"slotshare history {HOST}"):
             lines = on_terminal(node, command)
-            self.assertRegex("\n".join(lines), r"(?s)ADMITTED +HELD .*\nADMITTED: connections")
+            self.assertRegex("\n".join(lines), r"(?s)CONNECTIONS +DELAYS .*\nA connection can carry")
             self.assertLessEqual(max(map(len, lines)), 80)
             self.assertRegex(self.succeeds(node, command), "SENT +REFUSED ")
 
@@ -470,8 +470,8 @@ class Members(Case):
         for node in (two, three):
             poll("the advice", lambda node=node: node.name in [
                 entry["node"] for entry in problems(one, "down", "no majority is in contact here: start it")])
-        appears(one, "no-session", "needs a majority")
-        self.assertIn("no session", self.succeeds(one, poll("explain", lambda: (
+        appears(one, "no-session", "more than half")
+        self.assertIn("no contact with the cluster", self.succeeds(one, poll("explain", lambda: (
             workers[0].take_all(), re.search("why: (slotshare status)", explain(one)))[1])[1]))
         workers[0].give_back()
         two.start()
@@ -535,8 +535,10 @@ class Members(Case):
         one.write_config(cluster.config_of(one, limit(12) + limit(3, "other.example")))
         self.succeeds(one, "slotshare reload --all --wait 150")
         poll("the advice", lambda: "copy the file of the member that has sent it" in self.succeeds(two, "slotshare status"))
-        poll("the member", lambda: "  sent by    mta1\n" in self.succeeds(two, "slotshare status"))
-        two.write_config(cluster.config_of(two, limit(12) + limit(3, "other.example")))
+        poll("the member", lambda: "  sent by    mta1; change limits there, with: slotshare reload --all\n" in self.succeeds(two, "slotshare status"))
+        edit(one, "= 12", "= 13")
+        self.succeeds(one, "slotshare reload --all --wait 150")
+        two.write_config(cluster.config_of(two, limit(13) + limit(3, "other.example")))
         self.assertNotIn("outdated", self.succeeds(two, "slotshare status"))
         self.succeeds(two, "slotshare reload --all --wait 150")
 

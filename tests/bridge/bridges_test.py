@@ -326,7 +326,7 @@ class Trace(unittest.TestCase):
                 follower.reboot()
                 follower.start()
                 wait_for("a coordinator", cluster.coordinator)
-                return logged('vote member=mta. reason="this node has just started" rule=8')
+                return logged('vote member=mta. reason="this host has just started" rule=8')
             wait_for("a vote", vote)
 
 
@@ -503,7 +503,7 @@ class Refusals(unittest.TestCase):
         def told():
             code, out, _ = odd.ask("reload", "--wait", "0")
             self.assertEqual(code, 75)
-            return "mta1 (founded the cluster, as this node did: see founded_twice" in out
+            return "mta1 (founded the cluster, as this host did: see founded_twice" in out
         wait_for("why it waits", told)
         workers.pop().close()
         odd.kill()

@@ -342,7 +342,7 @@ class Drained(Case):
                      victim.ask("status")[1])
             self.assertFalse(workers[2].take())
             self.assertFalse(free.take())
-            self.assertRegex(victim.ask("explain", *HOST)[1], "because +this node is drained")
+            self.assertRegex(victim.ask("explain", *HOST)[1], "because +this host is drained")
             self.assertEqual(victim.status()["epoch"], 1)
             ended = workers[2].shed()[0] + free.shed()[0]
             self.assertGreaterEqual(ended, 3)
@@ -382,7 +382,7 @@ class Drained(Case):
             self.assertEqual(code, 0, out)
             code, _, errors = self.change(b, "drain")
             self.assertEqual(code, REFUSED)
-            self.assertIn("last node", errors)
+            self.assertIn("last host", errors)
             cluster.take_until([workers[1]], 12, 12)
             self.assertEqual(self.change(a, "drain", "--node", "nobody")[0], REFUSED)
 

@@ -130,7 +130,7 @@ class Night(unittest.TestCase):
         for node in (mta2, mta3):
             self.answers(node, r"^\S+: .*mail (WAITS|waits since).*1 is kept for mta5, which is down",
                          *shlex.split(waits["command"])[1:3])
-        self.answers(mta3, "mta4 runs, but this node does not hear it", "explain", "--host", FULL)
+        self.answers(mta3, "mta4 runs, but this host does not hear it", "explain", "--host", FULL)
         self.answers(mta2, rf"^webmail: mail WAITS for another limit.*: slotshare explain host:{FULL} --name mta2 ", "explain", "webmail")
         self.answers(mta2, rf"^{FULL}: mail WAITS", "explain", FULL, "--server", self.nowhere.removeprefix("tcp://"))
 
@@ -189,7 +189,7 @@ class Night(unittest.TestCase):
         self.everywhere("files-differ", rf'^mta3 has another file since .*{FULL}.* 6 -> 60; no limit can rise')
         self.everywhere("override", "closed by the limit 0")
         self.answers(mta2, r"^\S+: mail WAITS.*; no limit can rise while mta3 has another file", "explain", "--host", FULL)
-        self.answers(mta4, "6 -> 60\n +waiting: not all nodes have this file", "changes")
+        self.answers(mta4, "6 -> 60\n +waiting: not all hosts have this file", "changes")
         self.assertRegex(mta4.ask("override", "set", "20", "--host", BLUE, "--for", "1h", "--wait", "0")[1],
                          r"mta3 \(behind a cut link\)(.*\n)+the limit rises from 0 to 20 when ")
         self.answers(mta2, r"^\S+: mail .*; \d+ still applies, although it was set to 20 by .*mta3 \(has another file\)",

@@ -121,7 +121,7 @@ class InACluster(Case):
             self.assertEqual(self.page.run("document.images.length"), 0)
 
             # What was full today is known on each node.
-            self.see("#today", r"^1 limit was full .* mx.example.com host \d+ (s|min) 0 0 ", want)
+            self.see("#today", r"^1 limit was full .* mx.example.com host \d+ (s|min) 0 connections 0 ", want)
             def was_full(node: Node) -> bool:
                 want()
                 return re.search(r"\nhost:mx.example.com +6 .* \d+[sm]\n", node.ask("history")[1]) is not None

@@ -603,8 +603,8 @@ class NewNodes(Case):
             wait_for("why they wait", lambda: a.says("mta3 (has another file)"))
             self.assertIn("mta3 (has another file)", self.open_segment(a))
             status = b.ask("status")[1]
-            self.assertIn("nothing yet: a new node", status)
-            self.assertRegex(status, "^CRITICAL .*this new node has no limits yet since .*; it waits for ")
+            self.assertIn("nothing yet: a new host", status)
+            self.assertRegex(status, "^CRITICAL .*this new host has no limits yet since .*; it waits for ")
             self.assertEqual(b.ask("status", "--check")[0], 2)
             c.kill()
             self.assertNotIn("there is no such segment yet", self.open_segment(c))
@@ -670,7 +670,7 @@ class State(Case):
             other.kill()
             shutil.copy(os.path.join(other.state, "mta2.committed"),
                         os.path.join(node.state, "mta1.committed"))
-            self.refused(node, "is the state of node mta2")
+            self.refused(node, "is the state of host mta2")
             with open(os.path.join(node.state, "mta1.committed"), "r+b") as file:
                 file.seek(200)
                 file.write(b"\0")

@@ -81,7 +81,7 @@ class See(unittest.TestCase):
                 workers[1].take()
                 workers[2].take()
                 out = shmstat(mta1, "--counter", COUNTER)[1]
-                return re.search(r"\nwaiting for +(?s:.*)3 nodes want slots and there are 2: they "
+                return re.search(r"\nwaiting for +(?s:.*)3 hosts want slots and there are 2: they "
                                  r"take turns", out)
             wait_for("a turn", hungry)
 
@@ -113,7 +113,7 @@ class See(unittest.TestCase):
                 status, out, errors = mta3.ask("explain", "--host", "mx.example.com")
                 self.assertEqual((status, errors), (0, ""))
                 return (re.search(r"\nmta1 +2 +\d +\d +\S+s +connected .*\nmta2 +0 ", out) and
-                        re.search(r"\n(waiting for)? +3 nodes want slots and there are 2: ", out))
+                        re.search(r"\n(waiting for)? +3 hosts want slots and there are 2: ", out))
             wait_for("an explanation", explained)
             status, out, errors = mta1.ask("explain", "--json", "--host", "mx.example.com")
             found = json.loads(out)
@@ -183,8 +183,8 @@ class See(unittest.TestCase):
         terminal.until_matches(rf"^{COUNTER} +0 ")
         terminal.until_matches(r" peers mta2 \S+s, mta3 silent ")
         terminal.type("n")
-        terminal.until_matches(rf"5 nodes 3   6 events  of {COUNTER}$")
-        terminal.until_matches(r"^NODE IN USE SHARE WANTS OLDEST STATE +ROLE +SILENT$")
+        terminal.until_matches(rf"5 hosts 3   6 events  of {COUNTER}$")
+        terminal.until_matches(r"^HOST IN USE SHARE WANTS OLDEST STATE +ROLE +SILENT$")
         terminal.until_matches(r"^mta1 +0 .* this node ")
         terminal.until_matches(r"^WAITING FOR\nmta3 is lost: only its reserve is kept ")
         terminal.type("5")

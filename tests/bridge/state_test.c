@@ -204,7 +204,7 @@ static void of_another_node(void **arg) {
     state_close(state);
     state = open_as(place, "mta2", "east");
     assert_int_equal(load(place, state, STATE_COMMITTED, &saved), -1);
-    assert_non_null(strstr(place->error, "is the state of node mta1 in cluster east"));
+    assert_non_null(strstr(place->error, "is the state of host mta1 in cluster east"));
     state_close(state);
     state = open_as(place, "mta1", "west");
     assert_int_equal(load(place, state, STATE_COMMITTED, &saved), -1);

@@ -414,7 +414,7 @@ TEST(all_errors_in_one_pass_in_the_order_of_the_lines) {
         "[frobnicate]\n"
         "anything\n",
         "1: option \"stray\" is before the first section: put it under one\n"
-        "3: this node, \"nobody\", is not in the member list: add \"member nobody = "
+        "3: this host, \"nobody\", is not in the member list: add \"member nobody = "
         "tls+tcp://HOST:PORT\" to [cluster], or set the right name in [node]\n"
         "4: slots = few: write a number from 1 to 1048576\n"
         "6: tcp://h is not an address: it has no port; write tcp://HOST:PORT or "

@@ -45,15 +45,15 @@ TEST(replication) {
 TEST(members) {
     const struct support_wrong rows[] = {
         {"[node]\nname = z\n" PLAIN "member a = tcp://h:1\n",
-         "2: this node, \"z\", is not in the member list: add \"member z = tls+tcp://HOST:PORT\" "
+         "2: this host, \"z\", is not in the member list: add \"member z = tls+tcp://HOST:PORT\" "
          "to "
          "[cluster], or set the right name in [node]\n"},
         {"[cluster]\n[node]\nname = a\n",
          "1: [cluster] has no member that holds slots: add \"member NAME = tls+tcp://HOST:PORT\" "
-         "lines, one for each node\n"},
+         "lines, one for each host\n"},
         {PLAIN "witness a = tcp://h:1\n[node]\nname = a\n",
          "1: [cluster] has no member that holds slots: add \"member NAME = tls+tcp://HOST:PORT\" "
-         "lines, one for each node\n"},
+         "lines, one for each host\n"},
         {CLUSTER "member b = tcp://i:1\nwitness b = tcp://j:1\n",
          "8: member \"b\" is listed twice, first in line 7: names must differ\n"},
         {CLUSTER "member B = tcp://H.:01\n", "7: member \"B\" has the same address as \"a\" (line "
@@ -76,7 +76,7 @@ TEST(a_node_that_took_the_name_of_its_host) {
     host[strcspn(host, ".")] = '\0';
     (void)snprintf(
         errors, sizeof errors,
-        "2: this node, \"%s\" (from the host's name), is not in the member list: add "
+        "2: this host, \"%s\" (from the host's name), is not in the member list: add "
         "\"member %s = tls+tcp://HOST:PORT\" to [cluster], or set the right name in [node]\n",
         host, host);
     support_errors("\n" PLAIN "member not-this-host = tcp://h:1\n", errors);
@@ -243,7 +243,7 @@ TEST(plain) {
 
 #define TLS "certificate = /c\nkey = /k\nca = /a\n" /* three lines */
 #define NEEDS_NAME                                                                                 \
-    "is not an address of nodes that may join by themselves: write tls+tcp://HOST:PORT, with "     \
+    "is not an address of hosts that may join by themselves: write tls+tcp://HOST:PORT, with "     \
     "\"*\" for the part of the name that differs. They need TLS, because a certificate proves "    \
     "their name\n"
 
@@ -253,7 +253,7 @@ TEST(joins) {
     const struct support_wrong rows[] = {
         {"[node]\nname = a\n[cluster]\nmember a = tls+tcp://h:1\n" TLS
          "member m*-* = tls+tcp://m*:1\nmember m* = tcp://m*:1\nmember m* = tls+tcp://m*\n",
-         "8: member m*-*: write one \"*\" in the name of nodes that may join by themselves\n"
+         "8: member m*-*: write one \"*\" in the name of hosts that may join by themselves\n"
          "9: tcp://m*:1 " NEEDS_NAME "10: tls+tcp://m* " NEEDS_NAME},
     };
     const struct {

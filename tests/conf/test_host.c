@@ -33,7 +33,7 @@ TEST(one_that_is_no_name) {
         char errors[128];
         host = bad[i];
         (void)snprintf(errors, sizeof errors,
-                       "0: this host's name (\"%s\") cannot be the node's name: write name = in "
+                       "0: this host's name (\"%s\") is not valid for slotshare: write name = in "
                        "[node]\n",
                        i == 3 ? "a b" : "");
         support_errors("[cluster]\ntls = off\ninsecure = yes\nmember a = tcp://h:1\n", errors);

@@ -21,7 +21,7 @@ tests:
             exp_annotations:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#down"
               summary: mta5 is down
-              description: "start it; or: remove. What it costs, on any node: slotshare status"
+              description: "start it; or: remove. What it costs, on any host: slotshare status"
 
   - interval: 1m
     name: a limit that refuses connections now and then, but is full in no sample; and one that refused once
@@ -43,7 +43,7 @@ tests:
             exp_annotations:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitfull"
               summary: host:a has refused connections for 10 minutes, so mail waits
-              description: "To see why, run on any node: slotshare explain 'host:a'"
+              description: "To see why, run on any host: slotshare explain 'host:a'"
 
   - interval: 1m
     name: a limit that is full on two nodes; and one with room, whose slots move
@@ -65,7 +65,7 @@ tests:
             exp_annotations:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitfull"
               summary: host:a has refused connections for 10 minutes, so mail waits
-              description: "To see why, run on any node: slotshare explain 'host:a'"
+              description: "To see why, run on any host: slotshare explain 'host:a'"
 
   - interval: 1m
     name: overrides and drains

@@ -55,7 +55,7 @@ class Cluster(Case):
     def test_text(self):
         status, out, errors = self.call(SHMSTAT)
         self.assertEqual((status, errors), (0, ""))
-        self.assertRegex(out, r"\nnode         mta1\nbridge       alive\n"
+        self.assertRegex(out, r"\nhost         mta1\nbridge       alive\n"
                               r"session      valid, (1h 0m|59m \d+s) left\ncoordinator  mta2\n"
                               r"peers        mta2 \S+s, mta3 silent 1\d+s, mta4 no contact\n")
         self.assertRegex(out, r"\nMEMBER  STATE       ROLE         SILENT  URL\n"
@@ -68,7 +68,7 @@ class Cluster(Case):
         """Without an answer from the bridge, the segment is shown, and why the rest is missing."""
         status, out, errors = self.call(SHMSTAT, "--counter", COUNTER)
         self.assertEqual((status, errors), (0, ""))
-        self.assertRegex(out, r"\nnodes are not known: \S+slotshare.admin: no slotshare-bridge "
+        self.assertRegex(out, r"\nhosts are not known: \S+slotshare.admin: no slotshare-bridge "
                               r"serves a segment of this name there ")
         self.assertEqual(self.json()["answered"], False)
         for words in (["--from", "mta2"], ["--events"]):

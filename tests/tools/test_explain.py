@@ -403,7 +403,7 @@ class Named(Case):
         self.assertEqual(self.call(SLOTSHARE, *found[1].split())[0], 0)
         self.assertIn("mail flows", self.ask("yahoo.com"))
         self.call(SLOTSHARE, "drain")
-        self.assertEqual(self.ask("yahoo.com"), "yahoo.com: mail WAITS: this node is drained, and gets "
+        self.assertEqual(self.ask("yahoo.com"), "yahoo.com: mail WAITS: this host is drained, and gets "
                                                 "no new slots; end that: slotshare resume")
 
     def test_advice_raises_what_was_asked_about(self) -> None:

@@ -59,7 +59,7 @@ class Display(Live):
                      "owners 0 of ", "slots 0 of ", "counters 1 of "):
             self.assertIn(part, words)
         self.assertRegex(text, r"\n  1 counters 0   2 owners 0   3 slots 0   4 members 0  "
-                               r" 5 nodes   6 events  \(1 idle hidden\)\n")
+                               r" 5 hosts   6 events  \(1 idle hidden\)\n")
         self.quit(terminal)
 
     def test_views(self):
@@ -83,7 +83,7 @@ class Display(Live):
             terminal.until_matches(r"^MEMBER +STATE ROLE SILENT URL\n nothing to show")
             terminal.type("1")
             terminal.until_matches(r"^COUNTER +IN USE SHARE LIMIT CLUSTER ")
-        for title in ("PROCESS", "COUNTER +PROCESS", "MEMBER", "NODE", " *TIME", "COUNTER +IN USE"):
+        for title in ("PROCESS", "COUNTER +PROCESS", "MEMBER", "HOST", " *TIME", "COUNTER +IN USE"):
             terminal.type("\t")
             terminal.until_matches(rf"^{title} ")
         self.quit(terminal)
@@ -107,7 +107,7 @@ class Display(Live):
         terminal.until_matches(rf"^{COUNTER} +2 ")
         terminal.until_matches(r"^domain:other.example +1 ")
         terminal.type(DOWN + "\r")
-        terminal.until_matches(r"3 slots 3   4 members 0   5 nodes   6 events  of domain:other.example$")
+        terminal.until_matches(r"3 slots 3   4 members 0   5 hosts   6 events  of domain:other.example$")
         text = terminal.until_matches(rf"^domain:other.example +slotshare +{holders[2].pid} ")
         self.assertNotIn(COUNTER, text)
         terminal.type(ESCAPE)

@@ -282,7 +282,7 @@ class Override(Case):
         self.assertEqual(self.take(), FULL)
         self.assertEqual(self.take("--host", "unlimited.example"), FULL)
         why = self.explain()
-        self.assertIn("this node is drained", why["reason"])
+        self.assertIn("this host is drained", why["reason"])
         self.assertEqual(self.counter()["excess"], 1)
         self.assertTrue(self.json()["segment"]["drained"])
         self.assertIn("(DRAINED: takes no new slots)", self.call(SHMSTAT)[1])

@@ -44,10 +44,10 @@ static const struct option_row option_rows[] = {
      "also show idle counters: those without slots, without waiting\n"
      "threads, and without requests since the last reading"},
     {0, OPTION_TEXT, "counter", "NAME", AT(counter), 0, 0,
-     "show one counter, and the processes and nodes that hold its slots"},
-    {0, OPTION_TEXT, "from", "NODE", AT(from), 0, 0,
-     "show what another node of the cluster held a moment ago; values\n"
-     "that only that node knows are '-'"},
+     "show one counter, and the processes and hosts that hold its slots"},
+    {0, OPTION_TEXT, "from", "HOST", AT(from), 0, 0,
+     "show what another host of the cluster held a moment ago; values\n"
+     "that only that host knows are '-'"},
     {'e', OPTION_FLAG, "events", NULL, AT(events), 0, 0,
      "print recent events from the log of this host's bridge; with --idle,\n"
      "also those of the level debug"},
@@ -220,7 +220,7 @@ static const struct command command_show = {
     .options = option_rows,
     .more_help = print_extended_help,
     .exits = "  0      shown\n"
-             "  1      there is no such counter (--counter), or no such node (--from)\n"
+             "  1      there is no such counter (--counter), or no such host (--from)\n"
              "  64     wrong usage\n"
              "  69     the segment is missing, removed, damaged, or of another version; or the\n"
              "         bridge, which --from and --events need, does not answer\n"

@@ -43,7 +43,7 @@ void print_line(FILE *out, const char *format, ...) {
     va_start(values, format);
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
-    fprintf(out, "%s\n", text_make_printable(terminal_width(out) > 0 ? text_say_host(text) : text));
+    fprintf(out, "%s\n", text_make_printable(text));
 }
 
 void print_wrapped(int indent, const char *format, ...) {
@@ -53,8 +53,7 @@ void print_wrapped(int indent, const char *format, ...) {
     (void)vsnprintf(text, sizeof text, format, values);
     va_end(values);
     const int columns = terminal_width(stdout);
-    text_wrap(stdout, text_make_printable(columns > 0 ? text_say_host(text) : text),
-              columns > 0 ? columns : INT_MAX, 0, indent);
+    text_wrap(stdout, text_make_printable(text), columns > 0 ? columns : INT_MAX, 0, indent);
 }
 
 const char *user_name(void) {
@@ -484,15 +483,15 @@ static void print_limit_until_commit(const struct ask *ask, const struct conf_ov
     json_decref(status);
     if (raised) {
         print_line(stdout,
-                   "the limit is %s already on the nodes that run; the commit waits for the others",
+                   "the limit is %s already on the hosts that run; the commit waits for the others",
                    text_limit(override->limit).text);
     } else if (rises) {
         print_line(stdout,
                    "the limit rises from %s to %s when the members have agreed; a small limit "
-                   "also waits for a node that is down",
+                   "also waits for a host that is down",
                    text_limit(before).text, text_limit(override->limit).text);
     } else if (override->limit >= 0) {
-        print_line(stdout, "%s until %s on each node that is in contact with this one",
+        print_line(stdout, "%s until %s on each host that is in contact with this one",
                    override->limit == 0 ? "mail is stopped"
                    : from != NULL       ? "the new limit applies"
                                         : "if the limit is lower, it applies",

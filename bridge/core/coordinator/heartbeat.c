@@ -550,7 +550,7 @@ void coordinator_on_heartbeat(struct core *core, uint64_t now,
         core->stats.ignored++;
         refuse_join(
             core, heartbeat, 31,
-            "it has counters that this node has no limit for, or that do not fit into its table");
+            "it has counters that this host has no limit for, or that do not fit into its table");
         return;
     }
     uint64_t since = heartbeat->sequence - peer->lead.sequence;

@@ -174,14 +174,14 @@ static struct change_status file_change_status(struct listing *listing, json_t *
                                   limit ? "" : "by a later file, which may keep some of it", "");
     }
     if (daemon->conf->clustered && member == NULL && (!shared || !committed)) {
-        return make_change_status("ended", "that node is no member", "");
+        return make_change_status("ended", "that host is no member", "");
     }
     if (!committed && (!contact || digest != daemon->configs.committed.digest)) {
         if (!contact || !listing->agreed) {
             const bool known = contact || problem_list_find(&daemon->status.problems,
                                                             "files-differ", node, NULL) != NULL;
             return make_change_status("waiting",
-                                      known ? "not all nodes have this file" : "no contact with ",
+                                      known ? "not all hosts have this file" : "no contact with ",
                                       known ? "" : node);
         }
         return status_of_uncommitted_change(listing,

@@ -55,7 +55,7 @@ void admin_answer_files(struct daemon *daemon, const json_t *request, json_t *re
     if (!admin_is_privileged(daemon->admin)) {
         admin_refuse(reply, "only root and the user of the bridge may read its files");
     } else if (committed->conf == NULL) {
-        admin_refuse(reply, "this new node has no committed configuration yet");
+        admin_refuse(reply, "this new host has no committed configuration yet");
     } else if (json_object_set_new(reply, "files",
                                    split_config_into_files(
                                        committed->text, committed->text + committed->file_size)) !=

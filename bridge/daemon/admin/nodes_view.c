@@ -103,7 +103,7 @@ static void add_wait_for_silent_member(const struct daemon *daemon,
     const uint64_t gone = status->protocol.received + daemon_member_expiry_ms(daemon);
     if (status->condition != CONDITION_UNKNOWN && status->condition != CONDITION_DOWN) {
         add_wait_reason(daemon, list, 0,
-                        "%s runs, but this node does not hear it: what it holds is not shown here",
+                        "%s runs, but this host does not hear it: what it holds is not shown here",
                         name);
     } else if (status->contact == CONTACT_NEVER) {
         add_wait_reason(daemon, list, 0,
@@ -168,7 +168,7 @@ static void add_cluster_waits(struct daemon *daemon, int32_t limit, uint32_t wan
     if (limit > 0 && asking > 0 && wanting > (uint32_t)limit) {
         add_wait_reason(
             daemon, list, 0,
-            "%u nodes want slots and there are %d: they take turns of at most %u s, and a slot "
+            "%u hosts want slots and there are %d: they take turns of at most %u s, and a slot "
             "moves when its connection ends",
             wanting, (int)limit, daemon->timers.rotation / 1000);
     }

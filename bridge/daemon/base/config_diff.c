@@ -20,27 +20,27 @@ static bool was_committed_without_us(const struct daemon *daemon, const struct m
 }
 
 #define DIFFERS                                                                                    \
-    "its configuration file differs from this node's: nothing is committed until all members "     \
+    "its configuration file differs from this host's: nothing is committed until all members "     \
     "have the same file"
 
 /* difference: NULL: unknown. */
 static const char *explain_config_mismatch(bool twice, bool foreign, const char *difference,
                                            bool same) {
     if (twice) {
-        return "this node and that one have committed different files as one epoch (both were "
+        return "this host and that one have committed different files as one epoch (both were "
                "started with --found, or one was declared dead while it was alive): limits can be "
                "exceeded. On one of them end the workers and the bridge, remove the segment and "
                "the files in state, copy the other's file there, and start the bridge without "
                "--found";
     }
     if (foreign && same) {
-        return "the files are the same, but this node was removed meanwhile, or restored from a "
+        return "the files are the same, but this host was removed meanwhile, or restored from a "
                "backup. End its workers and bridge, remove the segment and its files in state, and "
-               "start the bridge: it then joins as a new node";
+               "start the bridge: it then joins as a new host";
     }
     if (foreign) {
         return "the cluster has committed that file: copy it from there and reload; until then "
-               "this node keeps to its reserve";
+               "this host keeps to its reserve";
     }
     return difference != NULL ? DIFFERS : DIFFERS "; compare them by 'slotshare status' and diff";
 }

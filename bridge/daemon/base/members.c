@@ -34,8 +34,8 @@ const char *daemon_version_mismatch_hint(const struct daemon *daemon, const stru
     return member->release < daemon->release
                ? "has another file, or runs an earlier version that may not know this change: "
                  "upgrade it"
-               : "has another file, or runs a later version whose change this node may not know: "
-                 "upgrade this node";
+               : "has another file, or runs a later version whose change this host may not know: "
+                 "upgrade this host";
 }
 
 bool daemon_member_state(const struct daemon *daemon, const char *name,

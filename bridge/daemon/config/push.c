@@ -124,7 +124,7 @@ void daemon_push_receive(struct daemon *daemon, const struct member *member,
         log_event(daemon->log, stored ? LOG_LEVEL_NOTICE : LOG_LEVEL_ERROR,
                   stored ? "file_adopted" : "file_not_adopted", "member", member->name,
                   stored ? "note" : "reason",
-                  stored ? "its limits replace those of this node's file, until that changes"
+                  stored ? "its limits replace those of this host's file, until that changes"
                          : error,
                   NULL);
     }

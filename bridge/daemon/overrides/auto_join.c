@@ -94,7 +94,7 @@ static void request_own_membership_again(struct daemon *daemon) {
          (entry->listed == CONF_LISTED_IN_FILE && !in_file)) &&
         node_may_auto_join(daemon->configs.pending.conf, daemon->conf->node, url)) {
         (void)change_member_list(daemon, daemon->conf->node, CONF_LISTED_MEMBER, url,
-                                 "this node returns");
+                                 "this host returns");
     }
 }
 
@@ -113,7 +113,7 @@ static bool remove_overdue_joiners(struct daemon *daemon) {
             memcpy(name, entry->name, sizeof name);
             return change_member_list(
                 daemon, name, CONF_LISTED_IN_FILE, "",
-                "this node has not loaded the same file in time. It can try again in 5 minutes");
+                "this host has not loaded the same file in time. It can try again in 5 minutes");
         }
     }
     return false;
@@ -154,7 +154,7 @@ void daemon_auto_join_tick(struct daemon *daemon) {
         if (should_add_node(daemon, name) &&
             node_may_auto_join(daemon->configs.committed.conf, name, url)) {
             (void)change_member_list(daemon, name, CONF_LISTED_MEMBER, url,
-                                     "this node has connected, and may join by itself");
+                                     "this host has connected, and may join by itself");
         }
     }
 }
@@ -207,7 +207,7 @@ bool daemon_leave_continue(struct daemon *daemon) {
         joins->until = daemon->now + LEAVE_MS;
         /* No file has this node, so the list needs no entry for it, and can drop it when full. */
         joins->removing = change_member_list(daemon, self, CONF_LISTED_IN_FILE, "",
-                                             "the bridge of this node ends");
+                                             "the bridge of this host ends");
         return joins->removing;
     }
     joins->left = !is_member(daemon->configs.committed.conf, self);

@@ -195,7 +195,7 @@ static int32_t apply_local_changes(struct daemon *daemon, const struct conf_chan
     if (merge_into_runtime_changes(changes, new, &before) < 0 ||
         (new->nodes > 0 && conf_node_find(&changes->now, new->node[0].name) == NULL)) {
         config_error_add(&outcome->errors, daemon->config_path,
-                         "out of memory, or too many overrides or changed nodes");
+                         "out of memory, or too many overrides or changed hosts");
     } else {
         propose_config_with_changes(daemon, outcome);
     }
@@ -469,7 +469,7 @@ static const char *validate_drain_request(const struct daemon *daemon, const str
     return member == NULL    ? "there is no such member"
            : member->witness ? "a witness holds no slots"
            : !leaves_a_sending_node(conf, &daemon->changes.now, new->name)
-               ? "it is the last node that takes slots, so no mail would be sent. Stop its workers "
+               ? "it is the last host that takes slots, so no mail would be sent. Stop its workers "
                  "instead"
                : NULL;
 }
@@ -555,7 +555,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     if (!good) {
         admin_refuse(reply,
                      "there is no coordinator with a majority: nothing can be committed. Try "
-                     "again, or on another node; 'slotshare status' says more");
+                     "again, or on another host; 'slotshare status' says more");
     }
     const bool all = field_is_true(request, "all") && new.overrides == 1;
     const bool clears = all || (new.overrides == 1 && new.override->over);
@@ -579,7 +579,7 @@ bool daemon_admin_change(struct daemon *daemon, const json_t *request, json_t *r
     good = good && check_and_fill_in_requested_changes(daemon, &new, reply);
     if (good) {
         const int32_t from =
-            apply_local_changes(daemon, &new, "requested by an operator on this node", outcome);
+            apply_local_changes(daemon, &new, "requested by an operator on this host", outcome);
         (void)json_object_set_new(reply, "from",
                                   !clears && from != LIMIT_UNKNOWN ? json_integer(from) : NULL);
         (void)json_object_set_new(reply, "version",

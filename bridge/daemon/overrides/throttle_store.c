@@ -14,7 +14,7 @@ static uint64_t segment_incarnation_id(const struct daemon *daemon) {
 
 static void log_failure(struct daemon *daemon, const char *event, const char *error) {
     log_event(daemon->log, LOG_LEVEL_WARNING, event, "reason", error, "note",
-              "counters that replies or operators have lowered do not survive a boot of all nodes",
+              "counters that replies or operators have lowered do not survive a boot of all hosts",
               NULL);
 }
 

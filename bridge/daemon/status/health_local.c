@@ -55,7 +55,7 @@ static void add_config_mismatch_problem(const struct daemon *daemon, struct memb
                                         .advice = "correct the file there, then",
                                         .command = "slotshare reload"};
     (void)snprintf(cost, sizeof cost,
-                   "%s%s%sno limit can rise, and no override can end, on any node",
+                   "%s%s%sno limit can rise, and no override can end, on any host",
                    compared ? "there: " : "", difference, compared ? "; " : "");
     problem_add(out, &facts, "%s %s", member->name,
                 *version != '\0' ? version : "has another file");
@@ -89,7 +89,7 @@ static void add_uncommitted_config_problem(struct daemon *daemon, struct problem
                        *who != '\0' ? who : "the coordinator");
         facts =
             (struct problem_facts){.kind = "no-limits", .level = PROBLEM_CRITICAL, .cost = cost};
-        problem_add(out, &facts, "mail is held back, because this new node has no limits yet");
+        problem_add(out, &facts, "mail is held back, because this new host has no limits yet");
     } else if (lasts) {
         conf_describe_differences(configs->committed.conf, configs->pending.conf, changes,
                                   sizeof changes);
@@ -129,7 +129,7 @@ void daemon_state_error(const struct daemon *daemon, char *out, size_t size) {
             out, size,
             "state = %s: this directory was removed, so nothing can be committed. Restore "
             "it and restart the bridge; or end the workers and the bridge, and remove "
-            "the segment: the node then joins as a new one",
+            "the segment: the host then joins as a new one",
             daemon->conf->state);
     }
 }

@@ -7,15 +7,15 @@ enum { WEEK_S = 7 * 86400, HOUR_MS = 3600000 };
 
 static const struct problem_table contended = {
     .name = "contended counters",
-    .when_full = "further ones get only this node's base share",
+    .when_full = "further ones get only this host's base share",
     .advice = "raise counters in [node], and restart the bridge; or count fewer names separately"};
 static const struct problem_table usage = {
     .name = "usage",
-    .when_full = "status and back_off see only this node's use of further counters",
+    .when_full = "status and back_off see only this host's use of further counters",
     .is_record = true};
 static const struct problem_table rates = {
     .name = "reported rates",
-    .when_full = "the other members do not see this node's use of the least used rate limits",
+    .when_full = "the other members do not see this host's use of the least used rate limits",
     .is_record = true};
 static const struct problem_table history = {
     .name = "history", .when_full = "it keeps only the busiest limits", .is_record = true};

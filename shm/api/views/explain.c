@@ -260,7 +260,7 @@ static void format_decision_reason(const struct segment *segment,
     }
     if (!limit->would_admit && caps_node_is_drained(segment)) {
         (void)snprintf(text, size,
-                       "this node is drained: it gets no new slots until 'slotshare resume'; %d "
+                       "this host is drained: it gets no new slots until 'slotshare resume'; %d "
                        "in use here",
                        limit->in_use);
     } else if (limit->limit == SLOTSHARE_UNLIMITED) {

@@ -116,17 +116,17 @@ static const struct view_column member_columns[] = {
     {"role", "ROLE", VIEW_STRING, VIEW_PLAIN, VIEW_ALL, IN_MEMBER(role),
      "coordinator: moves the shares; drained: gets no new slots"},
     {"silent_ms", "SILENT", VIEW_INT64, VIEW_AGE, VIEW_ALL, IN_MEMBER(stat.silent_ms),
-     "time since the last message of the member; -1: none, or this node"},
+     "time since the last message of the member; -1: none, or this host"},
     {"url", "URL", VIEW_CHARS, VIEW_PLAIN, VIEW_ALL, IN_MEMBER(stat.url), "address of its bridge"},
     {"connected", NULL, VIEW_BOOL, VIEW_PLAIN, 0, IN_MEMBER(stat.connected),
-     "1 if a message of the member came within two seconds, or for this node"},
+     "1 if a message of the member came within two seconds, or for this host"},
     {"coordinator", NULL, VIEW_BOOL, VIEW_PLAIN, 0, IN_MEMBER(stat.coordinator),
      "1 for the coordinator"},
 };
 
 /* In the answers of the bridge. */
 static const struct view_column node_columns[] = {
-    {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "name of the member"},
+    {"name", "HOST", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "name of the member"},
     {"in_use", "IN USE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
      "slots held, of the chosen counter or of all"},
     {"share", "SHARE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
@@ -140,7 +140,7 @@ static const struct view_column node_columns[] = {
     {"session", NULL, VIEW_MEMBER_BOOL, VIEW_PLAIN, VIEW_JSON, 0,
      "whether it has a session; without one it uses only its reserve"},
     {"silent_ms", "SILENT", VIEW_MEMBER_NUMBER, VIEW_AGE, VIEW_ALL, 0,
-     "time since its last message; -1: none, or this node"},
+     "time since its last message; -1: none, or this host"},
 };
 
 static const struct view_column event_columns[] = {
@@ -185,7 +185,7 @@ static const struct view_column segment_columns[] = {
             "time until the session ends; negative: since then; 0 on a single host"),
     SEGMENT("coordinator", VIEW_CHARS, stat.coordinator, "name of the coordinator; empty: unknown"),
     SEGMENT("drained", VIEW_BOOL, stat.drained,
-            "whether an operator drained this node, so that it gets no new slots"),
+            "whether an operator drained this host, so that it gets no new slots"),
     {"bridge_alive", NULL, VIEW_BOOL, VIEW_PLAIN, 0, IN_SEGMENT(stat.bridge_alive),
      "1 when a bridge serves the segment"},
 };

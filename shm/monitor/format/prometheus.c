@@ -130,7 +130,7 @@ static void write_segment_info_metric(FILE *out, enum metrics_format format,
                                  : "# TYPE slotshare_segment_info gauge\n"
                                    "# HELP slotshare_segment_info ",
           out);
-    fputs("The segment, and this node.\nslotshare_segment_info{name=", out);
+    fputs("The segment, and this host.\nslotshare_segment_info{name=", out);
     metrics_write_label(out, segment->name);
     fputs(",node=", out);
     metrics_write_label(out, segment->node);

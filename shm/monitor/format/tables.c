@@ -57,14 +57,10 @@ static void print_word_wrapped(FILE *out, const char *label, const struct proble
     char line[PROBLEM_TEXT_MAX];
     char text[PROBLEM_TEXT_MAX + 16];
     words.command[0] = '\0';
-    if (problem->plain[0] != '\0') {
-        memcpy(words.what, problem->plain, sizeof words.what);
-        words.cost[0] = '\0';
-    }
     problem_format(&words, line);
     (void)snprintf(text, sizeof text, "%s: %s%s", label, line,
                    problem->command[0] != '\0' ? ":" : "");
-    text_wrap(out, text_say_host(text), columns, 0, INDENT);
+    text_wrap(out, text, columns, 0, INDENT);
     if (problem->command[0] != '\0') {
         memcpy(words.command, problem->command, sizeof words.command);
         fprintf(out, "%*s%s\n", 2 * INDENT, "", text_make_printable(words.command));
@@ -97,7 +93,7 @@ bool tables_show_views(FILE *out, const struct snapshot *snapshot, unsigned view
         }
         good = is_unknown || print_view_as_table(out, snapshot, (enum view_name)name);
         if (is_unknown && problem[0] != '\0' && snapshot->segment.stat.clustered) {
-            fprintf(out, "\nnodes are not known: %s\n", problem);
+            fprintf(out, "\nhosts are not known: %s\n", problem);
         }
         if (name == VIEW_COUNTERS && snapshot->idle > 0) {
             fprintf(out, "(%zu idle; --idle shows %s)\n", snapshot->idle,

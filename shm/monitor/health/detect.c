@@ -73,7 +73,16 @@ void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, in
 
 void problem_write_when_rate_admits(FILE *out, int64_t retry_ms, int unused) {
     fprintf(out, "; the next can begin %s%s", text_time_from_now(retry_ms).text,
-            unused > 0 ? ", unless another node has some left" : "");
+            unused > 0 ? ", unless another host has some left" : "");
+}
+
+/* Slots that are on their way between hosts are of no interest then. */
+static bool is_simply_full(const struct snapshot *snapshot, const struct counter_row *row) {
+    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
+    return row->stat.seconds == 0 && row->stat.limit > 0 &&
+           2 * row->stat.cluster_in_use > row->stat.limit && !row->overridden && !row->closed &&
+           !segment->drained && (!segment->clustered || segment->session) &&
+           status_file_find_problem(snapshot->status_file, "down", NULL, NULL) == NULL;
 }
 
 /* Write "5 of 5 in use, override until 07:38". */
@@ -81,6 +90,10 @@ static void write_limit_usage(FILE *out, const struct snapshot *snapshot,
                               const struct counter_row *row) {
     const struct slotshare_counter_stat *stat = &row->stat;
     char kept[PROBLEM_PART_MAX];
+    if (stat->cluster_in_use < stat->limit && is_simply_full(snapshot, row)) {
+        fputs("full", out);
+        return;
+    }
     if (row->closed) {
         fputs(row->cause_text, out);
     } else if (stat->limit == 0) {
@@ -125,15 +138,6 @@ void problem_add_overridden(struct problem_list *out, const char *counter, const
     problem_add(out, &facts, "%s has another limit than in the file", counter);
 }
 
-/* Slots that are on their way between hosts are of no interest then. */
-static bool is_simply_full(const struct snapshot *snapshot, const struct counter_row *row) {
-    const struct slotshare_segment_stat *segment = &snapshot->segment.stat;
-    return row->stat.seconds == 0 && row->stat.limit > 0 &&
-           2 * row->stat.cluster_in_use > row->stat.limit && !row->overridden && !row->closed &&
-           !segment->drained && (!segment->clustered || segment->session) &&
-           status_file_find_problem(snapshot->status_file, "down", NULL, NULL) == NULL;
-}
-
 static void add_limit_problems(const struct snapshot *snapshot, const struct counter_row *row,
                                int64_t wait_ms, struct problem_list *out) {
     const char *name = row->stat.name;
@@ -162,11 +166,6 @@ static void add_limit_problems(const struct snapshot *snapshot, const struct cou
     /* A wait for the hours of a limit is no reason for a warning. */
     facts.wait_ms = row->stat.longest_wait_ms > 0 && !row->closed ? row->stat.longest_wait_ms : 0;
     facts.level = facts.wait_ms > wait_ms ? PROBLEM_WARNING : PROBLEM_NOTE;
-    char plain[PROBLEM_PART_MAX];
-    if (is_simply_full(snapshot, row)) {
-        (void)snprintf(plain, sizeof plain, "%.400s is full, so mail waits", name);
-        facts.plain = plain;
-    }
     problem_add(out, &facts, "%s: mail waits", name);
 }
 
@@ -201,17 +200,13 @@ void problem_add_certificates(struct problem_list *out, int64_t end) {
 }
 
 void problem_add_no_session(struct problem_list *out, int64_t since) {
-    char plain[PROBLEM_PART_MAX];
-    (void)snprintf(plain, sizeof plain,
-                   "%s sends mail only slowly, for lack of contact with most hosts", out->node);
     const struct problem_facts facts = {
         .kind = "no-session",
-        .plain = plain,
         .level = PROBLEM_WARNING,
         .since = since,
-        .cost = "it keeps to its reserves",
-        .advice = "it needs a coordinator, and that needs a majority of the members"};
-    problem_add(out, &facts, "no session");
+        .cost = "it sends mail only slowly",
+        .advice = "more than half of the hosts must run and reach each other"};
+    problem_add(out, &facts, "no contact with the cluster");
 }
 
 void problem_add_if_table_is_full(struct problem_list *out, const struct problem_table *table,
@@ -339,16 +334,14 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
             "let it use slotshare (slotshare postfix on, exim on or haraka on), or "
             "enable slotshare-gate; if that is no receiver, add this to [node] and reload";
         facts.command = command;
-        char plain[PROBLEM_PART_MAX];
         const struct mail_server *server = find_mail_server(field_text(first, "user"));
-        if (server != NULL) {
-            (void)snprintf(plain, sizeof plain, "%s on %s ignores the limits", server->name,
-                           out->node[0] != '\0' ? out->node : "this host");
-            facts.plain = plain;
-            facts.advice = "there, run";
-            facts.command = server->command;
+        if (server == NULL) {
+            problem_add(out, &facts, "a program does not ask for slots");
+            return;
         }
-        problem_add(out, &facts, "a program does not ask for slots");
+        facts.advice = "there, run";
+        facts.command = server->command;
+        problem_add(out, &facts, "%s ignores the limits", server->name);
     }
 }
 
@@ -365,7 +358,7 @@ static void add_idle_slots_problem(const json_t *found, struct problem_list *out
         .level = waits && field_is_true(idle, "stuck") ? PROBLEM_WARNING : PROBLEM_NOTE,
         .since = field_number(idle, "since"),
         .cost = cost,
-        .advice = "restart the program if it hangs; its slots, on that node",
+        .advice = "restart the program if it hangs; its slots, on that host",
         .command = "shmstat --once"};
     if (count > 0) {
         bypass_format_processes(idle, holders, sizeof holders);
@@ -453,7 +446,7 @@ static void add_unserved_quota_problem(const char *counter, struct problem_list 
 void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct problem_list *out) {
     static const struct problem_facts dead = {.kind = "bridge-dead",
                                               .level = PROBLEM_CRITICAL,
-                                              .cost = "this node keeps to its reserves",
+                                              .cost = "this host sends mail only slowly",
                                               .advice = "start it",
                                               .command = "systemctl start slotshare-bridge"};
     const struct slotshare_segment_stat *stat = &snapshot->segment.stat;

@@ -50,7 +50,6 @@ struct problem_facts {
     int64_t wait_ms;   /**< for PROBLEM_WAITS: the longest wait of a process */
     bool closed;       /**< for PROBLEM_WAITS: the mail waits for the hours of its limit */
     const char *cost, *advice, *command;
-    const char *plain; /**< for a terminal and the page, in place of `what` and `cost` */
 };
 
 struct problem_list {
@@ -64,7 +63,7 @@ struct problem_list {
         bool closed;
         char kind[32], node[SLOTSHARE_BINDING_MAX + 1], about[SLOTSHARE_COUNTER_MAX + 1];
         char what[PROBLEM_PART_MAX], cost[PROBLEM_PART_MAX], advice[PROBLEM_PART_MAX],
-            command[PROBLEM_PART_MAX], plain[PROBLEM_PART_MAX];
+            command[PROBLEM_PART_MAX];
     } row[PROBLEMS_MAX + 1]; /**< the problems, the worst first, and one spare row */
 };
 

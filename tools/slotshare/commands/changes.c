@@ -134,9 +134,9 @@ const struct command command_changes = {
     .examples = "slotshare changes\n"
                 "slotshare changes --hours 168 google",
     .details =
-        "Lists what files, overrides, drains and receivers' replies have changed on all nodes,\n"
+        "Lists what files, overrides, drains and receivers' replies have changed on all hosts,\n"
         "the newest last. Older overrides and drains are listed while they last, and all changes\n"
-        "while they wait. With NAME, lists only the limits and nodes whose name contains it.\n"
+        "while they wait. With NAME, lists only the limits and hosts whose name contains it.\n"
         "\n"
         "Each bridge stores the last 500 replies and the last 500 other changes, and gets from\n"
         "the members what it has missed. The user of a file is the one who ran 'slotshare\n"
@@ -153,7 +153,7 @@ const struct command command_changes = {
         "  note     more about the state\n"
         "  user, reason, reply\n"
         "  how      why a file was loaded without a command: start, SIGHUP, follow, reload --all\n"
-        "  of       the section or node; counter: the same as the name of a counter\n"
+        "  of       the section or member; counter: the same as the name of a counter\n"
         "  from, to the limit before and after; -1: unlimited\n"
         "  until    when it ends, or when a lowered limit first rises",
     .options = option_rows,

@@ -75,15 +75,26 @@ static void print_limit_counts(const struct conf *conf) {
     }
 }
 
+static void print_brief_summary(const struct conf *conf) {
+    printf("OK: %zu limit%s, ", conf->limits, conf->limits == 1 ? "" : "s");
+    if (conf->clustered) {
+        printf("%s in a cluster of %u host%s%s\n", conf->node, conf->members,
+               conf->members != 1 ? "s" : "", conf->joins > 0 ? " and those that join" : "");
+    } else {
+        puts("single host");
+    }
+}
+
+/* Scripts read this line. */
 static void print_config_summary(const struct conf *conf) {
     printf("%s: good: ", conf->file);
     print_limit_counts(conf);
     if (conf->clustered) {
-        printf(", cluster %s of %u member%s%s, this node is %s", conf->cluster, conf->members,
+        printf(", cluster %s of %u member%s%s, this host is %s", conf->cluster, conf->members,
                conf->members != 1 ? "s" : "", conf->joins > 0 ? " and those that join" : "",
                conf->node);
     } else {
-        printf(", no cluster, this node is %s", conf->node);
+        printf(", no cluster, this host is %s", conf->node);
     }
     printf(", segment %s\n", conf->segment);
 }
@@ -94,7 +105,7 @@ static void warn_of_local_host_problems(const struct conf *conf) {
     char address[ADDRESS_TEXT];
     if (address_is_loopback_alias(conf, name, sizeof name, address)) {
         fprintf(stderr,
-                "warning: %s: members on other hosts must reach this node, %s, but in /etc/hosts "
+                "warning: %s: members on other hosts must reach this host, %s, but in /etc/hosts "
                 "here it is %s. So the bridge %s. Correct /etc/hosts, or set listen in [node]\n",
                 conf->file, name, address,
                 value_url_uses_tls(conf_own_url(conf)) ? "listens on all addresses of this host"
@@ -186,7 +197,11 @@ static int run_check(const struct command *self, int argc, char **argv) {
             warn_of_empty_or_missing_files(conf, path);
         }
         warn_of_split_address(conf);
-        print_config_summary(conf);
+        if (terminal_width(stdout) > 0) {
+            print_brief_summary(conf);
+        } else {
+            print_config_summary(conf);
+        }
         print_limits_in_words(conf);
         status = command_flush_stdout(self->program, EX_OK);
         if (status == EX_OK && settings.bridge && !conf_needs_bridge(conf) &&

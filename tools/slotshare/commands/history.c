@@ -4,13 +4,14 @@
  * as this host's bridge has recorded it.
  */
 #include <inttypes.h>
+#include <string.h>
 #include <sysexits.h>
 #include <time.h>
 
 #include "conf/base/name.h"
 #include "tools/slotshare/commands.h"
 
-enum { HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34 };
+enum { HOURS = 24, HOURS_MAX = 168, NAME_WIDTH = 34, SENT_WIDTH = 8 };
 
 struct settings {
     struct ask ask;
@@ -26,20 +27,38 @@ static const struct option_row option_rows[] = {
     OPTION_ROW_HELP,
 };
 
-/* Scripts keep the first headings, which people misread as messages and as a receiver's refusals.
- */
-static void print_history_headings(void) {
-    const bool terminal = terminal_width(stdout) > 0;
-    printf("%8s  %8s  %7s  %7s\n", terminal ? "ADMITTED" : "SENT", terminal ? "HELD" : "REFUSED",
-           "LONGEST", "FULL");
+enum { UNITS = 3 };
+static const struct unit {
+    const char *name, *heading;
+} units[UNITS] = {
+    {"connections", "CONNECTIONS"}, {"messages", "MESSAGES"}, {"recipients", "RECIPIENTS"}};
+
+/* Return what a counter counts. NULL: the output is for scripts, which have one table. */
+static const struct unit *unit_of(const json_t *counter) {
+    struct name_parts parts;
+    const bool is_valid = name_split_counter(field_text(counter, "name"), &parts);
+    const struct unit *unit = &units[UNITS - 1];
+    while (unit > units && !(is_valid && strcmp(name_option[parts.option].unit, unit->name) == 0)) {
+        unit--;
+    }
+    return terminal_width(stdout) > 0 ? unit : NULL;
+}
+
+static int sent_width(void) {
+    return terminal_width(stdout) > 0 ? (int)strlen(units[0].heading) : SENT_WIDTH;
+}
+
+/* People read the scripts' headings as messages, and as a receiver's refusals. */
+static void print_history_headings(const struct unit *unit) {
+    printf("%*s  %8s  %7s  %7s\n", sent_width(), unit != NULL ? unit->heading : "SENT",
+           unit != NULL ? "DELAYS" : "REFUSED", "LONGEST", "FULL");
 }
 
 static void print_legend(void) {
     if (terminal_width(stdout) > 0) {
-        print_wrapped(0, "ADMITTED: connections of this host, or the messages or recipients that a "
-                         "counter is named for. "
-                         "HELD: attempts that slotshare held back here. LONGEST: the wait of a "
-                         "process; mail can wait longer in the queue.");
+        print_wrapped(0, "A connection can carry many messages. DELAYS: how often slotshare made "
+                         "this host wait. LONGEST: the wait of a process; mail can wait longer in "
+                         "the queue.");
     }
 }
 
@@ -47,7 +66,7 @@ static void print_legend(void) {
 static void print_history_row(const json_t *item) {
     const int64_t wait_ms = field_number(item, "longest_wait_ms");
     const int64_t full_s = field_number(item, "full_s");
-    printf("%8" PRId64 "  %8" PRId64 "  %7s  %7s\n", field_number(item, "sent"),
+    printf("%*" PRId64 "  %8" PRId64 "  %7s  %7s\n", sent_width(), field_number(item, "sent"),
            field_number(item, "refused"), wait_ms > 0 ? text_duration_ms(wait_ms).text : "-",
            full_s > 0 ? text_duration_ms(full_s * 1000).text : "-");
 }
@@ -73,18 +92,40 @@ static void print_summary(const json_t *answer) {
         json_array_size(counters), mostly, never);
 }
 
-static void print_counters(const json_t *answer) {
+/* On a terminal, each unit has a table. */
+static void print_table(const json_t *counters, const struct unit *unit) {
+    const int name_width = NAME_WIDTH + SENT_WIDTH - sent_width();
     char name[4 * NAME_WIDTH];
+    bool is_needed = unit == NULL;
     size_t i;
     json_t *item;
-    print_summary(answer);
-    printf("%-*s  %6s  ", NAME_WIDTH, "COUNTER", "LIMIT");
-    print_history_headings();
-    json_array_foreach(json_object_get(answer, "counters"), i, item) {
+    json_array_foreach(counters, i, item) {
+        is_needed |= unit_of(item) == unit;
+    }
+    if (is_needed) {
+        printf("%-*s  %6s  ", name_width, "COUNTER", "LIMIT");
+        print_history_headings(unit);
+    }
+    json_array_foreach(counters, i, item) {
         const int width =
-            text_truncate_to_width(name, sizeof name, field_text(item, "name"), NAME_WIDTH, "~");
-        printf("%s%*s  %6" PRId64 "  ", name, NAME_WIDTH - width, "", field_number(item, "limit"));
-        print_history_row(item);
+            text_truncate_to_width(name, sizeof name, field_text(item, "name"), name_width, "~");
+        if (unit_of(item) == unit) {
+            printf("%s%*s  %6" PRId64 "  ", name, name_width - width, "",
+                   field_number(item, "limit"));
+            print_history_row(item);
+        }
+    }
+}
+
+static void print_counters(const json_t *answer) {
+    const json_t *counters = json_object_get(answer, "counters");
+    print_summary(answer);
+    if (terminal_width(stdout) == 0) {
+        print_table(counters, NULL);
+        return;
+    }
+    for (size_t i = 0; i < UNITS; i++) {
+        print_table(counters, &units[i]);
     }
     print_legend();
 }
@@ -93,7 +134,7 @@ static void print_hourly_history(const json_t *counter) {
     size_t i;
     json_t *item;
     printf("%-16s  ", "HOUR FROM");
-    print_history_headings();
+    print_history_headings(unit_of(counter));
     json_array_foreach(json_object_get(counter, "hours"), i, item) {
         printf("%s  ", text_local_time(field_number(item, "at"), "%Y-%m-%d %H:%M").text);
         print_history_row(item);
@@ -165,9 +206,9 @@ const struct command command_history = {
     .examples = "slotshare history\n"
                 "slotshare history --hours 168 google",
     .details =
-        "For each limit: the connections of this host that got a slot, and those that were\n"
-        "refused; the longest wait on any node, and how long the limit was full or held mail\n"
-        "back. With COUNTER, the same for each hour. The most refused come first, so that you see\n"
+        "For each limit: the connections or messages of this host, and how often it had to wait;\n"
+        "the longest wait on any host, and how long the limit was full or held mail back.\n"
+        "With COUNTER, the same for each hour. The most delayed come first, so that you see\n"
         "which limits hold mail back, and which are never reached. COUNTER can also be the name\n"
         "of a host, a domain or a [limit].\n"
         "\n"

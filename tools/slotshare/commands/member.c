@@ -182,7 +182,7 @@ static int remove_member_line(struct edit *edit, const struct command *self, con
 static void print_next_steps(const struct settings *settings, char **operand, bool adding) {
     if (adding) {
         printf("On %s: copy the file, except [node], with the line \"%s %s = %s\".\n"
-               "Take it from a node whose file is in force. With TLS, install a key and a "
+               "Take it from a host whose file is in force. With TLS, install a key and a "
                "certificate there.\nThen start its bridge, and put its mail server under the "
                "limits: slotshare postfix on.\n",
                operand[1], settings->witness ? "witness" : "member", operand[1], operand[2]);
@@ -227,7 +227,7 @@ static int change_cluster_membership(const struct settings *settings, char **ope
                    : settings->witness ? CONF_LISTED_WITNESS
                                        : CONF_LISTED_MEMBER;
     if (name_normalize_binding(operand[1], node->name, SLOTSHARE_BINDING_MAX) <= 0) {
-        problem = "not the name of a node";
+        problem = "not the name of a host";
     }
     if (problem != NULL) {
         print_line(stderr, "%s: %s", operand[1], problem);
@@ -372,16 +372,16 @@ const struct command command_member = {
     .examples = "slotshare member add mta4 tls+tcp://mta4.example.com:7946\n"
                 "slotshare member remove mta4",
     .details =
-        "Changes the member list of the whole cluster, so run it once, on any node. The bridges\n"
-        "remember the change, and pass it on. If the configuration file of this node can be\n"
+        "Changes the member list of the whole cluster, so run it once, on any host. The bridges\n"
+        "remember the change, and pass it on. If the configuration file of this host can be\n"
         "written, it is changed, too; comments and order stay. The change is committed when all\n"
         "old and new members have it.\n"
         "\n"
         "A live member that you remove takes part in the change, and holds no slots after the\n"
-        "commit. For a dead member, use --dead, on one node. This is your promise that no\n"
+        "commit. For a dead member, use --dead, on one host. This is your promise that no\n"
         "process on that host has a connection open, and that its bridge will not start with\n"
         "its old state. Otherwise the cluster can exceed limits. After the commit, the host can\n"
-        "join again as a new node.",
+        "join again as a new host.",
     .options = option_rows,
     .operands = "add remove <member>",
     .exits = "  0      all members have committed the change; with --config: the file is changed\n"

@@ -141,7 +141,7 @@ const struct command command_mx = {
         "\n"
         "  PREF, TTL        from the MX record. A caching server reports the time that is left\n"
         "  LIMIT            the limit that applies to a connection to this host; N/S: a rate\n"
-        "  SHARE, IN USE    slots that this node can hold, and holds\n"
+        "  SHARE, IN USE    slots that this host can hold, and holds\n"
         "  CLUSTER          slots that the cluster holds\n"
         "\n"
         "A domain without MX records is its own host (RFC 5321).\n"

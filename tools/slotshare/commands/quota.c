@@ -103,7 +103,7 @@ const struct command command_quota = {
     .details =
         "After a fault, slotshare may not know what was sent under a quota, and holds mail back\n"
         "to be safe. Look up the true NUMBER, for example in the dashboard of your relay, and\n"
-        "state it once, on any node. It replaces all that the hosts count, assume or set aside of\n"
+        "state it once, on any host. It replaces all that the hosts count, assume or set aside of\n"
         "that quota, and the rest can be sent at once. 'slotshare status' and 'slotshare explain'\n"
         "name the COUNTER, such as limit:relay,messages.\n"
         "\n"

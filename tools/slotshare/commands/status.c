@@ -110,13 +110,14 @@ static void print_node_summary(const json_t *status) {
             field_text(status, "reverts"));
     }
     if (json_object_get(status, "sent_by") != NULL) {
-        print_line(stdout, "  sent by    %s", field_text(status, "sent_by"));
+        print_line(stdout, "  sent by    %s; change limits there, with: slotshare reload --all",
+                   field_text(status, "sent_by"));
     }
     if (field_number(status, "epoch") != 0) {
         printf("in force     epoch %" PRId64 ", digest %.*s\n", field_number(status, "epoch"),
                SHORT, field_text(status, "digest"));
     } else {
-        puts("in force     nothing yet: a new node without a segment");
+        puts("in force     nothing yet: a new host without a segment");
     }
     print_uncommitted_config(status);
     if (foreign != NULL) {
@@ -124,7 +125,7 @@ static void print_node_summary(const json_t *status) {
             LABEL_WIDTH, "unknown here epoch %" PRId64 ", digest %.*s was committed by others: %s",
             field_number(foreign, "epoch"), SHORT, field_text(foreign, "digest"),
             field_is_true(foreign, "same_file")
-                ? "this node was removed meanwhile. End its workers and bridge, remove the "
+                ? "this host was removed meanwhile. End its workers and bridge, remove the "
                   "segment and its files in state, and start the bridge"
                 : "copy their file, except [node], and reload");
     }
@@ -135,7 +136,7 @@ static void print_node_summary(const json_t *status) {
     print_line(stdout, "coordinator  %s%s", *coordinator != '\0' ? coordinator : "none",
                field_is_true(status, "minority") ? ", WITHOUT A MAJORITY (take_over_after)" : "");
     printf("session      %s\n",
-           field_is_true(status, "session") ? "yes" : "none: this node keeps to its reserve");
+           field_is_true(status, "session") ? "yes" : "none: this host keeps to its reserve");
     print_certificates(field_number(status, "certificates_end"));
     print_refused_connections(json_object_get(status, "refused"));
     print_bypass_status(status);

@@ -15,8 +15,7 @@ static void print_verdict(const struct found *found, int columns) {
     char *rest = clauses;
     for (int indent = 0; rest != NULL; indent = INDENT) {
         char *command = strsep(&rest, "\n");
-        text_wrap(stdout, text_say_host(text_make_printable(strsep(&command, "\t"))), columns,
-                  indent, INDENT);
+        text_wrap(stdout, text_make_printable(strsep(&command, "\t")), columns, indent, INDENT);
         if (command != NULL) { /* never wrapped, so that it can be pasted */
             print_line(stdout, "%*s%s", 2 * INDENT, "", command);
         }

@@ -128,7 +128,7 @@ static void print_current_usage(const struct found *found) {
     print_text_field("because", reason);
     print_slot_holders(&found->snapshot);
     if (!tables_show_views(stdout, &found->snapshot, 1U << VIEW_NODES, found->problem)) {
-        puts("out of memory for the nodes");
+        puts("out of memory for the hosts");
     }
 }
 
