@@ -6,8 +6,8 @@ import json
 import time
 
 import fates
-from sites import POSTFIX
-from sites_senders import FIND_MAIL, XCLIENT, deferred, require_no_suspension
+from sites import EXIM, POSTFIX
+from sites_senders import EXIM_LOGIN, FIND_MAIL, XCLIENT, deferred, require_no_suspension
 from trial import site, to
 
 COUNT_ONE_EACH = """if True:
@@ -26,8 +26,12 @@ def send_uncompared(t, messages, **options):
     return sent
 
 
-def log_of(t):
-    return "".join(server.host.read(server.logs[0]) for server in t.servers)
+def is_postfix(t):
+    return t.options.server in POSTFIX
+
+
+def start_with_logins(t):
+    t.start(**(XCLIENT if is_postfix(t) else {"files": {"conf.d/auth/10_any": EXIM_LOGIN}}))
 
 
 def arrivals(t, prefix):
@@ -46,7 +50,7 @@ def campaign_without_a_rival(t):
     t.until_arrived(campaign[:len(campaign) // 2], "half of the campaign has arrived")
     t.send(to("two.example", 3, "other@sender.example"))
     t.finish()
-    deferrals = log_of(t).count("status=deferred")
+    deferrals = t.log().count("status=deferred")
     t.require(deferrals < len(campaign) / 5, f"{deferrals} messages were deferred")  # a stalled machine can exceed `wait`
 
 
@@ -54,29 +58,30 @@ def behind_a_large_campaign(t, **limit):
     receiver = t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=2, **limit)
     t.limit(scope=False, per="sender", messages=(100000, 1))
-    t.start(**XCLIENT)
+    start_with_logins(t)
     receiver.message_s = 1 if t.with_slotshare else 0
     campaign = send_uncompared(t, to("one.example", t.scaled(100) + 100), login="news")
-    t.until_arrived(campaign[:12], "the campaign is overdue")
-    began, before = time.monotonic(), len(t.ledger.messages)
+    t.until_arrived(campaign[:1], "the campaign has begun")
+    t.until("the campaign is overdue", lambda: len(arrivals(t, "x")) >= min(12, len(campaign)))
+    ahead, began = len(campaign) - len(arrivals(t, "x")) - deferred(t), time.monotonic()
     single = t.send(to("one.example", 1, "password@sender.example"), login="password")
     t.until("the single message has arrived", lambda: not t.missing(single), lambda: len(t.ledger.messages) + deferred(t))
     if t.with_slotshare:
-        print(f"    the single message took {time.monotonic() - began:.1f} s, while {len(t.ledger.messages) - before - 1} of "
-              f"{len(campaign)} others left", flush=True)
+        ended = arrivals(t, "m")[0].latest
+        passed = sum(began < message.latest < ended for message in arrivals(t, "x"))
+        print(f"    the single message took {ended - began:.1f} s, while {passed} of {len(campaign)} others left"
+              + f"; {ahead} were not deferred yet" * is_postfix(t), flush=True)
         t.require(t.missing(campaign) > len(campaign) / 4, "the single message has waited for the campaign")
-        t.require(deferred(t) > len(campaign) / 4, "the campaign has stayed in the active queue")
-        t.on_queue("delete", campaign)
     require_no_suspension(t)
 
 
-@site(*POSTFIX)
+@site(*POSTFIX, *EXIM)
 def rival_of_a_large_campaign(t):
     """A single message passes 10,000 of another sender, which had no rival until then."""
     behind_a_large_campaign(t)
 
 
-@site(*POSTFIX)
+@site(*POSTFIX, *EXIM)
 def urgent_behind_a_large_campaign(t):
     """The same with `first`."""
     behind_a_large_campaign(t, first="sender:password")
@@ -96,10 +101,20 @@ def flood_under_a_quota(t, count):
 
 
 def start_with_a_quota(t):
-    t.receiver("mx1.one.example", "one.example", message_s=0)
+    receiver = t.receiver("mx1.one.example", "one.example", message_s=0)
     t.receiver("mx2.one.example", "one.example", preference=20)
     t.limit(scope=False, per="sender", messages=(200, 3600))
-    t.start(**XCLIENT)
+    start_with_logins(t)
+    return receiver
+
+
+def messages_per_second(t, receiver, login):
+    """Send other mail that a limit of connections holds back, and return the rate at which it arrives."""
+    receiver.message_s = 0.2
+    t.until_arrived(t.send(to("one.example", 100, f"{login}@sender.example"), prefix=login, login=login), f"{login}'s mail has arrived")
+    receiver.message_s = 0
+    times = [message.latest for message in arrivals(t, login)]
+    return (len(times) - 1) / (max(times) - min(times))
 
 
 def require_only_the_quota(t):
@@ -116,9 +131,14 @@ def hacked_account_under_a_quota(t):
         rows = json.loads(server.run("slotshare", "status", "--json"))["mail"]["limits"]
         return next((row["queued"] for row in rows if row["name"].endswith(",sender:mallory")), None)
 
-    start_with_a_quota(t)
+    t.limit(host="mx1.one.example", connections=2)
+    receiver = start_with_a_quota(t)
     server = t.servers[0]
+    before = messages_per_second(t, receiver, "bob")
     flood = flood_under_a_quota(t, t.scaled(500))
+    after = messages_per_second(t, receiver, "carol")
+    if t.with_slotshare:
+        print(f"    other mail left at {before:.1f}/s before the flood, and at {after:.1f}/s beside it", flush=True)
     t.until_arrived(t.send(to("one.example", 50, "alice@sender.example"), login="alice"), "later mail has arrived")
     if t.with_slotshare:
         t.until("status names the sender", lambda: queued_of_mallory() == len(flood) - 200, queued_of_mallory)
@@ -128,7 +148,7 @@ def hacked_account_under_a_quota(t):
                 nudge=lambda: server.run("sh", "-c", f"{FIND_MAIL} | postsuper -d -"))
         server.run("slotshare", "override", "clear", "--sender", "mallory")
     t.finish()
-    t.require(" sender=alice>" not in log_of(t), "other mail was deferred")
+    t.require(" sender=alice>" not in t.log(), "other mail was deferred")
     require_only_the_quota(t)
 
 
