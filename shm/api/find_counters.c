@@ -70,9 +70,11 @@ static int insert_counter(slotshare *handle, struct thread *self, const struct r
         (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
     }
     capacity_errno = 0;
-    if (counter_is_of_sender(match->counter) && !capacity_has_room_for_sender(segment)) {
-        (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS);
-        if (!capacity_has_room_for_sender(segment)) {
+    /* The same before the part for senders is filled, but each sender that is refused sweeps. */
+    if (counter_is_of_sender(match->counter) &&
+        capacity_room_for_senders(segment) <= segment->counter_max / 8) {
+        (void)capacity_evict_idle_counters(handle, self->owner, SWEEP_VISITS / SWEEP_EVERY);
+        if (capacity_room_for_senders(segment) == 0) {
             return SLOTSHARE_ECOUNTERS;
         }
     }

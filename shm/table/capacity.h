@@ -48,10 +48,12 @@ bool capacity_allocate_pages(const struct segment *segment, void *from, void *to
  * before you make room. */
 extern _Thread_local int capacity_errno __attribute__((tls_model("initial-exec")));
 
-/** May a further sender get a counter? Outsiders choose senders, so the last quarter of the table
- * is kept for other counters. */
-static inline bool capacity_has_room_for_sender(const struct segment *segment) {
+/** Return how many further entries senders may get. Outsiders choose senders, so the last quarter
+ * of the table is kept for other counters. */
+static inline uint32_t capacity_room_for_senders(const struct segment *segment) {
     /* relaxed: the bound need not be exact */
-    return atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed) <
-           segment->counter_max - segment->counter_max / 4;
+    const uint32_t used =
+        atomic_load_explicit(&segment->header->counters_used, memory_order_relaxed);
+    const uint32_t most = segment->counter_max - segment->counter_max / 4;
+    return used < most ? most - used : 0;
 }

@@ -133,7 +133,7 @@ static int explain_limit(struct question *question, const struct ruleset_match *
     uint64_t cap = caps_compute_base_cap(&setup);
     decisive->full = find_full_table(segment, result == SLOTSHARE_OK);
     if (result != SLOTSHARE_OK && counter_is_of_sender(match->counter) &&
-        !capacity_has_room_for_sender(segment)) {
+        capacity_room_for_senders(segment) == 0) {
         decisive->full = "counters_max";
     }
     decisive->of_node = conf_is_per_node(match->option);
