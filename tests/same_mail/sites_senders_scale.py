@@ -38,22 +38,6 @@ def arrivals(t, prefix):
     return [message for message in list(t.ledger.messages) if fates.keys(message)[0][0].startswith(prefix)]
 
 
-@site(*POSTFIX)
-def campaign_without_a_rival(t):
-    """It stays in the active queue, as it does without senders in the file, although other mail passes for another domain."""
-    t.receiver("mx.one.example", "one.example", message_s=0.2)
-    t.receiver("mx.two.example", "two.example")
-    t.limit(host="mx.one.example", connections=2)
-    t.limit(scope=False, per="sender", messages=(100000, 1))
-    t.start()
-    campaign = t.send([(f"news+{n}@sender.example", f"u{n}@one.example") for n in range(t.scaled(150))])
-    t.until_arrived(campaign[:len(campaign) // 2], "half of the campaign has arrived")
-    t.send(to("two.example", 3, "other@sender.example"))
-    t.finish()
-    deferrals = t.log().count("status=deferred")
-    t.require(deferrals < len(campaign) / 5, f"{deferrals} messages were deferred")  # a stalled machine can exceed `wait`
-
-
 def behind_a_large_campaign(t, **limit):
     receiver = t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=2, **limit)
@@ -61,8 +45,9 @@ def behind_a_large_campaign(t, **limit):
     start_with_logins(t)
     receiver.message_s = 1 if t.with_slotshare else 0
     campaign = send_uncompared(t, to("one.example", t.scaled(100) + 100), login="news")
-    t.until_arrived(campaign[:1], "the campaign has begun")
     t.until("the campaign is overdue", lambda: len(arrivals(t, "x")) >= min(12, len(campaign)))
+    if t.with_slotshare and is_postfix(t):
+        t.until("the campaign begins to leave the active queue", lambda: deferred(t) > 0)
     ahead, began = len(campaign) - len(arrivals(t, "x")) - deferred(t), time.monotonic()
     single = t.send(to("one.example", 1, "password@sender.example"), login="password")
     t.until("the single message has arrived", lambda: not t.missing(single), lambda: len(t.ledger.messages) + deferred(t))
@@ -77,7 +62,7 @@ def behind_a_large_campaign(t, **limit):
 
 @site(*POSTFIX, *EXIM)
 def rival_of_a_large_campaign(t):
-    """A single message passes 10,000 of another sender, which had no rival until then."""
+    """A single message passes 10,000 of another sender."""
     behind_a_large_campaign(t)
 
 

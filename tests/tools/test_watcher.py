@@ -507,29 +507,14 @@ class WatcherTest(WatcherCase):
         eventually("the youngest is retried", lambda: "B" in self.retried())
         self.assertLess(self.retried().index("B"), 20)
 
-    def test_a_campaign_is_deferred_only_for_a_rival(self):
-        def list_active(*messages):
-            lines = [{"queue_name": "active", "queue_id": f"Q{n}", "sender": sender, "arrival_time": int(time.time()),
-                      "recipients": [{"address": to}]}
-                     for n, (sender, to) in enumerate(messages)]
-            os.rename(self.write("listing.new", "".join(f"{json.dumps(line)}\n" for line in lines)), self.path("listing"))
-
-        def mail_arrives():
-            os.utime(self.path("incoming"))
-            return os.path.getsize(self.path("listed"))
-
+    def test_a_campaign_is_deferred_before_it_has_a_rival(self):
+        """Another sender's message waits in its process, although it is overdue, too."""
         self.begin(ONE + '[limit "other"]\nsenders = nobody\nmessage_rate = 99/1\n')
-        os.mkdir(self.path("incoming"))
         self.connected()
+        single = self.job(name=f"B1 {int(time.time())} 1 1 other")
         campaign = [self.job(name=f"Q{n} {int(time.time())} 1 1 news") for n in range(2)]
-        mail = [("news+1@b", "x@a.example"), ("news+2@b", "y@a.example"), ("other@b", "x@b.example")]
-        list_active(*mail)
-        listed = mail_arrives()
-        eventually("it has read that listing", lambda: mail_arrives() >= listed + 3)
-        self.assertTrue(all(map(self.is_waiting, campaign)))
-        list_active(*mail, ("other@b", "x@A.example"))
-        mail_arrives()
         first = select.select(campaign, [], [], PATIENCE)[0][0]
+        self.assertTrue(self.is_waiting(single))
         self.assertEqual([first.recv(9), first.recv(9)], [b"s", b"y"])
         self.assertEqual([self.connect(first)[0], first.recv(999)[:1]], ["s", b"d"])
 

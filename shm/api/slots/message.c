@@ -3,6 +3,8 @@
  * slotshare_message() and its relatives: count a message or its recipients against the rate limits,
  * for a connection that already has its slot. Limits for senders are among those.
  */
+#include <stdio.h>
+
 #include "conf/base/sender.h"
 #include "shm/api/find_counters.h"
 #include "shm/api/slots/attempt.h"
@@ -26,9 +28,10 @@ static void keep_only_recipient_limits(const slotshare *handle, slotshare_counte
 /* Leave out the rate limits that also count a message without a sender. */
 static int keep_only_sender_limits(slotshare *handle, const struct slotshare_connection *connection,
                                    slotshare_counters *counters) {
-    const struct identity identity = identity_split(connection->binding);
-    const struct slotshare_connection without = {identity.binding, connection->domain,
-                                                 connection->host};
+    char binding[SLOTSHARE_BINDING_MAX + 1]; /* with its address */
+    const char *identity = connection->binding != NULL ? connection->binding : "";
+    (void)snprintf(binding, sizeof binding, "%.*s", (int)strcspn(identity, ","), identity);
+    const struct slotshare_connection without = {binding, connection->domain, connection->host};
     slotshare_counters others;
     const int result = find_message_counters(handle, &without, 1, &others);
     if (result != SLOTSHARE_OK) {
@@ -49,13 +52,11 @@ static int keep_only_sender_limits(slotshare *handle, const struct slotshare_con
     return SLOTSHARE_OK;
 }
 
-/* Which of the limits for a message count it. */
-enum counted_by { BY_ALL, BY_RECIPIENTS, BY_SENDER };
-
 /* A message needs no slots, so its counters are all rate limits.
  * @return as slotshare_message(); SLOTSHARE_ESTALE also if the counters have changed */
 static int try_count_message(slotshare *handle, const struct slotshare_connection *connection,
-                             uint32_t recipients, enum counted_by by, uint64_t *retry_ms) {
+                             uint32_t recipients, enum slotshare_counting what,
+                             uint64_t *retry_ms) {
     slotshare_counters counters;
     slotshare_slot none = {0};
     struct waiter waiter = {.recipients = recipients};
@@ -64,9 +65,9 @@ static int try_count_message(slotshare *handle, const struct slotshare_connectio
     if (result == SLOTSHARE_OK) {
         result = find_message_counters(handle, connection, recipients, &counters);
     }
-    if (result == SLOTSHARE_OK && by == BY_RECIPIENTS) {
+    if (result == SLOTSHARE_OK && what == SLOTSHARE_COUNT_RECIPIENTS) {
         keep_only_recipient_limits(handle, &counters);
-    } else if (result == SLOTSHARE_OK && by == BY_SENDER) {
+    } else if (result == SLOTSHARE_OK && what == SLOTSHARE_COUNT_FOR_SENDER) {
         result = keep_only_sender_limits(handle, connection, &counters);
     }
     if (result != SLOTSHARE_OK || counters.count == 0) {
@@ -108,20 +109,19 @@ int slotshare_uses_senders(slotshare *handle) {
     }
     const struct ruleset rules = segment_rules(&handle->segment, NULL);
     const struct ruleset pending = caps_pending_rules(&handle->segment);
-    const struct ruleset_summary in_force = ruleset_summary(&rules);
-    return in_force.first_senders ? 2
-                                  : in_force.has_senders || ruleset_summary(&pending).has_senders;
+    return ruleset_summary(&rules).has_senders || ruleset_summary(&pending).has_senders;
 }
 
-static int count_by_names(slotshare *handle, const struct slotshare_connection *connection,
-                          unsigned recipients, enum counted_by by, uint64_t *retry_ms) {
+int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
+                    unsigned recipients, enum slotshare_counting what, uint64_t *retry_ms) {
     uint64_t retry = 0;
     int result = SLOTSHARE_ESTALE;
-    if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients)) {
+    if (handle == NULL || connection == NULL || !rate_count_is_valid(recipients) ||
+        (unsigned)what > SLOTSHARE_COUNT_FOR_SENDER) {
         return SLOTSHARE_EINVAL;
     }
     for (int i = 0; result == SLOTSHARE_ESTALE && i < ACQUIRE_TRIES; i++) {
-        result = try_count_message(handle, connection, recipients, by, &retry);
+        result = try_count_message(handle, connection, recipients, what, &retry);
     }
     if (result == SLOTSHARE_FULL && retry_ms != NULL) {
         *retry_ms = retry;
@@ -129,37 +129,26 @@ static int count_by_names(slotshare *handle, const struct slotshare_connection *
     return result == SLOTSHARE_ESTALE ? SLOTSHARE_EDAMAGED : result;
 }
 
-int slotshare_count(slotshare *handle, const struct slotshare_connection *connection,
-                    unsigned recipients, int is_new, uint64_t *retry_ms) {
-    return count_by_names(handle, connection, recipients, is_new != 0 ? BY_ALL : BY_RECIPIENTS,
-                          retry_ms);
-}
-
-int slotshare_count_sender(slotshare *handle, const struct slotshare_connection *connection,
-                           unsigned recipients, uint64_t *retry_ms) {
-    return count_by_names(handle, connection, recipients, BY_SENDER, retry_ms);
-}
-
-static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipients, bool is_new,
-                         uint64_t *retry_ms) {
+static int count_message(slotshare *handle, slotshare_slot slot, unsigned recipients,
+                         enum slotshare_counting what, uint64_t *retry_ms) {
     char text[SLOTSHARE_NAMES_MAX + 3];
     struct slotshare_connection connection;
     if (handle == NULL || !rate_count_is_valid(recipients)) {
         return SLOTSHARE_EINVAL;
     }
     return read_connection_names(&handle->segment, slot, text, &connection)
-               ? slotshare_count(handle, &connection, recipients, is_new, retry_ms)
+               ? slotshare_count(handle, &connection, recipients, what, retry_ms)
                : SLOTSHARE_ESTALE;
 }
 
 int slotshare_message_for(slotshare *handle, slotshare_slot slot, unsigned recipients,
                           uint64_t *retry_ms) {
-    return count_message(handle, slot, recipients, true, retry_ms);
+    return count_message(handle, slot, recipients, SLOTSHARE_COUNT_MESSAGE, retry_ms);
 }
 
 int slotshare_recipients(slotshare *handle, slotshare_slot slot, unsigned recipients,
                          uint64_t *retry_ms) {
-    return count_message(handle, slot, recipients, false, retry_ms);
+    return count_message(handle, slot, recipients, SLOTSHARE_COUNT_RECIPIENTS, retry_ms);
 }
 
 int slotshare_message(slotshare *handle, slotshare_slot slot, uint64_t *retry_ms) {

@@ -66,7 +66,7 @@ bool site_is_closed(slotshare *handle, const struct slotshare_connection *to, in
  * Count a message by the limits for its sender, with that host of the site which has most of them.
  * @param is_counted  it has been counted before, so only a closed limit refuses it
  * @param window_ms   is set to the longest window of these limits; 0: there are none
- * @return as slotshare_count_sender()
+ * @return as slotshare_count()
  */
 int site_count_sender(slotshare *handle, const struct slotshare_connection *to, bool is_counted,
                       int64_t *window_ms);

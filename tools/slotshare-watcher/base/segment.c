@@ -82,10 +82,6 @@ bool segment_uses_senders(void) {
     return slotshare_uses_senders(segment.handle) != 0;
 }
 
-bool segment_has_urgent_senders(void) {
-    return slotshare_uses_senders(segment.handle) == 2;
-}
-
 int segment_note_result(int result) {
     if (segment.result == SLOTSHARE_OK &&
         (result == SLOTSHARE_EGONE || result == SLOTSHARE_EBUSY)) {

@@ -147,7 +147,9 @@ static const struct bound *find_exhausted_limit(const struct job *job, const str
 static int count_message(struct job *job, const struct connection *connection) {
     const unsigned total = job->request.recipients;
     const struct slotshare_connection names = route_names(&connection->route);
-    return slotshare_count(segment.handle, &names, total - job->counted, job->counted == 0, NULL);
+    return slotshare_count(segment.handle, &names, total - job->counted,
+                           job->counted == 0 ? SLOTSHARE_COUNT_MESSAGE : SLOTSHARE_COUNT_RECIPIENTS,
+                           NULL);
 }
 
 void rates_try_to_admit_message(struct job *job) {

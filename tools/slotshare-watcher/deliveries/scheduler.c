@@ -20,8 +20,9 @@
  *
  * Where limits depend on senders, a deferral affects no other mail, and another rule replaces that
  * one. Postfix serves its active queue in the order of arrival, so a sender's backlog must not stay
- * there if it has a rival: see stands_in_the_way(). In the deferred queue, senders take turns
- * (backlog_retry.c).
+ * there: see stands_in_the_way(). It must leave before another sender's mail comes, because each
+ * deferral is a delivery, and that mail would wait for all of them. In the deferred queue, senders
+ * take turns (backlog_retry.c).
  *
  * None of that applies to mail that a deferral would bounce (expiry.c): see
  * must_wait_to_avoid_bounce(). */
@@ -159,25 +160,15 @@ static bool must_wait_to_avoid_bounce(const struct job *job, const struct route 
             (job->state == JOB_WAITING || count_slow_waiters(job->service) < processes / 2));
 }
 
-static bool is_part_of_backlog(const struct job *job, const struct route *route) {
-    const bool is_overdue =
-        job->due_at != 0 && (time(NULL) - job->due_at) * 1000 > settings->wait_ms / 4;
-    return backlog_has_mail_for(route) ||
-           (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
-}
-
 /* Postfix runs only a few deliveries for a destination. Would this one keep other senders out? */
 static bool stands_in_the_way(const struct job *job, const struct route *route) {
+    enum { OVERDUE_S = 1 };
     if (service_is_in_defer_transports(job->service)) {
         return false; /* the operator has flushed it, and the watcher would not retry it */
     }
-    if (route_sender_is_over_own_limit(route)) {
-        return true;
-    }
-    /* It takes seconds to find a rival and defer a backlog, for which urgent mail must not wait. */
-    return is_part_of_backlog(job, route) &&
-           (segment_has_urgent_senders() || active_queue_is_nearly_full() ||
-            rivals_wait_behind(job));
+    const bool is_overdue = job->due_at != 0 && time(NULL) - job->due_at > OVERDUE_S;
+    return route_sender_is_over_own_limit(route) || backlog_has_mail_for(route) ||
+           (is_overdue && has_other_waiters(job, route, WAITERS_OF_SENDER));
 }
 
 static bool would_clog_active_queue(const struct job *job, const struct route *route) {

@@ -200,10 +200,6 @@ void backlog_expect_more_deferrals(void) {
     refused_at = now;
 }
 
-bool active_queue_is_nearly_full(void) {
-    return pressure == PRESSURE_ACUTE;
-}
-
 enum pressure active_queue_pressure(void) {
     if (segment_uses_senders()) {
         return PRESSURE_NONE;
@@ -290,7 +286,6 @@ static void record_message_in_listing(const struct listed_message *message) {
         backlog_expect_more_deferrals();
     }
     expiry_note_queued_message(message);
-    rivals_note_message(message);
     census_note_message(message);
 }
 
@@ -413,7 +408,6 @@ static void apply_queue_listing(bool succeeded) {
     free_unused_destinations();
     json_object_clear(tried);
     expiry_on_queue_listing_end();
-    rivals_end_listing();
     census_end_listing(succeeded, scan_began_at);
     if (succeeded) {
         forget_old_refusals(oldest - SCAN_IDLE_MS);
@@ -454,8 +448,6 @@ static void scan_if_due(void) {
     int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
     pause = may_grow && pause > SCAN_MAX_MS ? SCAN_MAX_MS : pause;
     const bool may_clog = pressure == PRESSURE_ACUTE || now - waited_at < SCAN_MIN_MS;
-    const bool may_have_rival = rivals_need_listing();
-    pause = may_have_rival ? SCAN_MIN_MS : pause;
     if (may_clog && ms_until_active_queue_can_fill() < pause) {
         pause = ms_until_active_queue_can_fill();
     }
@@ -463,7 +455,7 @@ static void scan_if_due(void) {
     const int64_t duty = may_clog && pressure == PRESSURE_LATENT ? 1 : SCAN_DUTY;
     const int64_t took = scan_ended_at - scan_began_at;
     const int64_t rested = now - scan_ended_at;
-    const bool is_needed = may_grow || may_clog || may_have_rival || entry_count > 0;
+    const bool is_needed = may_grow || may_clog || entry_count > 0;
     const bool is_due = is_needed && rested >= pause && rested >= duty * took;
     if (is_scanning || (!is_due && rested < census_pause_ms(took))) {
         return;
@@ -471,7 +463,6 @@ static void scan_if_due(void) {
     scan_began_at = now;
     is_scanning = true;
     active = 0;
-    rivals_begin_listing();
     if (!queue_scan_start(&handlers, apply_queue_listing)) {
         apply_queue_listing(false);
     }
