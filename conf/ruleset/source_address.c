@@ -5,6 +5,7 @@
 
 #include "conf/base/name.h"
 #include "conf/cluster/member_url.h"
+#include "conf/ruleset/format.h"
 
 struct word {
     const char *text;
@@ -60,4 +61,21 @@ void source_address_choose(const char *lines, size_t size, const struct default_
         name = address_kind_of_host(name) == ADDRESS_PUBLIC ? name : SOURCE_ADDRESS_PRIVATE;
         memcpy(out, name, strlen(name) + 1);
     }
+}
+
+void source_address_keep_defaults(void *base, size_t size, const struct ruleset *earlier) {
+    struct compiled now, before;
+    if (!compiled_rule_set_open(&(struct ruleset){base, size}, &now) || now.sources == NULL ||
+        !compiled_rule_set_open(earlier, &before) || before.sources == NULL) {
+        return;
+    }
+    struct compiled_sources *sources =
+        (void *)((char *)base + ((const char *)now.sources - (char *)base));
+    if (*sources->defaults.ipv4 == '\0') {
+        memcpy(sources->defaults.ipv4, before.sources->defaults.ipv4, SOURCE_ADDRESS_SIZE - 1);
+    }
+    if (*sources->defaults.ipv6 == '\0') {
+        memcpy(sources->defaults.ipv6, before.sources->defaults.ipv6, SOURCE_ADDRESS_SIZE - 1);
+    }
+    ((struct compiled_header *)base)->checksum = compiled_checksum(base, size);
 }

@@ -12,6 +12,7 @@
 
 #include "conf/check/truncation.h"
 #include "conf/ruleset/ruleset.h"
+#include "conf/ruleset/source_address.h"
 #include "conf/time/wall_clock.h"
 #include "shm/api/config_source.h"
 #include "shm/api/handle.h"
@@ -32,6 +33,8 @@ int reload_compile_rules(const struct segment *segment, const struct conf *conf,
         errno = ENOMEM;
         return SLOTSHARE_ESYSTEM;
     }
+    const struct ruleset in_force = segment_rules(segment, NULL);
+    source_address_keep_defaults(*rules, *size, &in_force);
     const uint32_t room = segment->rules_bytes - THROTTLES_BYTES;
     if (*size > room) {
         error_set(error,

@@ -10,7 +10,7 @@ import sys
 import unittest
 import urllib.request
 
-from support import BAD_CONFIG, BUILD, FULL, PATIENCE, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually
+from support import BAD_CONFIG, BUILD, FULL, PATIENCE, SHMSTAT, SIZES, SLOTSHARE, USAGE, Case, eventually, own_network
 
 EACH = '[limit "each"]\ncount_per = sender\nsenders = !*@acme.example\nmessage_rate = 3/1h\n'
 ACME = '[limit "acme"]\nsenders = *@acme.example\nmessage_rate = 4/1h\n'
@@ -62,6 +62,29 @@ class Commands(SendersCase):
         self.assertEqual(self.send("first"), 0)
         self.assertEqual(self.call(SLOTSHARE, "run", "--domain", "new.example", "--wait", "30", "true")[0], 0)
         self.assertIn("counters_max", self.call(SLOTSHARE, "explain", "--sender", "new", "--domain", "a.example")[1])
+
+    def test_a_flood_of_senders_stays_within_the_table(self):
+        self.begin(EACH + '[global]\nmessage_rate = 100/1h\ncount_per = domain\n', "counters = 64\ncounters_max = 1024\n")
+        self.assertEqual(self.call(sys.executable, "-B", "-c", """if True:
+            import ctypes, sys
+            library, handle = ctypes.CDLL(sys.argv[1]), ctypes.c_void_p()
+            assert library.slotshare_open(ctypes.byref(handle), None, None) == 0
+            for n in range(20000):
+                library.slotshare_count(handle, (ctypes.c_char_p * 3)(b",s%d" % n, b"b.example"), 1, 1, None)""",
+                                   os.path.join(BUILD, "lib", "libslotshare.so.1")), (0, "", ""))
+        self.assertIn(sum("sender:" in counter["name"] for counter in self.json("--idle")["counters"]), range(1, 769))
+        self.assertEqual(self.call(SLOTSHARE, "run", "--domain", "new.example", "--wait", "30", "true")[0], 0)
+
+    def test_the_quota_of_an_address_outlasts_its_route(self):
+        if "SLOTSHARE_OWN_NETWORK" not in os.environ or not shutil.which("ip"):
+            self.skipTest("needs ip, in a network of its own")
+        for command in ("address add 192.0.2.1 dev lo", "route add default dev lo src 192.0.2.1"):
+            subprocess.run(["ip", *command.split()], check=True)
+        self.begin('[limit "warm"]\ncount_per = address\nmessage_rate = 3/1h\n')
+        self.assertEqual(self.sends(""), 2)
+        subprocess.run(["ip", "route", "del", "default"], check=True)
+        self.assertEqual(self.override("set", "1", "--domain", "b.example", "--for", "1h")[0], 0)
+        self.assertEqual(self.sends(""), 0)
 
     def test_explain(self):
         self.begin(EACH)
@@ -241,4 +264,6 @@ class Clients(SendersCase):
 
 
 if __name__ == "__main__":
+    if os.geteuid() == 0:
+        own_network()
     unittest.main()
