@@ -62,6 +62,24 @@ class ReportTest(test_watcher.WatcherCase):
         self.assertNotIn("mallory", self.call(SHMSTAT, "--prometheus")[1])
         self.assertIn('mail_queued{limit="limit:each,sender:mallory"} 3', self.call(SHMSTAT, "--prometheus", "--senders")[1])
 
+    def test_mail_with_more_recipients_than_its_sender_may_have(self):
+        def warnings():
+            return [entry["cost"] for entry in self.status()["trouble"] if entry["about"] == "recipients"]
+
+        def explanation():
+            return self.call(SLOTSHARE, "explain", "--sender", "bob", "--domain", "a.example")[1]
+
+        self.begin('[limit "each"]\ncount_per = sender\nrecipient_rate = 2/1\n')
+        self.queue(("deferred", "A1", 5, refusal().replace(">", " sender=bob no-retry>"), *["a.example"] * 3))
+        client = self.job(name=f"A1 {int(time.time())} 3 1 bob")
+        self.assertEqual([client.recv(9), client.recv(9), self.connect(client)[0], client.recv(999)[:1]], [b"s", b"y", "s", b"n"])
+        self.assertRegex(eventually("status warns", warnings)[0], "^A1: .*sender:bob.* has 3 recipients")
+        self.await_listings(2)
+        self.assertIn("NEVER leaves", explanation())
+        self.queue()
+        eventually("the warning ends with the message", lambda: not warnings())
+        self.assertNotIn("NEVER", explanation())
+
     def test_mail_for_a_relay(self):
         self.begin(ONE)
         self.connected()

@@ -81,7 +81,7 @@ json_t *problems_to_json(void) {
     static const struct {
         const char *about;
         bool is_event; /* nothing clears it, so it would keep an alert firing */
-    } kinds[PROBLEM_CHECKED] = {
+    } kinds[PROBLEM_RECIPIENTS + 1] = {
         [PROBLEM_PRESENCE] = {"presence", false},
         [PROBLEM_SEGMENT] = {"segment", false},
         [PROBLEM_LISTING] = {"listing", false},
@@ -94,9 +94,10 @@ json_t *problems_to_json(void) {
         [PROBLEM_SENDERS] = {"senders", true},
         [PROBLEM_EXPIRY] = {"expiry", false},
         [PROBLEM_LAST_ATTEMPT] = {"last-attempt", false},
+        [PROBLEM_RECIPIENTS] = {"recipients", false},
     };
     json_t *out = json_array();
-    for (enum problem i = 0; i < PROBLEM_CHECKED; i++) {
+    for (enum problem i = 0; i <= PROBLEM_RECIPIENTS; i++) {
         const bool is_over = kinds[i].is_event && now - problems[i].set_at > REPEAT_MS;
         if (problems[i].text[0] != '\0' && !is_over) {
             (void)json_array_append_new(out, json_pack("{s:s, s:o}", "about", kinds[i].about,

@@ -104,6 +104,12 @@ static struct {
     int64_t at;
 } waited[1024];
 
+/* The last message that a limit can never admit, and when it was last known to be queued. */
+static struct {
+    char queue_id[QUEUE_ID_BYTES];
+    int64_t at;
+} oversized;
+
 /* ---- entries ---- */
 
 static int by_route(const void *one, const void *other) {
@@ -262,6 +268,12 @@ void backlog_add(const char *queue_id, const struct route *route, const struct e
                                                    .recipients = recipients});
 }
 
+void backlog_warn_of_oversized_message(const char *queue_id, const char *reason) {
+    problem_set(PROBLEM_RECIPIENTS, "%s: %s", queue_id, reason);
+    (void)snprintf(oversized.queue_id, sizeof oversized.queue_id, "%s", queue_id);
+    oversized.at = now;
+}
+
 /* ---- listing the queue ---- */
 
 /* Postfix calls a refusal within a session a lost connection, and copies that reason, too. */
@@ -284,6 +296,9 @@ static void record_message_in_listing(const struct listed_message *message) {
     if (message->is_active && (refusal != NULL || message->has_route_tag)) {
         (void)json_integer_set(json_object_get(refusal, "at"), now);
         backlog_expect_more_deferrals();
+    }
+    if (!message->is_held && strcmp(message->queue_id, oversized.queue_id) == 0) {
+        oversized.at = now;
     }
     expiry_note_queued_message(message);
     census_note_message(message);
@@ -418,6 +433,9 @@ static void apply_queue_listing(bool succeeded) {
                     "deferred waits for Postfix's next retry; if that user is not allowed, add it "
                     "to authorized_mailq_users",
                     child_last_error());
+    }
+    if (succeeded && oversized.at < scan_began_at) {
+        problem_clear(PROBLEM_RECIPIENTS);
     }
     if (is_overflowing) {
         problem_set(PROBLEM_LISTING,
