@@ -200,9 +200,8 @@ struct binding_search {
 static int note_binding(const struct slotshare_counter_stat *counter, void *arg) {
     struct binding_search *search = arg;
     struct name_parts parts;
-    if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL &&
-        *identity_split(parts.connection.binding).binding != '\0') {
-        search->any = true;
+    if (name_split_counter(counter->name, &parts) && parts.connection.binding != NULL) {
+        search->any |= *identity_split(parts.connection.binding).binding != '\0';
         search->found = strcasecmp(parts.connection.binding, search->wanted) == 0;
     }
     return search->found;
@@ -217,20 +216,21 @@ static bool file_names_binding(const struct conf *conf, const char *binding) {
     return found;
 }
 
-void override_warn_of_unknown_binding(const struct ask *ask, const char *binding) {
-    struct binding_search search = {.wanted = binding};
+void override_warn_of_unknown_name(const struct ask *ask, const char *identity) {
+    const bool is_sender = *identity == ',';
+    struct binding_search search = {.wanted = identity};
     struct segment_reader source = {.name = ask->name, .directory = ask->directory};
     struct slotshare_segment_stat stat;
     if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK) {
         (void)slotshare_stat_counters(source.handle, note_binding, &search);
     }
     segment_reader_close(&source);
-    struct conf *conf = search.any && !search.found ? load_file_in_force(ask) : NULL;
-    if (conf != NULL && !file_names_binding(conf, binding)) {
+    struct conf *conf = search.any && !search.found && !is_sender ? load_file_in_force(ask) : NULL;
+    if (is_sender ? !search.found : conf != NULL && !file_names_binding(conf, identity)) {
         print_line(stderr,
-                   "warning: no mail has been counted here for a binding \"%s\". 'shmstat --idle' "
+                   "warning: no mail has been counted here for a %s \"%s\". 'shmstat --idle' "
                    "lists those that have",
-                   binding);
+                   is_sender ? "sender" : "binding", is_sender ? identity + 1 : identity);
     }
     conf_free(conf);
 }

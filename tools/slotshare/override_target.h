@@ -20,5 +20,6 @@ void override_print_change(const struct ask *ask, const struct conf_override *ov
 /** If the file in force has no [limit] of this name, print those that it has. */
 void override_suggest_limits(const struct ask *ask, const char *name);
 
-/** Warn if mail is counted by binding, and neither that mail nor the file has this one. */
-void override_warn_of_unknown_binding(const struct ask *ask, const char *binding);
+/** Warn if mail is counted by binding, and neither that mail nor the file has this one. For
+ * ",SENDER", warn if this host has counted no mail of it, because that is easy to get wrong. */
+void override_warn_of_unknown_name(const struct ask *ask, const char *identity);

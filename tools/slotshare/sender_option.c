@@ -230,31 +230,3 @@ int sender_find_counter(const struct command *self, const struct ask *ask, const
     slotshare_close(handle);
     return status;
 }
-
-struct search {
-    const char *identity;
-    bool is_found;
-};
-
-static int note_sender(const struct slotshare_counter_stat *counter, void *arg) {
-    struct search *search = arg;
-    struct name_parts parts;
-    search->is_found = name_split_counter(counter->name, &parts) &&
-                       parts.connection.binding != NULL &&
-                       strcmp(parts.connection.binding, search->identity) == 0;
-    return search->is_found;
-}
-
-void sender_warn_if_unknown(const struct ask *ask, const char *identity) {
-    struct search search = {.identity = identity};
-    struct segment_reader source = {.name = ask->name, .directory = ask->directory};
-    struct slotshare_segment_stat stat;
-    if (segment_reader_stat(&source, &stat) == SLOTSHARE_OK &&
-        slotshare_stat_counters(source.handle, note_sender, &search) >= 0 && !search.is_found) {
-        print_line(stderr,
-                   "warning: no mail has been counted here for a sender \"%s\". 'shmstat --idle' "
-                   "lists those that have",
-                   identity_split(identity).sender);
-    }
-    segment_reader_close(&source);
-}

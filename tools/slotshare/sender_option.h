@@ -33,6 +33,3 @@ enum sender_action { SENDER_STOP, SENDER_SLOW, SENDER_CLEAR };
 int sender_find_counter(const struct command *self, const struct ask *ask, const char *sender,
                         enum sender_action action, struct slotshare_section *names,
                         struct sender_counter *found);
-
-/** Warn if this host has counted no mail of the sender, because its name is easy to get wrong. */
-void sender_warn_if_unknown(const struct ask *ask, const char *identity);

@@ -12,7 +12,6 @@
 #include "tools/adapters/exim/frozen/exim.h"
 #include "tools/lib/key_value.h"
 #include "tools/lib/recipient_count.h"
-#include "tools/lib/sender_word.h"
 
 /* ---- the last argument: settings ---- */
 
@@ -28,7 +27,6 @@ static const struct key_value_row rows[] = {
     {"equal", KEY_VALUE_FLAG, AT(equal), 0, 0, 1},
     {"deferred", KEY_VALUE_FLAG, AT(deferred), 0, 0, 1},
     {"alias=", KEY_VALUE_TEXT, AT(alias), 0, TEXT_BYTES, 0},
-    {"sender=", KEY_VALUE_TEXT, AT(sender), 0, 4 * TEXT_BYTES, 0},
     {"waiters=", KEY_VALUE_NUMBER, AT(waiters), 0, 1000000, 1},
     {"recipients=", KEY_VALUE_NUMBER, AT(recipients), 0, INT32_MAX, 1},
     {"max_rcpt=", KEY_VALUE_NUMBER, AT(max_rcpt), 0, INT32_MAX, 1},
@@ -98,14 +96,13 @@ int slotshare_hold(unsigned char **yield, int argc, unsigned char *argv[]) {
     static const char blanks[] = " ,\t\r\n";
     struct settings settings;
     const char *hosts = argument_or_empty(argc, argv, 2);
-    char host[HOST_BYTES], identity[SLOTSHARE_BINDING_MAX + 1];
+    char host[HOST_BYTES];
     struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 0),
                                               .domain = argument_or_empty(argc, argv, 1),
                                               .host = host};
 
     refused_hosts_init();
     settings_read(&settings, argument_or_empty(argc, argv, 3));
-    connection.binding = sender_word_join(connection.binding, settings.sender, identity);
     recipient_count_add(&looks, NULL, connection.domain, getpid());
     bool hold = false;
     do {
@@ -181,7 +178,6 @@ static const char *const replies[][2] = {{"msg:host:defer", "45"},
  * local part of the recipient. The EVENT "reserve" is not Exim's: see reserve(). */
 int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     const char *event = argument_or_empty(argc, argv, 0);
-    char identity[SLOTSHARE_BINDING_MAX + 1];
     struct slotshare_connection connection = {.binding = argument_or_empty(argc, argv, 1),
                                               .domain = argument_or_empty(argc, argv, 2),
                                               .host = argument_or_empty(argc, argv, 3)};
@@ -189,7 +185,6 @@ int slotshare_event(unsigned char **yield, int argc, unsigned char *argv[]) {
     const char *data = argument_or_empty(argc, argv, 6);
     struct settings settings;
     settings_read(&settings, argument_or_empty(argc, argv, 5));
-    connection.binding = sender_word_join(connection.binding, settings.sender, identity);
     if (strcmp(event, "tcp:connect") == 0) {
         return set_expansion_result(yield, on_tcp_connect(&settings, &connection, ends, data));
     }

@@ -26,7 +26,6 @@ struct settings {
                          reached */
     const char
         *alias; /**< the configured name of a smarthost: see use_host_alias_if_it_has_limits() */
-    const char *sender; /**< of the message, as in sender_word.h; NULL: none */
     int64_t waiters;    /**< first check: hold mail if this many already wait; 0: never wait */
     int64_t recipients; /**< of the whole message, as Exim has received it */
     int64_t max_rcpt;   /**< most recipients in one connection */
