@@ -17,7 +17,8 @@ import sys
 import threading
 import time
 
-TCP_ESTABLISHED, TCP_CLOSE = 1, 7
+TCP_ESTABLISHED, TCP_CLOSE, TCP_CLOSE_WAIT = 1, 7, 8
+LEFT_MS = 1000  # a sender waits for the receiver's close for only two seconds, and a thread can be later than that
 
 # One session as it was at some moment. `domain` is that of its last recipient.
 Open = collections.namedtuple("Open", "host source domain")
@@ -53,6 +54,12 @@ def tcp_state(connection):
     return connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 1)[0]
 
 
+def is_just_left(connection):
+    """Has the client closed its side a moment ago?"""
+    state, last_ack_ms = struct.unpack("B55xI", connection.getsockopt(socket.IPPROTO_TCP, socket.TCP_INFO, 60))
+    return state == TCP_CLOSE_WAIT and last_ack_ms < LEFT_MS
+
+
 class Ledger:
     def __init__(self, takes_censuses=True):
         self.lock = threading.Lock()
@@ -61,6 +68,12 @@ class Ledger:
         self.refusals = []  # (recipient, reply)
         self.censuses = []  # (time, [Open])
         self.takes_censuses = takes_censuses
+        self.strict_since = float("inf")  # a session that begins after this time counts until the receiver has closed it
+
+    def counts(self, receiver, session, connection):
+        if receiver.closes_s:
+            return tcp_state(connection) != TCP_CLOSE
+        return tcp_state(connection) == TCP_ESTABLISHED or (session.began > self.strict_since and is_just_left(connection))
 
     def take_census(self):
         """Record which sessions are open. The kernel decides, because on a busy machine a thread can be late in seeing
@@ -69,8 +82,7 @@ class Ledger:
             with self.lock:
                 self.censuses.append((time.monotonic(), [
                     Open(session.host, session.source, session.domain) for receiver in self.receivers
-                    for session, own in receiver.sockets.items()
-                    if (tcp_state(own) != TCP_CLOSE if receiver.closes_s else tcp_state(own) == TCP_ESTABLISHED)]))
+                    for session, own in receiver.sockets.items() if self.counts(receiver, session, own)]))
 
 
 @dataclasses.dataclass(eq=False)

@@ -70,6 +70,7 @@ def outbound_ip(t):
 def forward(t, plugin):
     t.receiver("relay.example", message_s=0.5, tls="none")
     limit = t.limit(host="relay.example", connections=2)
+    t.count_until_closed()
     t.start(plugins=f"queue/{plugin}", files={f"{plugin}.ini": "host=relay.example\nport=25\nenable_outbound=true\n"})
     t.began = time.monotonic()
     with concurrent.futures.ThreadPoolExecutor(6) as pool:
@@ -179,9 +180,11 @@ def quota_opens(t):
     count, window = 16, 12
     t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", messages=(count, window))  # a new rate limit allows nothing for one window
+    before_start = time.monotonic()
     t.start()
     t.send(to("one.example", count))
     t.finish()
+    t.require(t.ledger.messages[0].latest - before_start > 0.8 * window, "the mail has not waited for the quota")
     t.require(t.ledger.messages[-1].latest - t.ledger.messages[0].latest < 0.8 * window, "the mail needed more than one quota")
 
 
@@ -213,6 +216,7 @@ def refused_recipients(t):
     """Messages with two recipients, one refused with 4xx and one with 5xx, release their slots."""
     t.receiver("mx.one.example", "one.example", tls="none", refuse=lambda to: f"{to[:3]} not now" if to[0] in "45" else None)
     t.limit(host="mx.one.example", connections=2)
+    t.count_until_closed()
     t.start()
     t.ignored += [sent.identity for sent in t.send([(SENDER, [f"450.{n}@one.example", f"550.{n}@one.example"]) for n in range(6)])]
     t.until("they were tried", lambda: len(t.ledger.refusals) >= 12)
@@ -240,6 +244,7 @@ def two_smarthosts(t):
     t.receiver("relay.example", message_s=0.2)
     t.receiver("relay2.example")
     t.limit(host="relay.example", connections=2)
+    t.count_until_closed()
     t.start(code="exports.hook_get_mx = (next) => next(OK, [{ exchange: 'relay.example' }, { exchange: 'relay2.example' }]);\n")
     t.send(to("far.example", 20))
     t.finish()
@@ -251,6 +256,7 @@ def short_delivery_queue(t):
     full = t.receiver("mx.one.example", "one.example")
     t.receiver("mx.two.example", "two.example")
     t.limit(per="host", connections=2)
+    t.count_until_closed()
     t.start(connect_timeout=600, outbound="concurrency_max=5\n")
     if t.with_slotshare:
         full.flowing.clear()
@@ -331,6 +337,7 @@ def service_restarted(t):
     t.options.nodes = 1
     t.receiver("mx.one.example", "one.example", message_s=0.3)
     t.limit(host="mx.one.example", connections=2)
+    t.count_until_closed()
     t.start()
     t.send(to("one.example", 30))
     for count in (4, 12) * t.with_slotshare:
@@ -361,6 +368,7 @@ def copied_plugin(t):
     """The plugin is installed as two files in plugins/, with its older name."""
     t.receiver("mx.one.example", "one.example")
     t.limit(host="mx.one.example", connections=2)
+    t.count_until_closed()
     t.start(copied=True)
     t.send(to("one.example", 20))
     t.finish()

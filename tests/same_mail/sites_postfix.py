@@ -924,11 +924,13 @@ def upgraded(t):
     t.limit(host="mx.one.example", connections=3)
     t.limit(host="mx.two.example", connections=3)
     closed = t.limit(host="mx.three.example", connections=2, closed=True)
+    t.count_until_closed()
     t.start(tls_reuse=True, on=["--lane"])
     for server in t.servers * t.with_slotshare:
         overlay.install(server.host.path("/next"), t.options.upgrade or t.options.build)
     t.send(mixed(to("one.example", t.scaled(150)), to("two.example", t.scaled(150)), to("three.example", 5)))
     t.until("mail flows", lambda: len(t.ledger.messages) >= 30)
+    new_mail = to("one.example", 20) + to("two.example", 20)
     for server in t.servers * t.with_slotshare:
         overlay.replace_files(server.host.path("/next"), server.host.root)
         server.run("ldconfig")
@@ -939,11 +941,15 @@ def upgraded(t):
         server.run("slotshare", "postfix", "upgrade")
         t.until("the next version has its segment", lambda server=server: re.search(
             '"session": ?true' if len(t.servers) > 1 else '"segment"', server.run("shmstat", "--json", check=False)))
-    t.send(mixed(to("one.example", 20), to("two.example", 20)))
+        t.until_arrived(t.send(new_mail), f"new mail of each node arrives after the upgrade of {server.host.name}")
+    for _ in t.servers * (not t.with_slotshare):
+        t.send(new_mail)
     t.open(closed)
     t.finish()
+    t.require("delivered without limits" not in t.log(), "a watcher had no segment")
     for server in t.servers * t.with_slotshare:
         t.require("slotshare-watcher" in server.run("postconf", "-M"), "Postfix has not been moved over")
+        t.require(len(t.servers) == 1 or server.host.processes(lambda name: name == "slotshare-bridg"), "a bridge has ended")
 
 
 @site(*POSTFIX)
@@ -958,4 +964,5 @@ def silent_domains(t):
         receiver.flowing.clear()
     backlog = mixed(*(to(f"{letter}{n}.example", t.scaled(225)) for letter in "de" for n in range(4))) * t.with_slotshare
     t.ignored += [sent.identity for sent in t.send(backlog + [(SENDER, f"u@{name}") for name in sorted(t.dns.silent)], prefix="b")]
+    t.until("all slots are in use", lambda: not backlog or all(receiver.open >= 2 for receiver in full))
     t.until_arrived(t.send(to("free.example", 90)), "other mail has arrived")

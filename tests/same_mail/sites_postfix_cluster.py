@@ -62,13 +62,14 @@ def cluster_in_trouble(t):
     t.limit(host="mx.net.example", binding="bulk", scope=False, connections=1)
     for name in ("mx.six.example", "mx.both.example", "relay.example"):
         t.limit(host=name, connections=2)
+    t.count_until_closed()
     # The transport "single" has one process, which keeps its connection for all messages.
     t.start(ipv6=True, quick_retries=True, services=["bulk unix - - y - - smtp", "single unix - - y - 1 smtp"], **HOLD,
             transport_maps=table({"net.example": "bulk:", "rated.example": "single:", "far.example": "smtp:[relay.example]",
                                   "farther.example": "smtp:[relay.example]"}))
     first, second = t.servers
     t.alike("host", "mx1.big.example", "mx2.big.example")
-    t.alike("tls", True, False)  # after a kill, Postfix may try plain text
+    t.alike("tls", True, False)  # at a kill, Postfix may try plain text; all other mail is checked below
     for server in t.servers:
         t.alike("source", server.host.addresses[0], server.host.address6)
     counts = {"one": 14, "two": 14, "three": 9, "big": 27, "six": 16, "both": 16, "net": 9, "far": 9, "farther": 9, "free": 18, "rated": 9}
@@ -98,6 +99,9 @@ def cluster_in_trouble(t):
         second.kill_all()
     second.start()
     t.finish(flush=True)
+    plain = [mail.original for receiver in t.ledger.receivers if receiver.tls != "none" for mail in receiver.mails
+             if not mail.session.tls and not any(mail.original.began < end and start < mail.original.ended for start, end in t.kills)]
+    t.require(not plain, f"mail has left without TLS, although nothing was killed: {plain}")
     t.require(t.most("*.big.example") <= 5, f"the two MX hosts of a domain had {t.most('*.big.example')} connections")
     t.require("delivered without limits" not in t.log(), "a watcher had no segment")
     if t.with_slotshare:
@@ -123,6 +127,7 @@ def limit_is_raised(t):
     t.receiver("relay.example")
     t.dns.tlsa[f"_25._tcp.{name}"] = digest.hex()
     limit = t.limit(host=name, connections=1, closed=True)  # another program has the second slot
+    t.count_until_closed()
     t.start(on=["--set", "wait=1"], smtp_fallback_relay="[relay.example]", smtp_dns_support_level="dnssec",
             smtp_tls_policy_maps=table(policies), smtp_tls_fingerprint_digest="sha256",
             services=["smtps unix - - y - - smtp -o smtp_tls_wrappermode=yes -o smtp_tls_security_level=encrypt"],
@@ -148,6 +153,7 @@ def own_routes(t):
     t.receiver("mx.common.example", "one.example", "three.example", "routed.example", "gone.example")
     t.receiver("relay.example")
     t.limit(per="host", connections=2)
+    t.count_until_closed()
     t.start(services=["smtp unix - - y - 4 smtp", "own-address unix - - y - - smtp -o smtp_bind_address={net}.7"],
             transport_maps=table({"routed.example": "smtp:[relay.example]:25", "gone.example": "discard:"}),
             sender_dependent_relayhost_maps=table({"by-relay@sender.example": "[relay.example]"}),
@@ -184,9 +190,11 @@ def default_routes(t):
     for name in ways:
         t.receiver(f"{name}.example", port=25 if name == "four" else 2525, message_s=0.2)
         t.limit(host=f"{name}.example", connections=2, **({"binding": "bulk", "scope": False} if name == "four" else {}))
+    t.count_until_closed()
     t.start(services=["bulk unix - - y - - smtp"], **HOLD)
     for name, settings in ways.items():
         t.each("run", "postconf", "-e", *settings)
+        t.until("all connections have ended", lambda: not any(receiver.open for receiver in t.ledger.receivers))
         t.each("restart")
         t.until_ready()
         t.send(to("four.example", t.scaled(40)))

@@ -161,6 +161,7 @@ def container(t):
     for receiver in receivers:
         t.limit(host=receiver.name, connections=2)
         receiver.flowing.clear()
+    t.count_until_closed()
     t.start(ipv6=True, container=True, on=["--set", f"config={CONFIG},directory={directory}"])
     server = t.servers[0]
     t.send(mixed(to("one.example", 15), to("two.example", 15), to("six.example", 30)))
