@@ -6,18 +6,17 @@ No test asserts how long something takes. Every wait has a long timeout, and a t
 import contextlib
 import json
 import os
-import random
 import re
 import shutil
 import signal
-import socket
 import subprocess
 import sys
 import tempfile
 import time
 
 sys.path.append(os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "lib"))
-from polling import poll  # noqa: E402, found there
+from members import cluster_section, free_ports  # noqa: E402, found there
+from polling import poll  # noqa: E402
 
 BUILD = os.environ["SLOTSHARE_BUILD"]
 BRIDGE = os.path.join(BUILD, "bin", "slotshare-bridge")
@@ -32,25 +31,6 @@ def wait_for(what, condition):
     if result := poll(condition, PATIENCE, 0.02):
         return result
     raise AssertionError(f"did not come about: {what}")
-
-
-def free_ports(count):
-    """Use ports below those that the kernel assigns to connections. Otherwise a connection could have the
-    port when a bridge wants to listen there. Until this process ends, a socket with the port's number in its
-    name keeps other tests from using it, also while its bridge is stopped."""
-    ports = []
-    while len(ports) < count:
-        port = random.randrange(16384, 32768)
-        claim = socket.socket(socket.AF_UNIX)
-        try:
-            claim.bind(f"\0slotshare-test-port-{port}")
-            socket.create_server(("127.0.0.1", port)).close()
-        except OSError:
-            claim.close()
-            continue
-        claim.detach()
-        ports.append(port)
-    return ports
 
 
 def lone_config(directory, members, node="", limits=""):
@@ -236,17 +216,12 @@ class Cluster:
                 node.start()
 
     def config_of(self, node, limits=None, members=None):
-        members = "".join(f"member {n.name} = {n.url}\n" for n in members or self.nodes)
-        tls = "tls = off\ninsecure = yes\n"  # for hosts in their own network, in tests/net
-        if node.url.startswith("tls"):
-            base = os.path.join(self.directory, node.name)
-            tls = (f"certificate = {base}.pem\nkey = {base}.key\n"
-                   f"ca = {self.directory}/ca.pem\n")
+        base = os.path.join(self.directory, node.name)
+        tls = {"certificate": f"{base}.pem", "key": f"{base}.key", "ca": f"{self.directory}/ca.pem"}
+        cluster = cluster_section({n.name: n.url for n in members or self.nodes}, **(tls if node.url.startswith("tls") else {}))
         return (f"[node]\nname = {node.name}\nsegment = {node.segment}\n"
                 f"directory = {node.directory}\nstate = {node.state}\ncounters = 1024\n"
-                f"slots = 4096\nowners = {self.owners}\n"
-                f"[cluster]\nreplicate = outbound_domains\n{members}{tls}{self.options}"
-                f"{limits or self.limits}")
+                f"slots = 4096\nowners = {self.owners}\n{cluster}{self.options}{limits or self.limits}")
 
     def make_certificates(self):
         pki = [SLOTSHARE, "pki", "--directory", self.directory]

@@ -18,16 +18,17 @@ import sys
 import tempfile
 import time
 
-import plan
-import receiver
-from node import Node
-from processes import Problem, Processes, free_port
-from verdict import Verdict
-from view import View
-
 HERE = os.path.dirname(os.path.abspath(__file__))
-sys.path.append(os.path.join(HERE, "..", "mta"))
-from world import kill_senders, unseen_by  # noqa: E402, found there
+sys.path += [os.path.join(HERE, "..", name) for name in ("lib", "mta")]
+
+import plan  # noqa: E402, needs that path
+import receiver  # noqa: E402
+from members import free_ports  # noqa: E402
+from node import Node  # noqa: E402
+from processes import Problem, Processes  # noqa: E402
+from verdict import Verdict  # noqa: E402
+from view import View  # noqa: E402
+from world import kill_senders, unseen_by  # noqa: E402
 
 BUILD = os.path.join(HERE, "..", "..", "build", "release")
 FULL = 0.9  # of what can be had, in use: "has moved"; connections come and go all the time
@@ -144,11 +145,8 @@ class Demo:
     # ---- the story ----
 
     def start(self):
-        addresses = [server.address for server in plan.SERVERS]
-        mail_port = free_port(addresses)
-        ports = []
-        for _ in 2 * plan.NODES:
-            ports.append(free_port(["127.0.0.1"], ports))
+        mail_port, = free_ports(1, [server.address for server in plan.SERVERS])
+        ports = free_ports(2 * len(plan.NODES))
         pages = [f"http://127.0.0.1:{port}" for port in ports[len(plan.NODES):]]
         server = self.processes.start(
             "receiver", receiver.command(mail_port, self.receiver_log, plan.SERVERS),
@@ -320,7 +318,7 @@ def main():
         demo.story()
         demo.processes.kill_all()
         return demo.verdict()
-    except (Problem, subprocess.TimeoutExpired) as problem:
+    except (Problem, OSError, subprocess.TimeoutExpired) as problem:
         print(f"demo: {problem}", file=sys.stderr)
         return 1
     except KeyboardInterrupt:

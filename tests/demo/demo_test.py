@@ -21,7 +21,8 @@ sys.path[:0] = [os.path.join(SOURCE, "tests", "demo"), os.path.join(SOURCE, "tes
 
 from receiver import Server, command as receiver_command  # noqa: E402 (needs the path above)
 from demo import Demo  # noqa: E402
-from processes import Problem, free_port  # noqa: E402
+from members import free_ports  # noqa: E402
+from processes import Problem  # noqa: E402
 from verdict import Verdict  # noqa: E402
 from world import kill_senders  # noqa: E402
 
@@ -68,7 +69,7 @@ class Receiver:
     """A running receiver.py for one MX host."""
 
     def __init__(self, directory, latency_ms=10):
-        self.port = free_port([ADDRESS])
+        self.port = free_ports(1, [ADDRESS])[0]
         self.log = os.path.join(directory, "arrived")
         server = Server("mx.example.org", ADDRESS, ("example.org",), latency_ms)
         self.process = subprocess.Popen(
@@ -370,7 +371,7 @@ class TroubleTest(Case):
 
     def test_server_that_is_down(self):
         config = self.one_slot()
-        port = free_port([ADDRESS])
+        port = free_ports(1, [ADDRESS])[0]
         done = self.mailworker(port, "--seconds", "4", config=config)
         totals = json.loads(done.stdout)
         self.assertEqual(done.returncode, 1)

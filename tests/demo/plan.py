@@ -8,6 +8,7 @@ manual; the witness gets addresses and numbers and nothing else.
 import datetime
 from dataclasses import dataclass
 
+from members import cluster_section
 from receiver import Server
 
 NODES = ("mta1", "mta2", "mta3")
@@ -161,7 +162,8 @@ def _watch(name, limit, counter, nodes):
 
 def config(node, directory, ports, page, limits=LIMITS):
     """The config file of one node. All but [node] is the same on all of them."""
-    members = "\n".join(f"member {n} = tcp://127.0.0.1:{p}" for n, p in zip(NODES, ports))
+    cluster = cluster_section({name: f"tcp://127.0.0.1:{port}" for name, port in zip(NODES, ports)},
+                              session=f"{SESSION:g}", drain=f"{DRAIN:g}", reserve=f"{RESERVE:.0%}")
     return f"""\
 [node]
 name = {node}
@@ -173,12 +175,5 @@ counters = 1024
 owners = 1024
 slots = 4096
 
-[cluster]
-tls = off
-replicate = outbound_domains
-session = {SESSION:g}
-drain = {DRAIN:g}
-reserve = {RESERVE:.0%}
-{members}
-
+{cluster}
 {limits}"""

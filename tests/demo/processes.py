@@ -3,9 +3,7 @@
 
 import ctypes
 import os
-import random
 import signal
-import socket
 import subprocess
 
 
@@ -76,21 +74,3 @@ def children(process):
     path = f"/proc/{process.pid}/task/{process.pid}/children"
     with open(path, encoding="ascii") as text:
         return [int(pid) for pid in text.read().split()]
-
-
-def free_port(addresses, taken=()):
-    """A port that is free on all addresses, below those that the kernel gives to clients."""
-    for port in random.sample(range(20000, 30000), 200):
-        if port not in taken and all(_is_free(address, port) for address in addresses):
-            return port
-    raise Problem("no free port between 20000 and 30000 on the loopback addresses "
-                  f"{', '.join(addresses)}")
-
-
-def _is_free(address, port):
-    with socket.socket() as probe:
-        try:
-            probe.bind((address, port))
-        except OSError:
-            return False
-    return True

@@ -19,6 +19,7 @@ from typing import Any
 
 from case import CLIENT, COUNTER, GREETING, MX, Case, burst, connect, limit, send
 from internet import BIN, PATIENCE, Host, enter, eventually, name_server
+from members import cluster_section
 
 
 class Gate(Case):
@@ -105,14 +106,17 @@ class Gate(Case):
         self.assertEqual((inner.peers, len(own.peers)), (["172.17.0.2", self.host.address[:-1] + "1"], 3))
         self.assertEqual(sum(counter["takes"] for counter in self.host.counters().values()), 12)
 
-    def test_two_nodes(self) -> None:
+    def two_members(self, limits: str, **options: int) -> list[Host]:
         hosts = [self.host, Host(self.stack)]
-        members = "".join(f"member n{i} = tcp://{host.address}:7941\n" for i, host in enumerate(hosts))
+        cluster = cluster_section({f"n{i}": f"tcp://{host.address}:7941" for i, host in enumerate(hosts)}, **options)
         for i, host in enumerate(hosts):
-            host.configure(f"[cluster]\nreplicate = outbound_domains\ntls = off\ninsecure = yes\n{members}{limit(2)}",
-                           f"name = n{i}\nstate = {host.folder}")
+            host.configure(cluster + limits, f"name = n{i}\nstate = {host.folder}")
             host.start("slotshare-bridge", "--config", host.config, stderr=subprocess.DEVNULL)
             host.gate()
+        return hosts
+
+    def test_two_nodes(self) -> None:
+        hosts = self.two_members(limit(2))
         burst([*hosts] * 6)
         self.expect(12, 2)
         self.assertEqual([host.counters()[COUNTER]["takes"] for host in hosts], [6, 6])
@@ -386,13 +390,7 @@ class Gate(Case):
         self.assertEqual(self.receiver.most, 2)
 
     def test_a_busy_connection_is_cut_only_at_the_deadline_of_drain(self) -> None:
-        hosts = [self.host, Host(self.stack)]
-        members = "".join(f"member n{i} = tcp://{host.address}:7941\n" for i, host in enumerate(hosts))
-        for i, host in enumerate(hosts):
-            host.configure(f"[cluster]\nreplicate = outbound_domains\ntls = off\ninsecure = yes\ndrain = 2\n{members}{limit(4)}",
-                           f"name = n{i}\nstate = {host.folder}")
-            host.start("slotshare-bridge", "--config", host.config, stderr=subprocess.DEVNULL)
-            host.gate()
+        hosts = self.two_members(limit(4), drain=2)
         for _ in range(3):
             self.greeted()
         for _ in range(2):

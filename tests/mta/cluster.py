@@ -13,6 +13,7 @@ import time
 
 import receiver
 import world
+from members import cluster_section  # where `world` has added tests/lib to the path
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 PATIENCE = 60  # seconds until something that must happen counts as never happening
@@ -33,19 +34,8 @@ def mixed(kinds, count):
 
 def node_config(name, members, limits):
     """What a bridge is configured with."""
-    lines = "\n".join(f"member {n} = tcp://127.0.0.1:{port}" for n, port in members)
-    return f"""\
-[node]
-name = {name}
-
-[cluster]
-tls = off
-replicate = outbound_domains
-session = {SESSION}
-drain = {DRAIN}
-{lines}
-
-{limits}"""
+    urls = {member: f"tcp://127.0.0.1:{port}" for member, port in members}
+    return f"[node]\nname = {name}\n{cluster_section(urls, session=SESSION, drain=DRAIN)}{limits}"
 
 
 class Cluster:
