@@ -7,6 +7,7 @@
 #include "bridge/net/net.h"
 
 #include <errno.h>
+#include <netdb.h>
 #include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
@@ -129,12 +130,17 @@ void net_watch_certificates(struct net *net, uint64_t now_ms) {
 
 enum { FOUND_TEXT = CONF_URL_MAX + 100 };
 
+/* nng resolves the address with AI_ADDRCONFIG, which refuses "::" on a host that has addresses of
+ * IPv4 only, as many containers do. */
 const char *net_wildcard_address(void) {
+    const struct addrinfo hints = {.ai_flags = AI_ADDRCONFIG | AI_NUMERICHOST};
+    struct addrinfo *found = NULL;
     const int six = socket(AF_INET6, SOCK_STREAM | SOCK_CLOEXEC, 0);
-    if (six >= 0) {
-        close(six);
+    if (six < 0 || close(six) != 0 || getaddrinfo("::", NULL, &hints, &found) != 0) {
+        return "0.0.0.0";
     }
-    return six >= 0 ? "[::]" : "0.0.0.0";
+    freeaddrinfo(found);
+    return "[::]";
 }
 
 /* Choose where to listen: on all addresses if the name of this node is a loopback address here,
