@@ -4,6 +4,7 @@
  * or by a request to the bridge.
  */
 #include <errno.h>
+#include <fcntl.h>
 #include <inttypes.h>
 #include <limits.h>
 #include <poll.h>
@@ -75,6 +76,24 @@ int open_segment(const struct ask *ask, bool read_only, slotshare **out) {
 }
 
 /* ---- a configuration file ---- */
+
+/* Set the owner first, because that may clear bits of the mode. */
+bool replace_file(const char *path, const char *text, const struct stat *like) {
+    char draft[PATH_MAX + sizeof ".XXXXXX"];
+    (void)snprintf(draft, sizeof draft, "%s.XXXXXX", path);
+    const int fd = mkostemp(draft, O_CLOEXEC);
+    if (fd < 0) {
+        return false;
+    }
+    const bool done = (like == NULL || fchown(fd, like->st_uid, like->st_gid) == 0) &&
+                      fchmod(fd, like != NULL ? like->st_mode & 07777 : 0644) == 0 &&
+                      dprintf(fd, "%s", text) >= 0 && fsync(fd) == 0 && rename(draft, path) == 0;
+    const int why = errno;
+    close(fd);
+    (void)unlink(draft);
+    errno = why;
+    return done;
+}
 
 /* Read the statistics of a segment. @return false: there is none, or it cannot be read */
 static bool read_segment_stat(const char *name, const char *directory,

@@ -1,7 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 /* slotshare member: add a member to the cluster, or remove one. */
 #include <errno.h>
-#include <fcntl.h>
 #include <limits.h>
 #include <stddef.h>
 #include <stdlib.h>
@@ -124,29 +123,10 @@ static int config_edit_replace_lines(struct edit *edit, uint32_t from, uint32_t 
     return EX_OK;
 }
 
-/* Write the text with the owner and mode of the file. Set the owner first, because that may clear
- * bits of the mode. @return false: errno says why */
-static bool write_config_text(const struct edit *edit, int fd) {
-    struct stat status;
-    return stat(edit->path, &status) == 0 && fchown(fd, status.st_uid, status.st_gid) == 0 &&
-           fchmod(fd, status.st_mode & 07777) == 0 && dprintf(fd, "%s", edit->text) >= 0 &&
-           fsync(fd) == 0;
-}
-
 static int config_edit_save(const struct edit *edit, const char *program) {
-    char *temporary = NULL;
-    int status = EX_OK;
-    const int fd =
-        asprintf(&temporary, "%s.XXXXXX", edit->path) > 0 ? mkostemp(temporary, O_CLOEXEC) : -1;
-    if (fd < 0 || !write_config_text(edit, fd) || rename(temporary, edit->path) != 0) {
-        status = report_file_error(program, edit->path, "write it");
-    }
-    if (fd >= 0) {
-        close(fd);
-        (void)unlink(temporary); /* if it was not renamed */
-    }
-    free(temporary);
-    return status;
+    struct stat old;
+    const bool done = stat(edit->path, &old) == 0 && replace_file(edit->path, edit->text, &old);
+    return done ? EX_OK : report_file_error(program, edit->path, "write it");
 }
 
 /* ---- the member list ---- */

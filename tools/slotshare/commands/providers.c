@@ -2,7 +2,6 @@
 /* slotshare providers: install, compare or remove the limits for large receivers. The new
  * configuration is checked in memory, so a failure leaves the files as they were. */
 #include <errno.h>
-#include <fcntl.h>
 #include <libgen.h>
 #include <limits.h>
 #include <stddef.h>
@@ -141,42 +140,25 @@ static unsigned print_differing(const char *sign, const struct conf *conf,
 
 /* ---- changing the files ---- */
 
-/* Create a directory that everybody can read, unless it exists. */
-static bool make_parent(const char *file) {
+/* Write a file that everybody can read, and create its directory unless that exists. */
+static bool write_public_file(const char *path, const char *text) {
     char copy[PATH_MAX];
-    (void)snprintf(copy, sizeof copy, "%s", file);
-    return mkdir(dirname(copy), 0755) == 0 || errno == EEXIST;
-}
-
-/* Replace a file in one step. Its temporary name does not end in .ini, so nobody reads that. */
-static bool replace_file(const char *path, const char *text) {
-    char draft[PATH_MAX + sizeof ".XXXXXX"];
-    (void)snprintf(draft, sizeof draft, "%s.XXXXXX", path);
-    const int fd = make_parent(path) ? mkostemp(draft, O_CLOEXEC) : -1;
-    if (fd < 0) {
-        return false;
-    }
-    const bool done = dprintf(fd, "%s", text) >= 0 && fchmod(fd, 0644) == 0 && fsync(fd) == 0 &&
-                      rename(draft, path) == 0;
-    const int why = errno;
-    close(fd);
-    (void)unlink(draft);
-    errno = why;
-    return done;
+    (void)snprintf(copy, sizeof copy, "%s", path);
+    return (mkdir(dirname(copy), 0755) == 0 || errno == EEXIST) && replace_file(path, text, NULL);
 }
 
 /* @return the file that could not be written, with errno; NULL: done */
 static const char *change_files(const struct plan *plan, const char *copy) {
     (void)umask(022);
     if (!plan->has_file &&
-        !replace_file(plan->path, "; Your own limits go here: see slotshare.ini(5).\n")) {
+        !write_public_file(plan->path, "; Your own limits go here: see slotshare.ini(5).\n")) {
         return plan->path;
     }
-    if (plan->old_list != NULL && !replace_file(copy, plan->old_list)) {
+    if (plan->old_list != NULL && !write_public_file(copy, plan->old_list)) {
         return copy;
     }
-    const bool done =
-        plan->list != NULL ? replace_file(plan->drop_in, plan->list) : unlink(plan->drop_in) == 0;
+    const bool done = plan->list != NULL ? write_public_file(plan->drop_in, plan->list)
+                                         : unlink(plan->drop_in) == 0;
     return done ? NULL : plan->drop_in;
 }
 
