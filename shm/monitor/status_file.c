@@ -63,14 +63,7 @@ json_t *status_file_read(const char *segment) {
 }
 
 const json_t *status_file_find_node(const json_t *status_file, const char *name) {
-    size_t i;
-    json_t *node;
-    json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
-        if (field_equals(node, "name", name)) {
-            return node;
-        }
-    }
-    return NULL;
+    return find_entry_by_name(json_object_get(status_file, "cluster"), name);
 }
 
 const json_t *status_file_find_problem(const json_t *status_file, const char *kind,

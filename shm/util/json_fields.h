@@ -12,3 +12,6 @@ bool field_is_true(const json_t *object, const char *key);
 
 /** Return whether a field of a JSON object equals this text. */
 bool field_equals(const json_t *object, const char *key, const char *text);
+
+/** Return the first object of an array whose field "name" equals this text; NULL: none. */
+const json_t *find_entry_by_name(const json_t *list, const char *name);

@@ -6,17 +6,6 @@
 
 #include "tools/slotshare/commands.h"
 
-static const json_t *find_entry_by_name(const json_t *list, const char *name) {
-    size_t i;
-    const json_t *entry;
-    json_array_foreach(list, i, entry) {
-        if (field_equals(entry, "name", name)) {
-            return entry;
-        }
-    }
-    return NULL;
-}
-
 static void add_member_change(struct conf_changes *changes, const char *name,
                               enum conf_listed listed, const char *url) {
     if (changes->nodes < CONF_MEMBERS_MAX) {

@@ -37,17 +37,6 @@ int compare_counters_by_urgency(const void *one, const void *other) {
     return snapshot_compare_by_usage(one, other);
 }
 
-static bool status_file_lists_witness(const json_t *status_file, const char *name) {
-    size_t i;
-    json_t *node;
-    json_array_foreach(json_object_get(status_file, "cluster"), i, node) {
-        if (field_equals(node, "name", name)) {
-            return field_equals(node, "role", "witness");
-        }
-    }
-    return false;
-}
-
 void problem_write_slots_of_down_nodes(const json_t *status_file, int unused, int reserve,
                                        unsigned seconds, char *out, size_t size) {
     const char *name = "";
@@ -485,7 +474,8 @@ void problems_detect(const struct snapshot *snapshot, int64_t wait_ms, struct pr
     }
     /* Drained nodes and witnesses get no session. */
     if (!stat->session && !stat->drained &&
-        !status_file_lists_witness(snapshot->status_file, stat->node)) {
+        !field_equals(status_file_find_node(snapshot->status_file, stat->node), "role",
+                      "witness")) {
         problem_add_no_session(out, 0);
     }
     if (snapshot->status_file == NULL) {

@@ -94,15 +94,8 @@ void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]) {
 
 const json_t *mail_report_find_row(const json_t *report, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    size_t i;
-    json_t *row;
     mail_row_name(counter_is_of_sender(counter) ? MAIL_ROW_OF_SENDERS : counter, name);
-    json_array_foreach(json_object_get(report, "limits"), i, row) {
-        if (field_equals(row, "name", name)) {
-            return row;
-        }
-    }
-    return NULL;
+    return find_entry_by_name(json_object_get(report, "limits"), name);
 }
 
 bool mail_reports_deny_backlog(const json_t *reports, const char *counter) {

@@ -119,17 +119,6 @@ static double seconds_to_admit(const json_t *rate, int64_t demand, int64_t idle_
            spread * (double)(rest - whole_windows * limit) / (double)limit;
 }
 
-static int64_t demand_in_report(const json_t *report, const char *name, const char *key) {
-    size_t i;
-    json_t *entry;
-    json_array_foreach(json_object_get(report, "limits"), i, entry) {
-        if (field_equals(entry, "name", name)) {
-            return mail_report_number(entry, key);
-        }
-    }
-    return 0;
-}
-
 /* Mail leaves in the order of arrival, so it waits for the whole queue of each of its limits. */
 static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
                        const json_t *rate) {
@@ -140,7 +129,8 @@ static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
     }
     int64_t demand = is_of_recipients ? of->recipients : of->queued;
     if (field_is_true(rate, "per_node")) {
-        demand = demand_in_report(report, of->name, is_of_recipients ? "recipients" : "queued");
+        const json_t *own = find_entry_by_name(json_object_get(report, "limits"), of->name);
+        demand = mail_report_number(own, is_of_recipients ? "recipients" : "queued");
     }
     const double seconds = seconds_to_admit(rate, demand, of->idle_s);
     row->rates_s = fmax(row->rates_s, seconds);
@@ -288,15 +278,8 @@ void mail_table_add_unreported(json_t *table, slotshare *handle, const char *cou
     struct slotshare_explanation why;
     struct row row = {.name = name};
     json_t *limits = json_object_get(table, "limits");
-    size_t i;
-    json_t *entry;
     mail_row_name(counter, name);
-    json_array_foreach(limits, i, entry) {
-        if (field_equals(entry, "name", name)) {
-            return;
-        }
-    }
-    if (json_array_size(limits) >= MAIL_REPORT_LIMITS) {
+    if (find_entry_by_name(limits, name) != NULL || json_array_size(limits) >= MAIL_REPORT_LIMITS) {
         return;
     }
     if (slotshare_explain_counter(handle, name, &why) == SLOTSHARE_OK &&

@@ -228,16 +228,6 @@ static void save_config_file_if_writable(const struct edit *edit, const char *pr
     }
 }
 
-static bool bridge_has_member(const json_t *status, const char *name) {
-    const json_t *members = json_object_get(status, "members");
-    for (size_t i = 0; i < json_array_size(members); i++) {
-        if (strcmp(field_text(json_array_get(members, i), "name"), name) == 0) {
-            return true;
-        }
-    }
-    return false;
-}
-
 /* Make the change in the text. replaces: an added member may have a line with another URL */
 static int edit_member_list(struct edit *edit, const struct command *self,
                             const struct settings *settings, char **operand, bool adding,
@@ -270,7 +260,9 @@ static int change_members(const struct command *self, const struct settings *set
     }
     /* An edit would let an outdated file replace the one that another member has pushed. */
     const bool outdated = *field_text(answer, "adopted") != '\0';
-    const bool was_removed = answer != NULL && !bridge_has_member(answer, operand[1]);
+    const bool was_removed =
+        answer != NULL &&
+        find_entry_by_name(json_object_get(answer, "members"), operand[1]) == NULL;
     if (status == EX_OK) {
         status = config_edit_open(&edit, self->program, path);
     }
