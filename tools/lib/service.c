@@ -4,11 +4,8 @@
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdio.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/resource.h>
 #include <time.h>
-#include <unistd.h>
 
 #include <slotshare/stat.h>
 
@@ -79,10 +76,9 @@ void service_publish_warning(slotshare *handle) {
     }
     due_at = clock_ms() + EVERY_MS;
     service_recent_warning(text);
-    if (text[0] == '\0' && file >= 0) {
-        (void)close(file);
-        file = -1;
-    } else if (text[0] != '\0' && file < 0 && handle != NULL &&
+    if (text[0] == '\0') {
+        report_write_json(&file, NULL);
+    } else if (file < 0 && handle != NULL &&
                slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK) {
         (void)snprintf(ending, sizeof ending, MAIL_REPORT_ENDING "%s", service_program);
         path_beside_segment(stat.path, ending, path);
@@ -92,9 +88,6 @@ void service_publish_warning(slotshare *handle) {
         json_t *report = json_pack("{s:i, s:s, s:I, s:[{s:s, s:o}]}", "format", MAIL_REPORT_FORMAT,
                                    "server", service_program, "time", (json_int_t)time(NULL),
                                    "warnings", "about", service_program, "text", text_json(text));
-        char *all = json_dumps(report, JSON_COMPACT);
-        (void)(all != NULL && report_write(file, all, strlen(all)));
-        free(all);
-        json_decref(report);
+        report_write_json(&file, report);
     }
 }

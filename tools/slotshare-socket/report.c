@@ -2,10 +2,7 @@
 /* Publish the backlog of the service's clients, in the format of shm/monitor/mail/reports.h. */
 #include "tools/lib/report.h"
 
-#include <stdlib.h>
-#include <string.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "shm/monitor/mail/reports.h"
 #include "tools/lib/mail_rows.h"
@@ -65,12 +62,6 @@ void backlog_report(struct service *service) {
     if (file < 0 && service->segment.handle != NULL) {
         file = mail_report_open(service->segment.handle);
     }
-    json_t *report = file >= 0 && service->segment.handle != NULL ? report_json(service) : NULL;
-    char *text = json_dumps(report, JSON_COMPACT);
-    if (file >= 0 && (text == NULL || !report_write(file, text, strlen(text)))) {
-        (void)close(file); /* an old text would say that the service hangs */
-        file = -1;
-    }
-    free(text);
-    json_decref(report);
+    const bool can_report = file >= 0 && service->segment.handle != NULL;
+    report_write_json(&file, can_report ? report_json(service) : NULL);
 }

@@ -10,10 +10,7 @@
  */
 #include "tools/lib/report.h"
 
-#include <stdlib.h>
-#include <string.h>
 #include <time.h>
-#include <unistd.h>
 
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/reports.h"
@@ -170,21 +167,12 @@ void report_update(void) {
     }
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
     file = file >= 0 ? file : mail_report_open(segment.handle);
-    json_t *report = file >= 0 ? report_json() : NULL;
-    char *text = json_dumps(report, JSON_COMPACT);
-    if (text == NULL || !report_write(file, text, strlen(text))) {
-        report_close(); /* an old text would say that the watcher hangs */
-    }
-    free(text);
-    json_decref(report);
+    report_write_json(&file, file >= 0 ? report_json() : NULL);
     const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
     due_at = now + (pause < SLOWEST_MS ? pause : SLOWEST_MS);
     reported_listing = census.listed_at;
 }
 
 void report_close(void) {
-    if (file >= 0) {
-        (void)close(file);
-    }
-    file = -1;
+    report_write_json(&file, NULL);
 }
