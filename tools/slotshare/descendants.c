@@ -14,6 +14,7 @@
 
 #include "shm/system/sock_diag.h"
 #include "shm/util/text.h"
+#include "tools/lib/children.h"
 
 enum { PROCESSES_MAX = 1024, PROC_PATH = 64 + NAME_MAX };
 
@@ -81,42 +82,6 @@ static void inspect_descriptors(struct walk *walk, pid_t pid) {
     (void)closedir(directory);
 }
 
-/* Queue the children of one thread. @return false: its list cannot be read */
-static bool add_children_of(struct walk *walk, pid_t pid, const char *thread) {
-    char path[PROC_PATH];
-    char word[16];
-    (void)snprintf(path, sizeof path, "/proc/%d/task/%s/children", (int)pid, thread);
-    FILE *list = fopen(path, "re");
-    if (list == NULL) {
-        return false;
-    }
-    while (fscanf(list, "%15s", word) == 1) {
-        if (walk->count == PROCESSES_MAX) {
-            record_most_active_descendant_state(walk, DESCENDANTS_CONNECTED);
-            break;
-        }
-        walk->pid[walk->count++] = (pid_t)strtol(word, NULL, 10);
-    }
-    (void)fclose(list);
-    return true;
-}
-
-/* @return false: they are not known, because the process has ended or the kernel has no lists */
-static bool add_children(struct walk *walk, pid_t pid) {
-    char path[PROC_PATH];
-    bool known = false;
-    (void)snprintf(path, sizeof path, "/proc/%d/task", (int)pid);
-    DIR *threads = opendir(path);
-    if (threads == NULL) {
-        return false;
-    }
-    for (const struct dirent *entry; (entry = readdir(threads)) != NULL;) {
-        known = (entry->d_name[0] != '.' && add_children_of(walk, pid, entry->d_name)) || known;
-    }
-    (void)closedir(threads);
-    return known;
-}
-
 /* Return the letter of proc_pid_stat(5); 'X' if the process has ended. */
 static int read_process_state(pid_t pid) {
     char text[128];
@@ -127,7 +92,7 @@ static int read_process_state(pid_t pid) {
 
 enum descendants descendants_inspect(uint32_t ignored) {
     struct walk walk = {.found = DESCENDANTS_IDLE, .ignored = ignored};
-    if (!add_children(&walk, getpid())) {
+    if (!add_children_of_process(getpid(), walk.pid, &walk.count, PROCESSES_MAX)) {
         return DESCENDANTS_CONNECTED;
     }
     for (size_t i = 0; i < walk.count && walk.found != DESCENDANTS_CONNECTED; i++) {
@@ -138,7 +103,7 @@ enum descendants descendants_inspect(uint32_t ignored) {
         if (state != 'Z') {
             inspect_descriptors(&walk, walk.pid[i]);
         }
-        (void)add_children(&walk, walk.pid[i]);
+        (void)add_children_of_process(walk.pid[i], walk.pid, &walk.count, PROCESSES_MAX);
     }
-    return walk.found;
+    return walk.count < PROCESSES_MAX ? walk.found : DESCENDANTS_CONNECTED; /* some were not seen */
 }

@@ -7,7 +7,6 @@
  * sockets are in one process, for fallback.c. */
 #include <dirent.h>
 #include <errno.h>
-#include <glob.h>
 #include <linux/capability.h>
 #include <slotshare/stat.h>
 #include <stdio.h>
@@ -21,6 +20,7 @@
 #include "shm/system/sock_diag.h"
 #include "shm/system/syscalls.h"
 #include "shm/util/text.h"
+#include "tools/lib/children.h"
 #include "tools/lib/keeper.h"
 #include "tools/slotshare-gate/flows/flow.h"
 
@@ -101,35 +101,17 @@ static size_t list_socket_service_clients(const struct question *question, pid_t
     return count;
 }
 
-/* Add the children of a process to a list. @return its new length */
-static size_t add_children(pid_t pid, pid_t *all, size_t count, size_t room) {
-    char text[PATH_BYTES];
-    glob_t threads = {0};
-    (void)snprintf(text, sizeof text, "/proc/%d/task/*/children", (int)pid);
-    (void)glob(text, GLOB_NOSORT, NULL, &threads);
-    for (size_t i = 0; i < threads.gl_pathc; i++) {
-        FILE *file = fopen(threads.gl_pathv[i], "re");
-        while (file != NULL && count < room && fscanf(file, "%15s", text) == 1) {
-            all[count++] = (pid_t)strtol(text, NULL, 10);
-        }
-        if (file != NULL) {
-            (void)fclose(file);
-        }
-    }
-    globfree(&threads);
-    return count;
-}
-
 static bool is_in_family(const struct question *question) {
     enum { FAMILY = 256 };
     pid_t family[FAMILY] = {question->pid};
-    bool found = false;
     size_t count = question->serves ? list_socket_service_clients(question, family, FAMILY) : 1;
-    for (size_t i = 0; i < count && !found; i++) {
-        found = process_has_socket(family[i], question->inode);
-        count = found ? count : add_children(family[i], family, count, FAMILY);
+    for (size_t i = 0; i < count; i++) {
+        if (process_has_socket(family[i], question->inode)) {
+            return true;
+        }
+        (void)add_children_of_process(family[i], family, &count, FAMILY);
     }
-    return found;
+    return false;
 }
 
 struct sibling_search {

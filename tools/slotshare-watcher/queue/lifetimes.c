@@ -7,10 +7,10 @@
  */
 #include <errno.h>
 #include <signal.h>
-#include <stdio.h>
-#include <stdlib.h>
 #include <string.h>
 
+#include "shm/util/text.h"
+#include "tools/lib/children.h"
 #include "tools/slotshare-watcher/watcher.h"
 
 static struct queue_manager {
@@ -18,32 +18,19 @@ static struct queue_manager {
     int64_t lifetime_s, notice_lifetime_s;
 } manager;
 
-static bool is_queue_manager(const char *pid) {
-    char text[64];
-    (void)snprintf(text, sizeof text, "/proc/%s/comm", pid);
-    FILE *file = fopen(text, "re");
-    if (file == NULL) {
-        return false;
-    }
-    const bool is_read = fgets(text, sizeof text, file) != NULL;
-    (void)fclose(file);
-    return is_read && (strcmp(text, "qmgr\n") == 0 || strcmp(text, "oqmgr\n") == 0);
-}
-
 /* @return 0: none runs, or /proc hides it */
 static pid_t find_queue_manager(pid_t master) {
-    char path[64], pid[16];
-    pid_t found = 0;
-    (void)snprintf(path, sizeof path, "/proc/%d/task/%d/children", master, master);
-    FILE *children = fopen(path, "re");
-    if (children == NULL) {
-        return 0;
+    static pid_t children[32768];
+    char name[64];
+    size_t count = 0;
+    (void)add_children_of_process(master, children, &count, sizeof children / sizeof *children);
+    for (size_t i = 0; i < count; i++) {
+        if (read_proc_pid_file(children[i], "comm", name, sizeof name) &&
+            (strcmp(name, "qmgr\n") == 0 || strcmp(name, "oqmgr\n") == 0)) {
+            return children[i];
+        }
     }
-    while (found == 0 && fscanf(children, "%15s", pid) == 1) {
-        found = is_queue_manager(pid) ? (pid_t)strtol(pid, NULL, 10) : 0;
-    }
-    (void)fclose(children);
-    return found;
+    return 0;
 }
 
 void lifetimes_follow_queue_manager(pid_t master) {
