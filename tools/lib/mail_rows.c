@@ -190,6 +190,20 @@ json_t *mail_rows_choose(json_t *rows, bool *left_out) {
     return chosen;
 }
 
+struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms) {
+    enum { LEAST_MS = 5000 };
+    const int64_t span_ms = now_ms - meter->sending_since;
+    struct mail_figures mail = {0};
+    mail.idle_s = meter->sent_at != 0 ? (now_ms - meter->sent_at) / 1000 + 1 : 0;
+    for (int64_t at = meter->sent_at / 1000; at > 0 && at > now_ms / 1000 - METER_S; at--) {
+        mail.sent += meter->sent[at % METER_S];
+    }
+    if (span_ms >= LEAST_MS) { /* a few seconds of sending are too few for a forecast */
+        mail.pace = span_ms < MINUTE_MS ? mail.sent * MINUTE_MS / span_ms : mail.sent;
+    }
+    return mail;
+}
+
 int mail_report_open(slotshare *handle) {
     struct slotshare_segment_stat stat;
     int fd = -1;

@@ -5,11 +5,15 @@
 #include <jansson.h>
 
 #include "tools/lib/limits.h"
+#include "tools/lib/sent_meter.h"
 
 /** The mail of one class, named as in the report. */
 struct mail_figures {
     int64_t queued, recipients, sent, pace, oldest_s, stuck_s, idle_s;
 };
+
+/** Return figures that have only `sent`, `pace` and `idle_s`. */
+struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms);
 
 /** A class, and a snapshot of its limits. */
 struct mail_class_view {

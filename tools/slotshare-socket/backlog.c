@@ -89,18 +89,9 @@ void backlog_note_slot(struct service *service, const struct request *request) {
 
 void backlog_note_sent(struct service *service, const struct request *request) {
     struct backlog_class *class = class_of(service, request);
-    const int64_t now = now_s();
-    if (class == NULL) {
-        return;
+    if (class != NULL) {
+        sent_meter_count(&class->meter, service_clock());
     }
-    for (int64_t at = now; at > class->sent_s && at > now - BACKLOG_MINUTE_S; at--) {
-        class->sent[at % BACKLOG_MINUTE_S] = 0;
-    }
-    if (class->sent_s == 0 || now - class->sent_s >= BACKLOG_MINUTE_S) {
-        class->sending_since_s = now;
-    }
-    class->sent[now % BACKLOG_MINUTE_S]++;
-    class->sent_s = now;
 }
 
 const struct backlog_class *backlog_count(void) {

@@ -7,17 +7,17 @@
  * minutes, because it was deleted. That looks the same as a client that has stopped asking, so this
  * never calls mail stuck.
  */
+#include "tools/lib/sent_meter.h"
 #include "tools/slotshare-socket/cache.h"
 #include "tools/slotshare-socket/service.h"
 
-enum { BACKLOG_CLASSES = 1024, BACKLOG_MINUTE_S = 60 };
+enum { BACKLOG_CLASSES = 1024 };
 
 /** Mail with the same limits. */
 struct backlog_class {
     struct cached cached; /**< in seconds */
     char binding[SLOTSHARE_BINDING_MAX + 1], domain[HOST_BYTES], host[HOST_BYTES]; /**< of one */
-    int64_t sent_s, sending_since_s;      /**< in seconds of service_clock(); 0: never */
-    uint32_t sent[BACKLOG_MINUTE_S];      /**< in each second, up to sent_s */
+    struct sent_meter meter;              /**< in the time of service_clock() */
     int64_t queued, recipients, oldest_s; /**< set by backlog_count() */
 };
 

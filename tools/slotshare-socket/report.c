@@ -8,27 +8,15 @@
 #include "tools/lib/mail_rows.h"
 #include "tools/slotshare-socket/backlog.h"
 
-enum { EVERY_MS = 3000, PACE_AFTER_S = 5 };
-
-static struct mail_figures figures_of(const struct backlog_class *class, int64_t now) {
-    struct mail_figures mail = {.queued = class->queued,
-                                .recipients = class->recipients,
-                                .oldest_s = class->oldest_s,
-                                .idle_s = class->sent_s != 0 ? now - class->sent_s + 1 : 0};
-    for (int64_t at = class->sent_s; at > 0 && at > now - BACKLOG_MINUTE_S; at--) {
-        mail.sent += class->sent[at % BACKLOG_MINUTE_S];
-    }
-    const int64_t span_s = now - class->sending_since_s;
-    if (span_s >= PACE_AFTER_S) {
-        mail.pace = span_s < BACKLOG_MINUTE_S ? mail.sent * BACKLOG_MINUTE_S / span_s : mail.sent;
-    }
-    return mail;
-}
+enum { EVERY_MS = 3000 };
 
 static void add_class(slotshare *handle, json_t *rows, const struct backlog_class *class) {
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
-    view.mail = figures_of(class, service_clock() / 1000);
+    view.mail = mail_figures_of_meter(&class->meter, service_clock());
+    view.mail.queued = class->queued;
+    view.mail.recipients = class->recipients;
+    view.mail.oldest_s = class->oldest_s;
     if (view.mail.queued > 0 || view.mail.sent > 0) {
         (void)limits_read(handle, &to, 1, &view.why, &view.limits);
         mail_rows_add(rows, &view);

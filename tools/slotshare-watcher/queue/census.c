@@ -150,31 +150,15 @@ void census_note_sent(const struct route *route) {
     if (class == NULL) {
         return;
     }
-    const int64_t second = now / 1000;
-    const int64_t last = class->sent_at / 1000;
-    for (int64_t at = second; at > last && at > second - CENSUS_MINUTE_S; at--) {
-        class->sent[at % CENSUS_MINUTE_S] = 0;
-    }
-    if (class->sent_at == 0 || second != last) {
+    if (class->meter.sent_at == 0 || now / 1000 != class->meter.sent_at / 1000) {
         learn(ANY, route->domain, route);
     }
-    if (class->sent_at == 0 || second - last >= CENSUS_MINUTE_S) {
-        class->sending_since = now;
-    }
-    class->sent[second % CENSUS_MINUTE_S]++;
-    class->sent_at = class->explained_at = now;
+    sent_meter_count(&class->meter, now);
+    class->explained_at = now;
     if (class->is_draining && class->queued.messages > 1) {
         class->queued.recipients -= class->queued.recipients / class->queued.messages;
         class->queued.messages--;
     }
-}
-
-int64_t census_sent_in_last_minute(const struct mail_class *class) {
-    int64_t sum = 0;
-    for (int64_t at = class->sent_at / 1000; at > 0 && at > now / 1000 - CENSUS_MINUTE_S; at--) {
-        sum += class->sent[at % CENSUS_MINUTE_S];
-    }
-    return sum;
 }
 
 /* ---- mail that waits ---- */

@@ -9,9 +9,8 @@
  * Postfix knows where it will go. So it is counted in the class of the last delivery that had the
  * same domains of sender and recipient.
  */
+#include "tools/lib/sent_meter.h"
 #include "tools/slotshare-watcher/watcher.h"
-
-enum { CENSUS_MINUTE_S = 60 };
 
 struct tally {
     int64_t messages, recipients;
@@ -26,9 +25,7 @@ struct mail_class {
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
     int64_t listed_messages; /**< the number of its messages in the last listing */
     bool is_draining; /**< that had fewer than the one before, so `queued` follows what is sent */
-    unsigned sent[CENSUS_MINUTE_S]; /**< messages in each second up to sent_at, as a ring */
-    int64_t sent_at;                /**< when the last message was sent; 0: none was yet */
-    int64_t sending_since;          /**< the first message after a minute without any */
+    struct sent_meter meter;
     int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
     int64_t used_at;
 };
@@ -47,8 +44,6 @@ struct mail_class *census_class_of(const struct route *route);
 
 /** Note that a message has left on this route. */
 void census_note_sent(const struct route *route);
-
-int64_t census_sent_in_last_minute(const struct mail_class *class);
 
 /** Return the longest pause between two listings that keeps the figures useful.
  * @param took_ms  the time of the last listing */

@@ -73,27 +73,14 @@ static int64_t stuck_s(const struct tally *mail, int64_t explained_at, int64_t r
 
 /* ---- rows ---- */
 
-/* A few seconds of sending are too few for a forecast. */
-static int64_t messages_per_minute(const struct mail_class *class) {
-    enum { LEAST_MS = 5000 };
-    const int64_t sent = census_sent_in_last_minute(class);
-    const int64_t span_ms = now - class->sending_since;
-    if (span_ms < LEAST_MS) {
-        return 0;
-    }
-    return span_ms < MINUTE_MS ? sent * MINUTE_MS / span_ms : sent;
-}
-
 static struct mail_figures figures_of(const struct mail_class *class) {
     const int64_t rate_delay_ms = settings_find_service(class->route.service)->rate_delay_ms;
-    return (struct mail_figures){
-        .queued = class->queued.messages,
-        .recipients = class->queued.recipients,
-        .sent = census_sent_in_last_minute(class),
-        .pace = messages_per_minute(class),
-        .oldest_s = oldest_s(&class->queued),
-        .stuck_s = stuck_s(&class->queued, class->explained_at, rate_delay_ms),
-        .idle_s = class->sent_at != 0 ? (now - class->sent_at) / 1000 + 1 : 0};
+    struct mail_figures mail = mail_figures_of_meter(&class->meter, now);
+    mail.queued = class->queued.messages;
+    mail.recipients = class->queued.recipients;
+    mail.oldest_s = oldest_s(&class->queued);
+    mail.stuck_s = stuck_s(&class->queued, class->explained_at, rate_delay_ms);
+    return mail;
 }
 
 /* A sender whose own limit is full also gets a row, with the mail that is known to be its own. */
