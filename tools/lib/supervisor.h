@@ -6,10 +6,9 @@
  * knows why it gives no slots. It is a state machine for one thread:
  *
  *   state      handle   result          next state
- *   closed     NULL     why it failed   serving, when supervisor_open_or_check_segment() can open
- * the segment serving    set      SLOTSHARE_OK    retiring, when a call or a check finds the
- * segment obsolete retiring   set      why             closed, when the service calls
- * supervisor_close()
+ *   closed     NULL     why it failed   serving, when the segment can be opened
+ *   serving    set      SLOTSHARE_OK    retiring, when a call or a check finds it obsolete
+ *   retiring   set      why             closed, when the service calls supervisor_close()
  *
  * The service decides when to close, because only it knows what becomes of its connections.
  */

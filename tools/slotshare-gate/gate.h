@@ -7,7 +7,7 @@
  * runs in threads: see reverse_names.c and firewall_upkeep.c.
  *
  * Each folder calls only those before it: base/, netfilter/, flows/ (the decisions that both modes
- * share), direct/, and this one.
+ * share), direct/, and this one. flows/flow.h shows the states of a connection.
  */
 #include <limits.h>
 #include <netinet/in.h>

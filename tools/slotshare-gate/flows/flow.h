@@ -9,12 +9,13 @@
  * Invariant: no connection to a receiver begins without a slot, and the slot is released only when
  * the connection has ended or can no longer come about.
  *
- * A flow has three states. Its stage says how far the connection is. From each, it can be GONE:
+ * A flow has a stage, a claim and a payment; each mode adds states of its own. The stage says how
+ * far the connection is. From each, it can be GONE:
  *
  *            slot               answer        evicted
  *   WAITING ------> CONNECTING --------> OPEN --------> LEAVING
  *
- *   direct:  LEAVING -> OPEN        the program has sent before the gate's FIN arrived
+ *   direct:  LEAVING -> OPEN        the program was faster than the gate's FIN, or that is lost
  *            OPEN, LEAVING -> CUT   at a deadline, or a message is refused
  *   relay:   OPEN -> LEAVING        also when the program has closed its side
  *            LEAVING -> PARKED      it was evicted between two messages
@@ -22,7 +23,8 @@
  *            any -> ENDING          the receiver has closed, or the gate has sent a 421
  *
  * Its claim says which slot it has. An open flow is MISSING again if the program releases the slot
- * that it has borrowed, or if a restart has lost its own:
+ * that it has borrowed, or if a restart has lost its own. So is one that leaves the queue without a
+ * slot, and a parked one that resumes:
  *
  *   MISSING -> QUEUED -> HELD or BORROWED -> NEEDLESS        any step can be left out
  *
@@ -31,6 +33,8 @@
  *   NONE -> OWED                     it gets a slot at once, and reserves a message
  *   NONE -> AFTER_SLOT -> OWED       the same, after a wait for a slot
  *   NONE -> WITH_SLOT -> PAID        it waits for a rate limit, or no limit counts messages
+ *   AFTER_SLOT -> PAID               it uses the count that another flow has left
+ *   AFTER_SLOT, WITH_SLOT -> NONE    it borrows a slot instead
  *   OWED, PAID -> NONE               the message begins
  *   PAID -> OWED                     it leaves its count to another flow
  *   OWED -> PAID                     TLS begins, or the gate restarts; also by another flow's count

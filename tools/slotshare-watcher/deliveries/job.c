@@ -2,7 +2,7 @@
 /*
  * A *job* is one delivery of an smtp(8) process, as the watcher sees it. This file keeps the state
  * of each job, and handles the shim's notifications. scheduler.c answers the requests that may have
- * to wait.
+ * to wait. The states are drawn at enum job_state in watcher.h.
  */
 #include <stdio.h>
 #include <stdlib.h>
