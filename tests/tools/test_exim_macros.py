@@ -9,7 +9,7 @@ import unittest
 from support import BUILD
 
 SETTINGS = {"BINDING", "SERVICE", "SETTINGS"}
-FOR_COPIES = {"BEGIN", "EVENT", "IN_PARTS", "LOOK", "REFUSED", "RETRY_KEY"}
+FOR_COPIES = {"BEGIN", "DELAYED", "EVENT", "IN_PARTS", "LOOK", "REFUSED", "RETRY_KEY"}
 
 
 def read(pattern):
