@@ -111,10 +111,19 @@ class EximTest(Case):
         self.assertRegex(request(self.path("run/socket"), f"take host={HOST} message=d"), "^ok")
         eventually("two messages wait", lambda: self.backlog() == {"host:shut.example": (2, 1)})
 
+    def test_a_failure_is_remembered_among_many_other_hosts(self):
+        """Behind a host that has failed, one batch goes ahead without a slot."""
+        self.ask("msg:host:defer", "shut.example")
+        for first in range(0, 20000, 200):  # these look their host up, and take no slot
+            request(self.path("run/socket"), "".join(f"exim event=routed refused alias=a host=mx{number}.example\n"
+                                                     for number in range(first, first + 200)))
+        self.assertEqual(self.ask("routed", "shut.example"), "ok")
+
     def test_status_warns_if_exim_cannot_ask_for_its_retry_rule(self):
         with open(self.path("run-open"), "x", encoding="utf-8"):  # a file in place of the directory
             self.ask("routed", HOST)
         eventually("status warns", lambda: "never bounce" in self.call(SLOTSHARE, "status")[1])
+        self.assertEqual(len(glob.glob(self.path("*.report-*"))), 1)  # a second one would make the backlog unknown
 
     def test_only_check_minds_an_invalid_setting(self):
         self.assertRegex(self.ask("check", more="mark=/x wiat=3"), "^no the setting 'wiat=3'")

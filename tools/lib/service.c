@@ -5,14 +5,9 @@
 #include <stdarg.h>
 #include <stdio.h>
 #include <sys/resource.h>
-#include <time.h>
 
-#include <slotshare/stat.h>
-
-#include "shm/monitor/mail/reports.h"
 #include "shm/system/clock.h"
 #include "shm/util/text.h"
-#include "tools/lib/report.h"
 
 static struct {
     pthread_mutex_t lock;
@@ -63,31 +58,4 @@ uint64_t service_raise_fd_limit(void) {
     files.rlim_cur = files.rlim_max;
     (void)setrlimit(RLIMIT_NOFILE, &files);
     return files.rlim_max;
-}
-
-void service_publish_warning(slotshare *handle) {
-    enum { EVERY_MS = 1000 };
-    static int64_t due_at;
-    static int file = -1;
-    struct slotshare_segment_stat stat;
-    char text[SERVICE_WARNING_BYTES], ending[64], path[PATH_MAX];
-    if (clock_ms() < due_at) {
-        return;
-    }
-    due_at = clock_ms() + EVERY_MS;
-    service_recent_warning(text);
-    if (text[0] == '\0') {
-        report_write_json(&file, NULL);
-    } else if (file < 0 && handle != NULL &&
-               slotshare_stat_segment(handle, &stat) == SLOTSHARE_OK) {
-        (void)snprintf(ending, sizeof ending, MAIL_REPORT_ENDING "%s", service_program);
-        path_beside_segment(stat.path, ending, path);
-        file = report_open(path);
-    }
-    if (file >= 0) {
-        json_t *report = json_pack("{s:i, s:s, s:I, s:[{s:s, s:o}]}", "format", MAIL_REPORT_FORMAT,
-                                   "server", service_program, "time", (json_int_t)time(NULL),
-                                   "warnings", "about", service_program, "text", text_json(text));
-        report_write_json(&file, report);
-    }
 }

@@ -6,8 +6,6 @@
  */
 #include <stdint.h>
 
-#include <slotshare/slotshare.h>
-
 /** The program defines its name. */
 extern const char service_program[];
 
@@ -21,10 +19,6 @@ void service_warn(const char *format, ...) __attribute__((format(printf, 1, 2)))
 
 /** Copy the last warning. Nothing says when its cause is gone, so it is "" after ten minutes. */
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]);
-
-/** Keep a report with that warning beside the segment, while there is one. Call it every few
- * seconds, from one thread. handle: can be NULL */
-void service_publish_warning(slotshare *handle);
 
 /** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */
 uint64_t service_raise_fd_limit(void);

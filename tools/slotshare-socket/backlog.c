@@ -18,17 +18,13 @@ static struct waiting {
 static struct backlog_class classes[BACKLOG_CLASSES];
 static bool any_has_waited; /* until then, the pages of `messages` need no memory */
 
-static const char *text_of(const char *text) {
-    return text != NULL ? text : "";
-}
-
 static int32_t now_s(void) {
     return (int32_t)(service_clock() / 1000 % INT32_MAX);
 }
 
 static uint64_t key_of_message(const struct request *request) {
     return (limits_hash_name(request->message) +
-            3 * limits_hash_name(text_of(request->to.domain))) |
+            3 * limits_hash_name(empty_if_null(request->to.domain))) |
            1;
 }
 
@@ -45,9 +41,9 @@ static struct backlog_class *class_of(struct service *service, const struct requ
     if (class->cached.key != key) {
         const struct slotshare_connection to = names_for_limits(service, request);
         *class = (struct backlog_class){.cached.key = key};
-        (void)snprintf(class->binding, sizeof class->binding, "%s", text_of(to.binding));
-        (void)snprintf(class->domain, sizeof class->domain, "%s", text_of(to.domain));
-        (void)snprintf(class->host, sizeof class->host, "%s", text_of(to.host));
+        (void)snprintf(class->binding, sizeof class->binding, "%s", empty_if_null(to.binding));
+        (void)snprintf(class->domain, sizeof class->domain, "%s", empty_if_null(to.domain));
+        (void)snprintf(class->host, sizeof class->host, "%s", empty_if_null(to.host));
     }
     class->cached.used_at = now_s();
     return class;

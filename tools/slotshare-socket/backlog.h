@@ -33,5 +33,5 @@ void backlog_note_sent(struct service *service, const struct request *request);
 /** Add up the waiting mail. @return all BACKLOG_CLASSES entries */
 const struct backlog_class *backlog_count(void);
 
-/** Publish the backlog for `slotshare status` every few seconds (report.c). Call it often. */
+/** Publish the backlog and the last warning every few seconds (report.c). Call it often. */
 void backlog_report(struct service *service);

@@ -1,6 +1,5 @@
 /* SPDX-License-Identifier: MIT */
-/* What the parent and the transports of a delivery have in common. The tables have fixed sizes, and
- * to lose an entry costs only time. */
+/* What the parent and the transports of a delivery have in common. */
 #include "tools/slotshare-socket/exim_delivery.h"
 
 #include <stdio.h>
@@ -14,7 +13,7 @@
 enum { PARTS = 1 << 15, HOSTS = 4096, HOLD_MAX_MS = 15 * 60 * 1000 };
 
 uint64_t exim_hash(const char *text, uint64_t seed) {
-    text = text != NULL ? text : "";
+    text = empty_if_null(text);
     return XXH3_64bits_withSeed(text, strlen(text), seed);
 }
 
@@ -33,7 +32,7 @@ struct part *part_of(const struct request *request) {
 void part_postpone(const struct request *request) {
     struct part *part = part_of(request);
     const int64_t hold_ms = request->queued_ms / 4;
-    const char *host = request->to.host != NULL ? request->to.host : "";
+    const char *host = empty_if_null(request->to.host);
     part->is_postponed = true;
     part->stopped_host = exim_hash(host, 0);
     part->held_until = service_clock() + (hold_ms < HOLD_MAX_MS ? hold_ms : HOLD_MAX_MS);
@@ -43,9 +42,9 @@ void part_postpone(const struct request *request) {
 struct host_notes *notes_of_host(const char *host) {
     static struct host_notes hosts[HOSTS];
     const uint64_t key = exim_hash(host, 0);
-    struct host_notes *notes = &hosts[key % HOSTS];
-    if (notes->key != key) {
-        *notes = (struct host_notes){.key = key};
+    struct host_notes *notes = CACHE_PLACE(hosts, key);
+    if (notes->cached.key != key) {
+        *notes = (struct host_notes){.cached.key = key};
     }
     return notes;
 }

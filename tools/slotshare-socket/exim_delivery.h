@@ -71,11 +71,11 @@ struct exim_process {
     } transport;
 };
 
-/** What was last seen of a host. A collision of hashes forgets it. */
+/** What was last seen of a host. */
 struct host_notes {
-    uint64_t key;
-    bool has_failed; /**< in its last attempt, so Exim may skip it */
-    bool has_alias;  /**< it is Debian's smarthost */
+    struct cached cached; /**< in ms; 0 if there is nothing to note, so that it gives way first */
+    bool has_failed;      /**< in its last attempt, so Exim may skip it */
+    bool has_alias;       /**< it is Debian's smarthost */
 };
 
 /* ---- exim_delivery.c ---- */

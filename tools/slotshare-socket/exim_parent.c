@@ -1,11 +1,11 @@
 /* SPDX-License-Identifier: MIT */
 /* The parent of a delivery: hold mail before routing, and reserve a slot for each batch after it.
  */
-#include <stdio.h>
 #include <stdlib.h>
 #include <string.h>
 #include <unistd.h>
 
+#include "shm/util/text.h"
 #include "tools/slotshare-socket/backlog.h"
 #include "tools/slotshare-socket/exim_delivery.h"
 
@@ -121,13 +121,8 @@ static void reserve(struct service *service, struct client *client) {
 static unsigned long long start_time(pid_t pid) {
     enum { FIELDS_AFTER_NAME = 20 };
     char text[1024];
-    (void)snprintf(text, sizeof text, "/proc/%d/stat", (int)pid);
-    FILE *file = fopen(text, "re");
-    if (file == NULL) {
-        return 0;
-    }
-    const char *field = fgets(text, sizeof text, file) != NULL ? strrchr(text, ')') : NULL;
-    (void)fclose(file);
+    const char *field =
+        read_proc_pid_file(pid, "stat", text, sizeof text) ? strrchr(text, ')') : NULL;
     for (int i = 0; field != NULL && i < FIELDS_AFTER_NAME; i++) {
         field = strchr(field + 1, ' ');
     }

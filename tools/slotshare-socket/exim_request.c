@@ -141,7 +141,9 @@ static void report_failure(struct service *service, struct client *client,
     const bool was_refused =
         facts->is_refused || (process != NULL && process->transport.verdict >= HOST_RENEWED);
     if (strcmp(facts->event, "msg:host:defer") == 0 && !was_refused) {
-        notes_of_host(facts->request.to.host)->has_failed = true;
+        struct host_notes *notes = notes_of_host(facts->request.to.host);
+        notes->has_failed = true;
+        notes->cached.used_at = service_clock();
     }
     answer_report_request(service, client);
 }

@@ -25,7 +25,7 @@ struct name {
 
 bool parent_has_name(const struct parent *parent, enum name_kind kind, const char *text) {
     for (const struct name *name = parent->names; name != NULL; name = name->next) {
-        if (name->kind == kind && strcmp(name->text, text != NULL ? text : "") == 0) {
+        if (name->kind == kind && strcmp(name->text, empty_if_null(text)) == 0) {
             return true;
         }
     }
@@ -42,7 +42,7 @@ void parent_add_name(struct parent *parent, enum name_kind kind, const char *tex
         return;
     }
     *name = (struct name){.next = parent->names, .kind = kind};
-    (void)snprintf(name->text, sizeof name->text, "%s", text != NULL ? text : "");
+    (void)snprintf(name->text, sizeof name->text, "%s", empty_if_null(text));
     parent->names = name;
 }
 

@@ -178,6 +178,7 @@ void before_connection(struct service *service, struct client *client, const str
     struct host_notes *notes = notes_of_host(request->to.host);
     notes->has_failed = false;
     notes->has_alias = request->alias != NULL;
+    notes->cached.used_at = notes->has_alias ? service_clock() : 0;
     transport->verdict = HOST_ALLOWED;
     transport->step = TRANSPORT_CONNECTING;
     if (lease_fits(service, lease, request)) {

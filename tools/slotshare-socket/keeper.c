@@ -104,7 +104,7 @@ void keeper_start(struct service *service, void (*stand_in)(const struct service
         _exit(0);
     }
     if (child < 0 && keep != SLOTSHARE_EGONE) {
-        service_warn("no process keeps the slots if this one is killed: %s",
+        service_warn("no process keeps the slots if slotshare-socket is killed: %s",
                      keep < 0 ? slotshare_strerror(keep) : strerror(errno));
         service->keeper_at += INT64_C(60) * CHECK_MS;
     }

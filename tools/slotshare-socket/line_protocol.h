@@ -4,6 +4,10 @@
  * client->request, and either append an answer or make the client wait. */
 #include "tools/slotshare-socket/service.h"
 
+static inline const char *empty_if_null(const char *text) {
+    return text != NULL ? text : "";
+}
+
 /** What becomes of a request that the service has made up for a client. */
 struct request_hooks {
     /** It has got this lease, and the answer "ok". NULL: nothing */

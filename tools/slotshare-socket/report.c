@@ -1,10 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Publish the backlog of the service's clients, in the format of shm/monitor/mail/reports.h. */
+/* Publish the backlog and the last warning, in the format of shm/monitor/mail/reports.h. */
 #include "tools/lib/report.h"
 
 #include <time.h>
 
 #include "shm/monitor/mail/reports.h"
+#include "shm/util/text.h"
 #include "tools/lib/mail_rows.h"
 #include "tools/slotshare-socket/backlog.h"
 
@@ -23,7 +24,7 @@ static void add_class(slotshare *handle, json_t *rows, const struct backlog_clas
     }
 }
 
-static json_t *report_json(const struct service *service) {
+static json_t *report_json(const struct service *service, const char *warning) {
     const struct backlog_class *classes = backlog_count();
     json_t *rows = json_object();
     bool left_out = false;
@@ -34,22 +35,29 @@ static json_t *report_json(const struct service *service) {
     }
     json_t *limits = mail_rows_choose(rows, &left_out);
     json_decref(rows);
-    return json_pack("{s:i, s:s, s:I, s:[], s:b, s:i, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
+    json_t *warnings = warning[0] == '\0' ? json_array()
+                                          : json_pack("[{s:s, s:o}]", "about", service_program,
+                                                      "text", text_json(warning));
+    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:i, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
                      "server", service->serves_exim ? "Exim" : service_program, "time",
-                     (json_int_t)time(NULL), "warnings", "listed", true, "untried", 0, "left_out",
-                     left_out, "limits", limits);
+                     (json_int_t)time(NULL), "warnings", warnings, "listed",
+                     service->names_messages, "untried", 0, "left_out", left_out, "limits", limits);
 }
 
 void backlog_report(struct service *service) {
     static int file = -1;
     static int64_t due_at;
-    if (!service->names_messages || service_clock() < due_at) {
-        return; /* without a report, the backlog is unknown */
+    char warning[SERVICE_WARNING_BYTES];
+    if (service_clock() < due_at) {
+        return;
     }
+    service_recent_warning(warning);
     due_at = service_clock() + EVERY_MS;
-    if (file < 0 && service->segment.handle != NULL) {
+    /* Without a report, the backlog is unknown. */
+    const bool is_due =
+        service->segment.handle != NULL && (service->names_messages || warning[0] != '\0');
+    if (file < 0 && is_due) {
         file = mail_report_open(service->segment.handle);
     }
-    const bool can_report = file >= 0 && service->segment.handle != NULL;
-    report_write_json(&file, can_report ? report_json(service) : NULL);
+    report_write_json(&file, file >= 0 && is_due ? report_json(service, warning) : NULL);
 }
