@@ -11,7 +11,9 @@
  *
  * By default, the throttle *learns*: it holds at the connections that were open and not refused. A
  * probe begins only when the limit is in use, so a quiet night proves nothing, and loses nothing.
- * No host of a cluster knows at once what the others have open. So such a throttle first
+ * It starts *cautious*, at half of the open connections, because more of them may yet be refused.
+ * If that is in use after BACK_OFF_SUM_MS, it goes to the number that was not refused.
+ * No host of a cluster knows at once what the others have open. So after a refusal, a cluster
  * *measures*: each host keeps to what was accepted of its own connections (throttle.h), and after
  * BACK_OFF_SUM_MS the sum of all hosts is the limit.
  *
@@ -69,7 +71,8 @@ unsigned back_off_score_limit_to_throttle(const struct ruleset *rules,
                                           const struct ruleset_match *match, bool fast);
 
 enum {
-    BACK_OFF_SUM_MS = 2500, /**< after which a host knows what the others have open */
+    BACK_OFF_SUM_MS = 2500,  /**< after which a host knows what the others have open */
+    BACK_OFF_KEEP_MS = 3500, /**< for which a host does not replace a refused connection */
     BACK_OFF_LEARNS_PERCENT = 99,
     BACK_OFF_LEARNS_S = 3 * 86400, /**< until a number that is not used is forgotten */
 };
@@ -93,6 +96,11 @@ static inline bool back_off_is_measuring(const struct conf_override *throttle) {
     return back_off_learns(throttle->lowered.by) && throttle->lowered.good == 0;
 }
 
+/** Return whether the limit is a first precaution, below the connections that were not refused. */
+static inline bool back_off_is_cautious(const struct conf_override *throttle) {
+    return back_off_learns(throttle->lowered.by) && throttle->limit < throttle->lowered.bad - 1;
+}
+
 /** Return whether the limit is above the highest one that is known to be accepted. */
 static inline bool back_off_is_probing(const struct conf_override *throttle) {
     return throttle->lowered.good > 0 && throttle->lowered.good < throttle->limit;
@@ -100,7 +108,8 @@ static inline bool back_off_is_probing(const struct conf_override *throttle) {
 
 /** Return whether a throttle that learns is at a step that is not worth a line in a log. */
 static inline bool back_off_is_provisional(const struct conf_override *throttle) {
-    return back_off_learns(throttle->lowered.by) && throttle->lowered.good != throttle->limit;
+    return back_off_learns(throttle->lowered.by) && throttle->lowered.good != throttle->limit &&
+           !back_off_is_cautious(throttle);
 }
 
 /** Return how long the current step of a throttle lasts, unless a reply or its use ends it. */

@@ -61,8 +61,9 @@ class Learning(unittest.TestCase):
             cluster.wait_sessions(workers)
             for worker in workers:  # so that each host has a part of what is accepted
                 wait_for("connections", lambda worker=worker: worker.take_all(2) == 2)
+            wait_for("the log", lambda: send(workers, 7) == 0 and any(
+                re.search(r"event=backed_off \S+ from=\d+ to=7 ", n.log()) for n in cluster.nodes))
             self.settle(workers, 7)
-            wait_for("the log", lambda: any(re.search(r"event=backed_off \S+ from=\d+ to=7 ", n.log()) for n in cluster.nodes))
             workers = self.boot(cluster, 7)
             self.settle(workers, 4)
             wait_for("more", lambda: send(workers, 30) == 0 and sum(w.held for w in workers) > 5)

@@ -9,8 +9,8 @@ enum {
     MINUTE = 60 * SECOND,
     HOUR = 60 * MINUTE,
     HOSTS = 3,
-    KEEP = (BACK_OFF_SUM_MS + 1000) / TICK_MS, /* as throttle_accepted_here() */
-    LAG = 2,                                   /* until the hosts have their parts of a limit */
+    KEEP = BACK_OFF_KEEP_MS / TICK_MS, /* as throttle_accepted_here() */
+    LAG = 2,                           /* until the hosts have their parts of a limit */
 };
 
 struct connection {
@@ -59,9 +59,10 @@ static uint32_t known_open(const struct model *model) {
 }
 
 static void report(struct model *model, uint32_t host) {
+    const uint32_t sum = known_open(model), here = model->here[host];
     const struct back_off_refusal refusal = {.by = back_off_default(),
-                                             .open = known_open(model),
-                                             .accepted = model->here[host] - 1,
+                                             .open = sum > here ? sum : here,
+                                             .accepted = here - 1,
                                              .shared = model->hosts > 1,
                                              .now = now_ms(model)};
     (void)back_off_lower(&model->throttle, &refusal);
@@ -140,8 +141,8 @@ static void expect(struct model *model, uint32_t ticks, double used, uint32_t re
     }
 }
 
-/* The first burst is refused once, or a few times if refusals take longer than a measurement. After
- * that, there is about one refusal in half an hour. */
+/* The first burst is refused once, in a cluster twice at most, or a few times if refusals
+ * are slow. After that, there is about one refusal in half an hour. */
 TEST(finds_a_hidden_limit) {
     static const uint32_t accepts[] = {1, 2, 3, 7, 20, 47, 99};
     static const uint32_t late[] = {1, SECOND, 8 * SECOND};
@@ -150,9 +151,11 @@ TEST(finds_a_hidden_limit) {
             for (size_t l = 0; l < sizeof late / sizeof *late; l++) {
                 struct model model = new_model(hosts, accepts[a], late[l]);
                 const uint32_t burst = CONF_AUTO - accepts[a];
-                if (late[l] <= SECOND) {
-                    expect(&model, 8 * SECOND, 0.95, burst + hosts - 1);
+                if (late[l] <= SECOND && hosts == 1) {
+                    expect(&model, 8 * SECOND, 0.9, burst);
                     assert_int_equal(model.throttle.limit, accepts[a]);
+                } else if (late[l] <= SECOND) {
+                    expect(&model, 30 * SECOND, 0.95, (late[l] < SECOND ? 2 : 3) * burst + 10);
                 }
                 expect(&model, HOUR, 0.98, (late[l] <= SECOND ? 0 : 3 * burst) + 30);
                 expect(&model, 2 * HOUR, 0.98, 12);
@@ -219,6 +222,8 @@ TEST(a_penalty_is_served_first) {
     assert_int_equal(throttle.ms, 3600000);
     assert_true(back_off_recover_step(&throttle));
     assert_true(back_off_lower(&throttle, &refusal));
+    assert_int_equal(throttle.limit, 3);
+    assert_true(back_off_observe_use(&throttle, 3, BACK_OFF_SUM_MS));
     assert_int_equal(throttle.limit, 4);
     assert_true(back_off_learns(throttle.lowered.by));
 }

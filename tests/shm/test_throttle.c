@@ -240,6 +240,21 @@ PLACE_TEST(learns_what_is_accepted, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
     clock_stands_at = 0;
 }
 
+/* Half of the open connections is only the first step, and it ends when it holds mail back. */
+PLACE_TEST(starts_with_half, NODE_SMALL "[host \"mx\"]\n" MAX "auto\n") {
+    slotshare *handle = place_open(place);
+    clock_stands_at = clock_boot() / 1000 + 1;
+    assert_int_equal(burst(handle, 20, 16), 4);
+    assert_int_equal(burst(handle, 20, 16), 0);
+    assert_lowered(handle, "host:mx=10 ");
+    clock_stands_at += 3;
+    assert_int_equal(burst(handle, 5, 16), 0);
+    assert_lowered(handle, "host:mx=10 ");
+    assert_int_equal(burst(handle, 20, 16) + burst(handle, 20, 16), 0);
+    assert_lowered(handle, "host:mx=16 ");
+    clock_stands_at = 0;
+}
+
 PLACE_TEST(learns_below_a_number, NODE_SMALL GOOGLE) {
     slotshare *handle = place_open(place);
     assert_int_equal(burst(handle, 30, 2), 2);
@@ -263,14 +278,19 @@ PLACE_TEST(a_cluster_measures, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "
     uint32_t next = 0;
     session_until(control, UINT64_MAX);
     clock_stands_at = clock_boot() / 1000 + 1;
-    assert_int_equal(burst(handle, 4, 1), 3);
+    assert_int_equal(burst(handle, 20, 1), 19);
     assert_int_equal(send_all(handle, from("a"), 9, NULL), 1);
+    assert_lowered(handle, "host:mx=10 ");
     assert_true(control_next_throttle(control, &next, &found));
     control_set_cluster_in_use(control, found.index, 6);
     assert_false(control_correct_reply_throttle(control, &found));
-    clock_stands_at += 4;
+    clock_stands_at += 3;
+    control_set_cluster_in_use(control, found.index, 0); /* all mail is out: nothing to measure */
+    assert_false(control_correct_reply_throttle(control, &found));
+    control_set_cluster_in_use(control, found.index, 6);
     assert_true(control_correct_reply_throttle(control, &found));
     assert_lowered(handle, "host:mx=6 ");
+    clock_stands_at += 1;
     assert_int_equal(send_all(handle, from("a"), 4, NULL), 4);
     clock_stands_at = 0;
 }

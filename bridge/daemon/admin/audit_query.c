@@ -11,6 +11,7 @@
 #include "bridge/daemon/audit/write.h"
 #include "bridge/daemon/base/members.h"
 #include "bridge/daemon/config/propose.h"
+#include "conf/backoff/policy.h"
 #include "shm/monitor/bridge_reply.h"
 
 enum { LISTED_MAX = 1000, TOGETHER_MS = 3600000, KEY_MAX = 2 * AUDIT_LOG_ENTRY_MAX };
@@ -107,7 +108,11 @@ static void add_live_throttles(struct listing *listing) {
         const struct conf_override *one = &found.override;
         const bool climbs = conf_is_back_off(one) && one->lowered.times == 0;
         if (throttle_is_effective(one, control_counter_limit(daemon->control, one->counter))) {
-            add_change_in_force(listing, audit_override_entry(daemon, one),
+            json_t *entry = audit_override_entry(daemon, one);
+            if (back_off_is_provisional(one)) { /* the audit log has no entry for it */
+                (void)json_object_set_new(entry, "from", json_integer(one->lowered.goal));
+            }
+            add_change_in_force(listing, entry,
                                 make_change_status(CHANGE_IN_FORCE, climbs ? "has risen to " : "",
                                                    climbs ? log_int(one->limit).text : ""));
         }
