@@ -16,7 +16,7 @@ ETC = {
 }
 # This machine's own slotshare. An overlay does not show the mounts with which tests/lib/hide-installation covers it.
 INSTALLATION = "/etc/slotshare /var/lib/slotshare /usr/lib/*/libslotshare* /usr/local/bin/shmstat " \
-    "/usr/local/etc/slotshare /usr/local/*bin/slotshare* /usr/local/lib/libslotshare*"
+    "/usr/local/etc/slotshare /usr/local/*bin/slotshare* /usr/local/lib/libslotshare* /etc/systemd/system/*.d/slotshare*"
 
 
 def must(*command):
