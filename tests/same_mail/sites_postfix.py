@@ -959,7 +959,7 @@ def silent_domains(t):
     t.receiver("mx.free.example", "free.example")
     t.dns.silent |= {f"silent{n}.example" for n in range(5)}
     t.limit(per="host", host="*.full.example", scope=False, connections=2)
-    t.start()
+    t.start(initial_destination_concurrency=20)  # as after some deliveries, so that the backlog can fill all 100 processes
     for receiver in full:
         receiver.flowing.clear()
     backlog = mixed(*(to(f"{letter}{n}.example", t.scaled(225)) for letter in "de" for n in range(4))) * t.with_slotshare
