@@ -28,6 +28,7 @@ enum {
     FIND_SAMPLES = 10, /* of bypass_detect_once() */
     FIND_PAUSE_MS = 100, /* between these */
     SAMPLE_MS = 250,     /* between the samples of the thread */
+    CALM_EACH = 4, /* while nothing is suspect, the thread takes only one of so many samples */
 };
 
 struct bypass_detector {
@@ -38,6 +39,7 @@ struct bypass_detector {
     uint64_t old_now;
     uint32_t found[SAMPLES];
     uint32_t samples;
+    uint32_t ticks;    /* of the thread, also those without a sample */
     json_t *holders;   /* the result of the last search for holders */
     json_t *idle;      /* as in the result; NULL: none */
     int64_t was_idle;  /* the slots that were idle at the search before */
@@ -253,6 +255,15 @@ static void run_detector(void *arg) {
     (void)pthread_mutex_unlock(&detector->lock);
 }
 
+static void run_detector_if_due(void *arg) {
+    static const uint32_t none[SAMPLES];
+    struct bypass_detector *detector = arg;
+    const bool calm = detector->was_idle <= 0 && memcmp(detector->found, none, sizeof none) == 0;
+    if (++detector->ticks % CALM_EACH == 0 || !calm) {
+        run_detector(detector);
+    }
+}
+
 struct bypass_detector *bypass_detector_start(const char *name, const char *directory,
                                               const struct conf *conf) {
     struct bypass_detector *detector = create_detector(name, directory, conf);
@@ -260,7 +271,7 @@ struct bypass_detector *bypass_detector_start(const char *name, const char *dire
         return NULL;
     }
     run_detector(detector); /* the result is known from now on */
-    if (!periodic_start(&detector->repeat, run_detector, detector, SAMPLE_MS)) {
+    if (!periodic_start(&detector->repeat, run_detector_if_due, detector, SAMPLE_MS)) {
         destroy_detector(detector);
         return NULL;
     }
