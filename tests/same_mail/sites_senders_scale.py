@@ -10,6 +10,7 @@ from sites import EXIM, POSTFIX
 from sites_senders import EXIM_LOGIN, FIND_MAIL, XCLIENT, deferred, require_no_suspension
 from trial import site, to
 
+DELETE_IN_EXIM = "exipick -i '$authenticated_id eq mallory' | xargs -r exim4 -Mrm"  # it fails for a locked message
 COUNT_ONE_EACH = """if True:
     import ctypes, sys, time
     library, handle = ctypes.CDLL("libslotshare.so.1"), ctypes.c_void_p()
@@ -31,7 +32,10 @@ def is_postfix(t):
 
 
 def start_with_logins(t):
-    t.start(**(XCLIENT if is_postfix(t) else {"files": {"conf.d/auth/10_any": EXIM_LOGIN}}))
+    if is_postfix(t):
+        t.start(**XCLIENT)
+    else:  # each message gets a delivery at once, as in Postfix
+        t.start(bridge=True, files={"conf.d/auth/10_any": EXIM_LOGIN}, macros="smtp_accept_queue_per_connection = 0\n")
 
 
 def arrivals(t, prefix):
@@ -80,7 +84,7 @@ def flood_under_a_quota(t, count):
     t.until_arrived(t.send(to("one.example", 10, "alice@sender.example"), login="alice"), "other mail has arrived")
     if t.with_slotshare:
         t.until("the quota is used, and the rest is deferred",
-                lambda: len(arrivals(t, "x")) >= 200 and deferred(t) >= count - len(arrivals(t, "x")),
+                lambda: len(arrivals(t, "x")) >= 200 and (not is_postfix(t) or deferred(t) >= count - len(arrivals(t, "x"))),
                 lambda: (len(t.ledger.messages), deferred(t)))
     return flood
 
@@ -109,11 +113,11 @@ def require_only_the_quota(t):
     require_no_suspension(t)
 
 
-@site(*POSTFIX)
+@site(*POSTFIX, *EXIM)
 def hacked_account_under_a_quota(t):
     """Of 50,000 messages, exactly 200 leave, and other mail is never deferred. The operator then follows the runbook."""
     def queued_of_mallory():
-        rows = json.loads(server.run("slotshare", "status", "--json"))["mail"]["limits"]
+        rows = json.loads(server.host.run("slotshare", "status", "--json"))["mail"]["limits"]
         return next((row["queued"] for row in rows if row["name"].endswith(",sender:mallory")), None)
 
     t.limit(host="mx1.one.example", connections=2)
@@ -127,11 +131,12 @@ def hacked_account_under_a_quota(t):
     t.until_arrived(t.send(to("one.example", 50, "alice@sender.example"), login="alice"), "later mail has arrived")
     if t.with_slotshare:
         t.until("status names the sender", lambda: queued_of_mallory() == len(flood) - 200, queued_of_mallory)
-        t.require("sender:mallory is full" in server.run("slotshare", "explain", "one.example"), "explain omits the sender")
-        server.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
+        t.require("sender:mallory is full" in server.host.run("slotshare", "explain", "one.example"), "explain omits the sender")
+        server.host.run("slotshare", "override", "set", "0", "--sender", "mallory", "--for", "1d")
+        delete = f"{FIND_MAIL} | postsuper -d -" if is_postfix(t) else DELETE_IN_EXIM
         t.until("the flood is deleted", lambda: not server.queued(), server.queued,
-                nudge=lambda: server.run("sh", "-c", f"{FIND_MAIL} | postsuper -d -"))
-        server.run("slotshare", "override", "clear", "--sender", "mallory")
+                nudge=lambda: server.host.run("sh", "-c", delete, check=is_postfix(t)))
+        server.host.run("slotshare", "override", "clear", "--sender", "mallory")
     t.finish()
     t.require(" sender=alice>" not in t.log(), "other mail was deferred")
     require_only_the_quota(t)
