@@ -385,8 +385,12 @@ void back_off_add_report(const struct segment *segment, uint32_t index, const ch
     back_off_sanitize_reply(note.reply, report->reply);
     if (ruleset_resolve_counter(&rules, report->counter, &match) == SLOTSHARE_OK &&
         back_off_score_limit_to_throttle(&rules, &match, true) > 0) {
-        /* Only the beginning of the reply is known here. */
-        const bool fast = reply_classify(&rules, note.reply, NULL) == REPLY_TOO_FAST;
-        record_reply_and_throttle(segment, &rules, &match, index, node, fast, &note);
+        /* Only the beginning of the reply is known here. If that does not tell "too many" from "too
+         * fast", nothing is learned from it, and the host that got it decides. */
+        const enum reply_meaning means = reply_classify(&rules, note.reply, NULL);
+        if (means != REPLY_UNKNOWN || !back_off_learns(match.back_off)) {
+            record_reply_and_throttle(segment, &rules, &match, index, node, means == REPLY_TOO_FAST,
+                                      &note);
+        }
     }
 }

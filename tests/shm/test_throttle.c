@@ -375,6 +375,21 @@ PLACE_TEST(from_members, NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n")
     }
 }
 
+/* A member sends only the beginning of a reply. Here, "rate limited" was cut off. */
+PLACE_TEST(nothing_is_learned_from_a_cut_reply,
+           NODE_SMALL CLUSTER_OF_TWO "[host \"mx\"]\n" MAX "40\n") {
+    const char *const replies[] = {"451 4.7.0 The mail server [203.0.113.5] has been", MANY};
+    struct control *control = bridge_open(place);
+    slotshare *handle = place_join(place);
+    for (uint64_t i = 0; i < 6; i++) {
+        control_add_report(
+            control, "mta2",
+            &(struct back_off_report){
+                .counter = "host:mx", .in_use = 20, .connection = i, .reply = replies[i / 3]});
+        assert_lowered(handle, i < 5 ? "" : "host:mx=10 ");
+    }
+}
+
 PLACE_TEST(by_hand, NULL) {
     static char text[4096];
     const struct slotshare_section bad = {.limit = "g", .binding = "bad"};
@@ -447,6 +462,20 @@ PLACE_TEST(many_at_once, NULL) {
     const struct slotshare_section urgent = {.limit = "g", .binding = "urgent"};
     assert_int_equal(slotshare_override_set(handle, &urgent, 0, 60, NULL, 0), SLOTSHARE_OK);
     assert_int_equal(send_all(handle, from("urgent"), 9, NULL), 0);
+}
+
+/* Learned limits last for days. Those that are not in use make room for new ones. */
+PLACE_TEST(idle_learned_limits_make_room, "[node]\nowners = 16\nslots = 256\n" GOOGLE) {
+    slotshare *handle = place_open(place);
+    char name[64];
+    for (int i = 0; i <= THROTTLES_MAX; i++) {
+        (void)snprintf(name, sizeof name, "ip%d", i);
+        assert_int_equal(send_all(handle, from(name), 9, MANY), 4);
+    }
+    assert_int_equal(send_all(handle, from(name), 9, MANY), 4);
+    clock_offset += 3601;
+    assert_int_equal(send_all(handle, from(name), 9, MANY), 4);
+    assert_in_range(send_all(handle, from(name), 9, NULL), 1, 2);
 }
 
 /* Whatever is written into a row, takes keep to the limit, the list can be read, and an operator
