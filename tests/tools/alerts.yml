@@ -76,6 +76,7 @@ tests:
         values: 0x29 1x1600
     alert_rule_test:
       - {eval_time: 30m, alertname: SlotshareLimitLowered}
+      - {eval_time: 25h, alertname: SlotshareLimitLowered}
       - {eval_time: 12h, alertname: SlotshareDrained}
       - eval_time: 2h
         alertname: SlotshareLimitLowered
@@ -84,7 +85,7 @@ tests:
             exp_annotations:
               runbook: "/usr/share/doc/slotshare/docs/runbook.md#slotsharelimitlowered"
               summary: The limit of host:a has been lower for an hour, because its receiver refused connections
-              description: "The reply of the receiver: slotshare override list. If it happens often, write a lower limit in the file"
+              description: "The reply of the receiver: slotshare override list"
       - eval_time: 25h
         alertname: SlotshareDrained
         exp_alerts:
