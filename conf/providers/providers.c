@@ -7,7 +7,8 @@
 
 enum { HOST = 2 }; /* as for section_name() */
 
-const char providers_list[] = {
+/* The text of providers.ini.example. */
+static const char providers_list[] = {
 #include "providers.inc"
 };
 

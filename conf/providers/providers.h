@@ -10,9 +10,6 @@
 
 #include "conf/conf.h"
 
-/** The text of providers.ini.example. */
-extern const char providers_list[];
-
 /**
  * Write the list without what the operator has written.
  * @param own      the configuration without the drop-in file

@@ -34,7 +34,7 @@ def missing_line(output, expected):
     rest = iter(output.splitlines())
     for pattern in (line for line in expected if line not in ("", "…")):
         known = re.compile(".*".join(map(re.escape, pattern.split("…"))))
-        if not any(known.fullmatch(line) or (pattern.endswith(line[-1:]) and known.match(line)) for line in rest):
+        if not any(known.fullmatch(line) for line in rest):
             return pattern
     return None
 
