@@ -463,7 +463,7 @@ static void scan_if_due(void) {
                                                      add_deferral_from_listing};
     const int64_t quiet = now - refused_at;
     const bool may_grow = quiet < settings->backoff_ms + SCAN_MAX_MS;
-    int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS;
+    int64_t pause = may_grow ? SCAN_MIN_MS + quiet / 4 : SCAN_IDLE_MS + 4 * (int64_t)entry_count;
     pause = may_grow && pause > SCAN_MAX_MS ? SCAN_MAX_MS : pause;
     const bool may_clog = pressure == PRESSURE_ACUTE || now - waited_at < SCAN_MIN_MS;
     if (may_clog && ms_until_active_queue_can_fill() < pause) {

@@ -23,6 +23,7 @@ enum {
 struct census census;
 static void *by_key; /* a tree of the classes, for tsearch() */
 static size_t class_count;
+static int64_t messages_in_listing, messages_in_last_listing;
 
 /* "SENDER_DOMAIN RECIPIENT_DOMAIN", either of which can be ANY: the key of a class; 0: no limits */
 static json_t *learned;
@@ -268,6 +269,7 @@ static void learn_from_jobs_of_message(const char *queue_id) {
 void census_note_message(const struct listed_message *message) {
     const bool has_deferrals = !message->is_active && message->has_route_tag;
     const bool is_deferred = field_equals(message->line, "queue_name", "deferred");
+    messages_in_listing++;
     read_domains(message->line);
     if (message->is_active) {
         learn_from_jobs_of_message(message->queue_id);
@@ -342,6 +344,8 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     /* Outsiders choose the senders, each of which can have classes of its own. */
     const int64_t forget_ms = class_count < CLASSES_MAX / 2 ? FORGET_MS : 0;
     const struct tally untried = census.untried;
+    messages_in_last_listing = messages_in_listing;
+    messages_in_listing = 0;
     census.untried = (struct tally){0};
     census.listed_at = succeeded ? began_at : 0;
     for (struct mail_class *class = LIST_FIRST(&census.classes); class != NULL;
@@ -365,7 +369,7 @@ void census_end_listing(bool succeeded, int64_t began_at) {
             class->explained_at = now;
         }
         class->queued = class->being_listed;
-        class->is_draining = class->queued.messages < class->listed_messages;
+        class->is_draining = class->queued.messages <= class->listed_messages;
         class->listed_messages = class->queued.messages;
         class->being_listed = (struct tally){0};
         if (class->queued.messages > 0) {
@@ -376,7 +380,10 @@ void census_end_listing(bool succeeded, int64_t began_at) {
     }
 }
 
+/* Three processes work on a listing at once, so its duration alone understates its cost. */
 int64_t census_pause_ms(int64_t took_ms) {
-    enum { PAUSE_MS = 10000, DUTY = 50 };
-    return took_ms * DUTY > PAUSE_MS ? took_ms * DUTY : PAUSE_MS;
+    enum { PAUSE_MS = 10000, MS_PER_MESSAGE = 5, DUTY = 50 };
+    const int64_t by_size_ms = messages_in_last_listing * MS_PER_MESSAGE;
+    const int64_t pause_ms = by_size_ms > took_ms * DUTY ? by_size_ms : took_ms * DUTY;
+    return pause_ms > PAUSE_MS ? pause_ms : PAUSE_MS;
 }

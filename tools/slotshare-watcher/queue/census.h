@@ -24,7 +24,7 @@ struct mail_class {
     struct tally queued, being_listed;
     struct tally deferred;   /**< the part of `queued` that names its route, and so its sender */
     int64_t listed_messages; /**< the number of its messages in the last listing */
-    bool is_draining; /**< that had fewer than the one before, so `queued` follows what is sent */
+    bool is_draining; /**< that had no more than the one before, so `queued` follows what is sent */
     struct sent_meter meter;
     int64_t explained_at; /**< when it last was empty, sent mail, or had a reason not to */
     int64_t used_at;
