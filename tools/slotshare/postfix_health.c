@@ -39,6 +39,7 @@ static bool is_reported(const struct problem_list *problems, const char *warning
 
 static void add_problems_of(const char *server, struct problem_list *out) {
     json_t *found = ask_command(server);
+    bool is_added = false;
     json_t *entry;
     size_t i;
     json_array_foreach(found, i, entry) {
@@ -51,8 +52,11 @@ static void add_problems_of(const char *server, struct problem_list *out) {
             .command = field_text(entry, "command")};
         if (!is_reported(out, field_text(entry, "what"))) {
             problem_add(out, &facts, "%s", field_text(entry, "what"));
-            problem_remove(out, problem_list_find(out, "holder", out->node, "presence"));
+            is_added = true;
         }
+    }
+    if (is_added && strcmp(server, "postfix") == 0) { /* the watcher can only suspect this */
+        problem_remove(out, problem_list_find(out, "holder", out->node, "presence"));
     }
     json_decref(found);
 }
