@@ -79,7 +79,7 @@ function showMail(mail, past) { // eslint-disable-line no-unused-vars -- cluster
     rows.length + uncounted.length + mail.untried === 0 && note("No mail waits for a limit."),
     mail.left_out && note("Further limits have shorter queues."),
     mail.untried > 0 && note(`Not tried yet, so under no known limit: ${counted(mail.untried, "message")}.`),
-    uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no report of a Postfix queue has come from there.`));
+    uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no mail server there reports its queue.`));
   const drawn = past.limits.filter(limit => limit.queued.length > 1);
   byId("flow").hidden = drawn.length === 0;
   show("flows", drawn.map(limit => [

@@ -106,3 +106,16 @@ json_t *problem_limits_json(slotshare *handle, const json_t *problem) {
     }
     return list;
 }
+
+const char *counter_of_mail_row(const struct snapshot *snapshot, const char *name) {
+    static const char part[] = "," ADDRESS_PREFIX;
+    const size_t length = strlen(name);
+    for (size_t i = 0; i < snapshot->counters; i++) {
+        const char *counter = snapshot->counter[i].stat.name;
+        if (strncmp(counter, name, length) == 0 &&
+            strncmp(counter + length, part, strlen(part)) == 0) {
+            return counter;
+        }
+    }
+    return name;
+}

@@ -11,6 +11,8 @@
 
 #include <slotshare/slotshare.h>
 
+#include "shm/monitor/snapshot.h"
+
 /**
  * List a counter, and the other limits of a connection with its names; none if the name is invalid.
  * @param name  of a counter. Another name is taken for a host and for a domain, and its
@@ -20,3 +22,7 @@ json_t *receiver_limits_json(slotshare *handle, const char *name);
 
 /** List the counters that a list from problems_json() is about. */
 json_t *problem_limits_json(slotshare *handle, const json_t *problem);
+
+/** The table of mail names a limit without its source address.
+ * @return its first counter for an address of this host; else the name */
+const char *counter_of_mail_row(const struct snapshot *snapshot, const char *name);

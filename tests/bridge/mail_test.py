@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 # SPDX-License-Identifier: MIT
 """The table of mail in a cluster of real bridges, and on the page. The holders' reports are given."""
+import json
 import os
 import unittest
 
@@ -38,6 +39,17 @@ class InACluster(page_test.Case):
                 self.assertIn('kind="stuck",level="warning",member="mta2"', cluster.get("/metrics")[2])
                 second.kill()
                 self.see("#queues", "^Queued mail is not counted on mta1, mta2, and mta3")
+
+
+class OnASingleHost(unittest.TestCase):
+    start = page_test.OnASingleHost.start
+
+    def test_the_link_of_a_row_that_adds_up_addresses(self):
+        cluster, node = self.start('source_address = 192.0.2.1\n'
+                                   '[limit "google"]\nhosts = mx.google.com\ncount_per = address\nconnections = 5\n')
+        wait_for("a connection", lambda: node.ask("run", "--host", "mx.google.com", "true")[0] == 0)
+        needs = json.loads(cluster.get("/status.json?counter=limit:google")[2])["needs"]
+        self.assertEqual([need["counter"] for need in needs], ["limit:google,address:192.0.2.1"])
 
 
 if __name__ == "__main__":

@@ -33,14 +33,15 @@ def unknown_cause(t):
             os.kill(pid, number)
 
     t.receiver("mx.one.example", "one.example")
-    t.receiver("mx.free.example", "free.example")
+    free = t.receiver("mx.free.example", "free.example")
     t.limit(host="mx.one.example", connections=2)
     t.start()
-    # One that is stopped while it starts the watcher would keep the lock for that, and a delivery that waits for it would never end.
+    free.flowing.clear()
+    # One that is stopped while it starts the watcher would keep the lock for that.
     t.until_arrived(t.send(to("free.example", len(t.servers))), "Postfix works")
-    t.finish()
     t.until("each has a queue manager", lambda: len(managers()) == len(t.servers))
     signal_managers(signal.SIGSTOP)
+    free.flowing.set()  # the delivery then waits for the queue manager to read its result
     t.send(to("one.example", 5))
     if t.with_slotshare:
         t.options.patience += 60
@@ -86,4 +87,29 @@ def forgotten(t):
     for server in t.servers * t.with_slotshare:
         t.until("status names the command", lambda server=server: set(commands(server)) == {"sudo slotshare postfix on"})
     receiver.flowing.set()
+    t.finish()
+
+
+@site("haraka", short=("haraka",))
+def status_of_haraka(t):
+    """status counts the mail that waits, also after some is discarded, and the mail that has left."""
+    def shows(queued, sent):
+        def rows():
+            mail = json.loads(t.servers[0].host.run("slotshare", "status", "--json"))["mail"]
+            return mail["uncounted_on"] or [(row["queued"], row["sent_per_minute"]) for row in mail["limits"]]
+        t.until(f"status has {queued} queued and {sent} sent", lambda: time.sleep(0.5) or rows() == [(queued, sent)])
+
+    t.receiver("mx.one.example", "one.example", "two.example")
+    closed = t.limit(host="mx.one.example", connections=1, closed=True)
+    t.options.nodes = 1
+    t.start()
+    t.send(to("one.example", 20) + to("two.example", 2))
+    if t.with_slotshare:
+        discarded = t.send(to("one.example", 3), prefix="discarded")
+        shows(25, 0)
+        t.servers[0].delete([sent.queue_id for sent in discarded])
+        shows(22, 0)
+    t.open(closed)
+    if t.with_slotshare:
+        shows(0, 22)
     t.finish()

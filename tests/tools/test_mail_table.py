@@ -57,6 +57,23 @@ class MailTableTest(Case):
             row = self.status()["mail"]["limits"][0]
         self.assertEqual([row[key] for key in ("connections", "queued", "sent_per_minute", "oldest_ms")], [5, 8420, 1220, 420000])
 
+    def test_addresses_add_up(self):
+        first, second = (GOOGLE | {"name": f"limit:google,address:192.0.2.{n}"} for n in (1, 2))
+        with self.report(first), self.report(second | {"queued": 610}, number=1):
+            (row,) = self.status()["mail"]["limits"]
+        self.assertEqual([row[key] for key in ("name", "connections", "connection_limit", "queued", "empty_in_ms")],
+                         ["limit:google", 10, 10, 4820, 415000])
+
+    def test_a_looser_limit_has_no_row_and_no_warning_but_counts_for_the_estimate(self):
+        looser = GOOGLE | {"name": "global", "rank": 2}
+        with self.report(GOOGLE | {"rates": [rate(4000, 86400, 100, of="global")]}, looser):
+            self.assertEqual([(row["name"], row["empty_in_ms"]) for row in self.status()["mail"]["limits"]], [("limit:google", 86400000)])
+        for tighter, about in ({"stuck_s": 70}, "limit:google"), ({}, "global"):
+            with self.report(GOOGLE | tighter, looser | {"stuck_s": 70}):
+                status = self.status()
+            self.assertEqual([entry["about"] for entry in status["trouble"]], [about])
+            self.assertEqual([row["name"] for row in status["mail"]["limits"] if row["state"] == "stuck"], [about])
+
     def test_what_cannot_be_had_is_unknown(self):
         with self.report(GOOGLE):
             pass

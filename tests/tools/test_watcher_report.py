@@ -80,6 +80,16 @@ class ReportTest(test_watcher.WatcherCase):
         eventually("the warning ends with the message", lambda: not warnings())
         self.assertNotIn("NEVER", explanation())
 
+    def test_a_receiver_has_the_row_of_its_tightest_limit(self):
+        """The first two sections are as `providers on` writes them."""
+        self.begin(f'source_address = 192.0.2.1\n[global]\ncount_per = address domain\nconnections = 20\n'
+                   f'[limit "google"]\nhosts = {MX}\ncount_per = address\nconnections = 5\n'
+                   '[limit "shut"]\ndomains = shut.example\nconnections = 0\n')
+        self.queue(*[("deferred", f"A{n}", 5, refusal(domain=domain, host=host), domain) for n, (domain, host) in enumerate(
+            [("a.example", MX), ("a.example", MX), ("b.example", MX), ("c.example", "other"), ("shut.example", "other")])])
+        eventually("each message is in one row", lambda: self.rows("queued") == {"limit:google": 3, "domain:c.example": 1, "limit:shut": 1})
+        self.assertEqual(self.rows("connection_limit"), {"limit:google": 5, "domain:c.example": 20, "limit:shut": 0})
+
     def test_mail_for_a_relay(self):
         self.begin(ONE)
         self.connected()

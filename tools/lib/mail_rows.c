@@ -2,6 +2,9 @@
 #include "tools/lib/mail_rows.h"
 
 #include <stdio.h>
+#include <stdlib.h>
+#include <string.h>
+#include <time.h>
 #include <unistd.h>
 
 #include <slotshare/stat.h>
@@ -15,7 +18,8 @@
 enum {
     MINUTE_MS = 60000,
     RECENT_S = 45, /* a row that has sent in this time is not stuck */
-    RATES_MAX = 4  /* of one row */
+    RATES_MAX = 4, /* of one row */
+    MINOR_MAX = 5  /* rows, for the estimate of mail that shares their rate limits */
 };
 
 /* A holder cannot always tell senders apart, so they share a row. */
@@ -111,10 +115,57 @@ static void add_limit(json_t *row, const struct mail_class_view *class, const st
 
 static json_t *find_or_add_row(json_t *rows, const char *name) {
     if (json_object_get(rows, name) == NULL) {
-        (void)json_object_set_new_nocheck(
-            rows, name, json_pack("{s:o, s:[]}", "name", text_json(name), "rates"));
+        (void)json_object_set_new_nocheck(rows, name,
+                                          json_pack("{s:o, s:i, s:[]}", "name", text_json(name),
+                                                    "rank", MAIL_RANK_NONE, "rates"));
     }
     return json_object_get(rows, name);
+}
+
+/* The lowest is the tightest. Connections in use do not matter, so that rows stay from one report
+ * to the next, and hosts agree on them. */
+static int64_t looseness(const struct bound *bound) {
+    enum { CLOSED, USED_UP, CONNECTIONS, OTHER };
+    const int64_t limit = bound->limit;
+    int64_t kind = OTHER;
+    if (bound->is_closed) {
+        kind = CLOSED;
+    } else if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS) {
+        kind = CONNECTIONS;
+    } else if (!bound->admits || INT64_C(10) * used_of(bound) >= 9 * limit) {
+        kind = USED_UP;
+    }
+    return kind * INT32_MAX + limit;
+}
+
+static void promote_row(json_t *rows, const struct mail_class_view *class,
+                        const struct bound *bound) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
+    write_row_name(class->why.counter[bound->index].counter, name);
+    json_t *row = json_object_get(rows, name);
+    if (field_number(row, "rank") != MAIL_RANK_HOLDS) {
+        set_number(row, "rank", class->mail.queued > 0 ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS);
+    }
+}
+
+/* A limit of senders is shown besides that of the receiver. */
+static void rank_rows(json_t *rows, const struct mail_class_view *class) {
+    const struct limits_view *limits = &class->limits;
+    const struct bound *tightest = NULL;
+    for (const struct bound *bound = limits->bound; bound < limits->bound + limits->count;
+         bound++) {
+        if (bound->limit < 0) {
+            continue;
+        }
+        if (bound_is_by_sender(bound)) {
+            promote_row(rows, class, bound);
+        } else if (tightest == NULL || looseness(bound) < looseness(tightest)) {
+            tightest = bound;
+        }
+    }
+    if (tightest != NULL) {
+        promote_row(rows, class, tightest);
+    }
 }
 
 void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
@@ -144,6 +195,7 @@ void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
             }
         }
     }
+    rank_rows(rows, class);
 }
 
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
@@ -152,11 +204,9 @@ void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(limit->counter, name);
     json_t *row = find_or_add_row(rows, name);
-    add_number(row, "queued", own->queued);
-    add_number(row, "recipients", own->recipients);
-    add_number(row, "sent", own->sent);
+    set_number(row, "rank", MAIL_RANK_HOLDS);
+    add_figures(row, own);
     add_number(row, "closed", full->is_closed ? own->queued : 0);
-    raise_number(row, "oldest_s", own->oldest_s);
     add_limit(row, class, full, limit);
 }
 
@@ -170,24 +220,30 @@ static bool goes_before(const json_t *a, const json_t *b) {
     return false;
 }
 
-json_t *mail_rows_choose(json_t *rows, bool *left_out) {
-    json_t *chosen = json_array();
+/* Append the first rows of one kind. @return whether others of it have queued mail */
+static bool append_first_rows(json_t *limits, json_t *rows, bool are_minor, size_t most) {
+    const size_t first = json_array_size(limits);
+    bool left_out = false;
     const char *name;
     json_t *row;
     json_object_foreach(rows, name, row) {
-        size_t at = json_array_size(chosen);
+        size_t at = json_array_size(limits);
+        if (mail_row_is_minor(field_number(row, "rank"), field_number(row, "queued")) !=
+            are_minor) {
+            continue;
+        }
         if (field_number(row, "idle_s") > 0 && field_number(row, "idle_s") < RECENT_S) {
             /* Only a part of its mail is held back, which another row shows. */
             set_number(row, "stuck_s", 0);
         }
-        while (at > 0 && goes_before(row, json_array_get(chosen, at - 1))) {
+        while (at > first && goes_before(row, json_array_get(limits, at - 1))) {
             at--;
         }
-        (void)json_array_insert(chosen, at, row);
-        *left_out |= field_number(json_array_get(chosen, MAIL_REPORT_LIMITS), "queued") > 0;
-        (void)json_array_remove(chosen, MAIL_REPORT_LIMITS);
+        (void)json_array_insert(limits, at, row);
+        left_out |= field_number(json_array_get(limits, first + most), "queued") > 0;
+        (void)json_array_remove(limits, first + most);
     }
-    return chosen;
+    return left_out;
 }
 
 struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_t now_ms) {
@@ -204,7 +260,25 @@ struct mail_figures mail_figures_of_meter(const struct sent_meter *meter, int64_
     return mail;
 }
 
-int mail_report_open(slotshare *handle) {
+/* ---- the report ---- */
+
+json_t *mail_report_create(const char *server, json_t *warnings, bool is_listed) {
+    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:[]}", "format", MAIL_REPORT_FORMAT, "server",
+                     server, "time", (json_int_t)time(NULL), "warnings", warnings, "listed",
+                     is_listed, "limits");
+}
+
+void mail_report_add_rows(json_t *report, json_t *rows) {
+    json_t *limits = json_object_get(report, "limits");
+    if (append_first_rows(limits, rows, false, MAIL_REPORT_LIMITS)) {
+        (void)json_object_set_new(report, "left_out", json_true());
+    }
+    (void)append_first_rows(limits, rows, true, MINOR_MAX);
+    json_decref(rows);
+}
+
+/* Use the first name that is free, because holders can share a segment. @return -1: none is */
+static int open_report(slotshare *handle) {
     struct slotshare_segment_stat stat;
     int fd = -1;
     if (slotshare_stat_segment(handle, &stat) != SLOTSHARE_OK) {
@@ -218,4 +292,18 @@ int mail_report_open(slotshare *handle) {
         fd = report_open(path);
     }
     return fd;
+}
+
+void mail_report_publish(slotshare *handle, json_t *report) {
+    static int file = -1;
+    char *text = json_dumps(report, JSON_COMPACT);
+    if (file < 0 && text != NULL && handle != NULL) {
+        file = open_report(handle);
+    }
+    if (file >= 0 && (text == NULL || !report_write(file, text, strlen(text)))) {
+        (void)close(file); /* an old text would say that the holder hangs */
+        file = -1;
+    }
+    free(text);
+    json_decref(report);
 }

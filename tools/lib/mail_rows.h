@@ -1,6 +1,6 @@
 /* SPDX-License-Identifier: MIT */
 #pragma once
-/** Build the rows of a holder's report of its mail, in the format of shm/monitor/mail/reports.h. A
+/** Build and publish a holder's report of its mail, in the format of shm/monitor/mail/reports.h. A
  * holder sorts its mail into *classes* with the same limits. Each class adds to the row of each. */
 #include <jansson.h>
 
@@ -32,10 +32,13 @@ void mail_rows_add(json_t *rows, const struct mail_class_view *class);
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
                           const struct bound *full, const struct mail_figures *own);
 
-/** Return a new array with the rows that matter most, in that order.
- * @param left_out  set if others have queued mail */
-json_t *mail_rows_choose(json_t *rows, bool *left_out);
+/** Return a new report without rows. It takes over the array of warnings. */
+json_t *mail_report_create(const char *server, json_t *warnings, bool is_listed);
 
-/** Open a report under the first name that is free, because holders can share a segment.
- * @return -1: none is */
-int mail_report_open(slotshare *handle);
+/** Append the rows that matter most, in that order, and release `rows`. */
+void mail_report_add_rows(json_t *report, json_t *rows);
+
+/** Replace the one report of this process, and release the object. Not thread-safe.
+ * @param handle  of the segment; can be NULL
+ * @param report  NULL: withdraw it */
+void mail_report_publish(slotshare *handle, json_t *report);

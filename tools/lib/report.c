@@ -3,8 +3,6 @@
 
 #include <errno.h>
 #include <fcntl.h>
-#include <stdlib.h>
-#include <string.h>
 #include <sys/stat.h>
 #include <unistd.h>
 
@@ -36,14 +34,4 @@ int report_open(const char *path) {
 
 bool report_write(int report, const char *text, size_t size) {
     return pwrite(report, text, size, 0) == (ssize_t)size && ftruncate(report, (off_t)size) == 0;
-}
-
-void report_write_json(int *report, json_t *object) {
-    char *text = json_dumps(object, JSON_COMPACT);
-    if (*report >= 0 && (text == NULL || !report_write(*report, text, strlen(text)))) {
-        (void)close(*report);
-        *report = -1;
-    }
-    free(text);
-    json_decref(object);
 }

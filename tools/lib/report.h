@@ -5,7 +5,6 @@
  * the segment. The holder locks the file while it runs, so a reader can tell a current report from
  * that of a holder that has ended.
  */
-#include <jansson.h>
 #include <stdbool.h>
 #include <stddef.h>
 #include <sys/types.h>
@@ -21,7 +20,3 @@ int report_open(const char *path);
 
 /** Replace its text. @return false, and errno */
 bool report_write(int report, const char *text, size_t size);
-
-/** Replace its text by an object, and release that. After an error, or with NULL, close the report
- * and set it to -1, because an old text would say that the holder hangs. */
-void report_write_json(int *report, json_t *object);

@@ -12,7 +12,8 @@ static struct waiting {
     struct cached cached; /* in seconds */
     uint64_t class;
     int32_t arrived_s, forget_s;
-    uint32_t recipients;
+    uint32_t recipients; /* of each message */
+    uint32_t count;      /* messages that share this name */
 } messages[MESSAGES];
 
 static struct backlog_class classes[BACKLOG_CLASSES];
@@ -28,12 +29,11 @@ static uint64_t key_of_message(const struct request *request) {
            1;
 }
 
-/* @return NULL: the request names no message, or has no limits */
+/* @return NULL: the request has no limits */
 static struct backlog_class *class_of(struct service *service, const struct request *request) {
     struct slotshare_explanation why;
     struct limits_view limits;
-    if (request->message == NULL ||
-        explain_request(service, request, &why, &limits) != SLOTSHARE_OK || limits.count == 0) {
+    if (explain_request(service, request, &why, &limits) != SLOTSHARE_OK || limits.count == 0) {
         return NULL;
     }
     const uint64_t key = (limits.key + limits.message_key) | 1;
@@ -49,8 +49,9 @@ static struct backlog_class *class_of(struct service *service, const struct requ
     return class;
 }
 
-void backlog_note_wait(struct service *service, const struct request *request) {
-    const struct backlog_class *class = class_of(service, request);
+static void note_waits(struct service *service, const struct request *request, uint32_t count) {
+    const struct backlog_class *class =
+        request->message != NULL ? class_of(service, request) : NULL;
     if (class == NULL) {
         return;
     }
@@ -69,7 +70,19 @@ void backlog_note_wait(struct service *service, const struct request *request) {
     message->cached.used_at = now_s();
     message->class = class->cached.key;
     message->recipients = clamp_recipient_count((unsigned)request->recipients);
+    message->count = count;
     service->names_messages = any_has_waited = true;
+}
+
+void backlog_note_wait(struct service *service, const struct request *request) {
+    note_waits(service, request, 1);
+}
+
+void backlog_replace(struct service *service, const struct request *request) {
+    backlog_note_slot(service, request);
+    if (request->waiters > 0) {
+        note_waits(service, request, (uint32_t)request->waiters);
+    }
 }
 
 void backlog_note_slot(struct service *service, const struct request *request) {
@@ -84,7 +97,8 @@ void backlog_note_slot(struct service *service, const struct request *request) {
 }
 
 void backlog_note_sent(struct service *service, const struct request *request) {
-    struct backlog_class *class = class_of(service, request);
+    const bool is_mail = request->message != NULL || (request->attempt && service->names_messages);
+    struct backlog_class *class = is_mail ? class_of(service, request) : NULL;
     if (class != NULL) {
         sent_meter_count(&class->meter, service_clock());
     }
@@ -104,8 +118,8 @@ const struct backlog_class *backlog_count(void) {
         }
         struct backlog_class *class = CACHE_PLACE(classes, message->class);
         if (class->cached.key == message->class) {
-            class->queued++;
-            class->recipients += message->recipients;
+            class->queued += message->count;
+            class->recipients += (int64_t)message->count * message->recipients;
             if (now - message->arrived_s > class->oldest_s) {
                 class->oldest_s = now - message->arrived_s;
             }

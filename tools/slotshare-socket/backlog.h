@@ -24,7 +24,11 @@ struct backlog_class {
 /** The message of this request waits for a slot. */
 void backlog_note_wait(struct service *service, const struct request *request);
 
-/** It has got one. */
+/** For a client that asks only for the first of its waiting mail: `waiters` messages now wait under
+ * the name of the request's message. */
+void backlog_replace(struct service *service, const struct request *request);
+
+/** The message has got a slot. */
 void backlog_note_slot(struct service *service, const struct request *request);
 
 /** It is being sent. */

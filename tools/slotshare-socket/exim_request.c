@@ -178,7 +178,8 @@ void exim_answer(struct service *service, struct client *client, char *words) {
     struct facts facts;
     const char *wrong = parse_facts(&facts, words);
     set_request(client, &facts);
-    service->names_messages = service->serves_exim = true;
+    service->names_messages = true;
+    service->server = "Exim";
     if (strcmp(facts.event, "address") == 0) {
         before_routing(service, client, &facts);
     } else if (is_for_other_segment(service, &facts)) {

@@ -1,15 +1,11 @@
 /* SPDX-License-Identifier: MIT */
-/* Publish the backlog and the last warning, in the format of shm/monitor/mail/reports.h. */
-#include "tools/lib/report.h"
-
-#include <time.h>
-
-#include "shm/monitor/mail/reports.h"
+/* Publish the service's last warning, and the backlog of its clients, for `slotshare status`. */
 #include "shm/util/text.h"
 #include "tools/lib/mail_rows.h"
+#include "tools/lib/service.h"
 #include "tools/slotshare-socket/backlog.h"
 
-enum { EVERY_MS = 3000 };
+enum { EVERY_MS = 2000 };
 
 static void add_class(slotshare *handle, json_t *rows, const struct backlog_class *class) {
     struct slotshare_connection to = {class->binding, class->domain, class->host};
@@ -24,40 +20,40 @@ static void add_class(slotshare *handle, json_t *rows, const struct backlog_clas
     }
 }
 
-static json_t *report_json(const struct service *service, const char *warning) {
+static json_t *rows_json(slotshare *handle) {
     const struct backlog_class *classes = backlog_count();
     json_t *rows = json_object();
-    bool left_out = false;
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
-            add_class(service->segment.handle, rows, &classes[i]);
+            add_class(handle, rows, &classes[i]);
         }
     }
-    json_t *limits = mail_rows_choose(rows, &left_out);
-    json_decref(rows);
+    return rows;
+}
+
+/* @return NULL: there is nothing to report */
+static json_t *report_json(const struct service *service) {
+    const bool is_listed = service->names_messages && service->segment.handle != NULL;
+    char warning[SERVICE_WARNING_BYTES];
+    service_recent_warning(warning);
+    if (!is_listed && warning[0] == '\0') {
+        return NULL;
+    }
     json_t *warnings = warning[0] == '\0' ? json_array()
                                           : json_pack("[{s:s, s:o}]", "about", service_program,
                                                       "text", text_json(warning));
-    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:i, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
-                     "server", service->serves_exim ? "Exim" : service_program, "time",
-                     (json_int_t)time(NULL), "warnings", warnings, "listed",
-                     service->names_messages, "untried", 0, "left_out", left_out, "limits", limits);
+    json_t *report = mail_report_create(service->server != NULL ? service->server : service_program,
+                                        warnings, is_listed);
+    if (is_listed) {
+        mail_report_add_rows(report, rows_json(service->segment.handle));
+    }
+    return report;
 }
 
 void backlog_report(struct service *service) {
-    static int file = -1;
     static int64_t due_at;
-    char warning[SERVICE_WARNING_BYTES];
-    if (service_clock() < due_at) {
-        return;
+    if (service_clock() >= due_at) {
+        due_at = service_clock() + EVERY_MS;
+        mail_report_publish(service->segment.handle, report_json(service));
     }
-    service_recent_warning(warning);
-    due_at = service_clock() + EVERY_MS;
-    /* Without a report, the backlog is unknown. */
-    const bool is_due =
-        service->segment.handle != NULL && (service->names_messages || warning[0] != '\0');
-    if (file < 0 && is_due) {
-        file = mail_report_open(service->segment.handle);
-    }
-    report_write_json(&file, file >= 0 && is_due ? report_json(service, warning) : NULL);
 }

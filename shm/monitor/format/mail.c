@@ -140,7 +140,7 @@ static void print_uncounted_hosts(FILE *out, const json_t *hosts) {
         const char *name = json_string_length(host) > 0 ? json_string_value(host) : "this host";
         fprintf(sentence, "%s %s", i > 0 ? "," : "", name);
     }
-    fputs(": no report of a Postfix queue has come from there.", sentence);
+    fputs(": no mail server there reports its queue.", sentence);
     (void)fclose(sentence);
     const int columns = terminal_width(out);
     text_wrap(out, text_make_printable(text), columns > 0 ? columns : LINE_COLUMNS, 0, 0);
@@ -223,7 +223,7 @@ void mail_table_describe_json(FILE *out) {
           "    left_out         whether further limits have queued mail\n"
           "    limits           an array, the longest queue first, and then each sender whose own\n"
           "                     limit is full, with these fields:\n"
-          "    name             of the limit's counter for connections\n"
+          "    name             of the tightest limit: its counter, without the address\n"
           "    state            queued, empty, closed, stuck or unknown\n"
           "    connections      in use\n"
           "    connection_limit the most that are allowed\n"

@@ -57,7 +57,9 @@ static void add_report_problems(const json_t *report, struct problem_list *out) 
         problem_add(out, &facts, "%s needs attention", field_text(report, "server"));
     }
     json_array_foreach(json_object_get(report, "limits"), i, entry) {
-        if (mail_report_number(entry, "stuck_s") > 0 && stuck++ < STUCK_MAX) {
+        const bool is_minor =
+            mail_row_is_minor(field_number(entry, "rank"), field_number(entry, "queued"));
+        if (mail_report_number(entry, "stuck_s") > 0 && stuck++ < (is_minor ? 1 : STUCK_MAX)) {
             add_stuck_mail_problem(field_text(entry, "name"), mail_report_number(entry, "queued"),
                                    mail_report_number(entry, "stuck_s"), out);
         }

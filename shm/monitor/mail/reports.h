@@ -14,9 +14,10 @@
  *     untried     messages whose limits are not known, because none like them was tried yet
  *     untried_stuck_s  for how long none of those has left; 0: they are not stuck
  *     left_out    whether further limits have queued mail
- *     limits      an array, the longest backlog first. Then, likewise, each sender whose own limit
- *                 is full; its mail is also in the row MAIL_ROW_OF_SENDERS:
+ *     limits      an array, the longest backlog first. Then, likewise, some minor ones, and each
+ *                 sender whose own limit is full; its mail is also in the row MAIL_ROW_OF_SENDERS:
  *       name        that of its counters, without the part that names an option
+ *       rank        an enum mail_rank
  *       queued, recipients, oldest_s
  *       sent        messages in the last minute
  *       pace        messages per minute since sending began, if that was less than a minute ago
@@ -48,6 +49,18 @@ enum {
     MAIL_REPORTS_MAX = 16     /**< of one segment */
 };
 
+/** Mail is in the row of each of its limits, but people need only the tightest one. */
+enum mail_rank {
+    MAIL_RANK_HOLDS, /**< the row is the tightest limit of some queued mail */
+    MAIL_RANK_SENDS, /**< it is the tightest limit only of mail that has left */
+    MAIL_RANK_NONE   /**< all its mail has a tighter limit */
+};
+
+/** Return whether a row only repeats what others show. */
+static inline bool mail_row_is_minor(int64_t rank, int64_t queued) {
+    return rank > (queued > 0 ? MAIL_RANK_HOLDS : MAIL_RANK_SENDS);
+}
+
 /** Parse a report. @return a new object; NULL: it is none of this format */
 json_t *mail_report_parse(const char *text, size_t size);
 
@@ -63,8 +76,7 @@ int64_t mail_report_number(const json_t *object, const char *key);
  * "limit:google,messages". */
 void mail_row_name(const char *counter, char out[SLOTSHARE_COUNTER_MAX + 1]);
 
-/** Return the row of a report, or of the table of mail, to which a counter belongs; NULL: it has
- * none. */
+/** Return the row of a report to which a counter belongs; NULL: it has none. */
 const json_t *mail_report_find_row(const json_t *report, const char *counter);
 
 /** Return whether the reports have the whole queue of this host, and nothing in it for a counter.

@@ -5,6 +5,7 @@
 #include <stdlib.h>
 #include <string.h>
 
+#include "conf/base/name.h"
 #include "conf/base/sender.h"
 #include "shm/monitor/mail/reports.h"
 #include "shm/util/json_fields.h"
@@ -19,8 +20,10 @@ struct row {
     int64_t used, limit;     /* connections */
     const json_t *last_host; /* whose limit per node was added last */
     bool limits_connections, is_stuck, is_open_ended;
-    double rates_s; /* the time that the slowest rate limit needs for the queue */
+    double needs_s; /* the time that the slowest limit needs for the queue; INFINITY: unknown */
     bool is_paused; /* by a long window, so `pace` says nothing about the future */
+    int64_t rank;   /* the best enum mail_rank of its hosts */
+    char shown_as[SLOTSHARE_COUNTER_MAX + 1]; /* its name in the table; "": it is left out */
 };
 
 struct rows {
@@ -73,7 +76,11 @@ static void add_entry(struct rows *rows, const json_t *host, const json_t *entry
     if (row == NULL) {
         row = &rows->row[rows->count++];
         row->name = field_text(entry, "name");
+        row->rank = MAIL_RANK_NONE;
     }
+    const int64_t rank = larger(mail_report_number(entry, "rank"),
+                                mail_report_number(entry, "queued") > 0 ? 0 : MAIL_RANK_SENDS);
+    row->rank = rank < row->rank ? rank : row->rank;
     const int64_t idle_s = mail_report_number(entry, "idle_s");
     const int64_t opens_at = field_number(entry, "opens_at");
     row->queued += mail_report_number(entry, "queued");
@@ -133,7 +140,7 @@ static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
         demand = mail_report_number(own, is_of_recipients ? "recipients" : "queued");
     }
     const double seconds = seconds_to_admit(rate, demand, of->idle_s);
-    row->rates_s = fmax(row->rates_s, seconds);
+    row->needs_s = fmax(row->needs_s, seconds);
     row->is_paused |=
         seconds > 0 && is_used_up(rate) && mail_report_number(rate, "window_s") >= MINUTE_S;
 }
@@ -150,17 +157,90 @@ static void apply_rates(struct rows *rows, const json_t *report, const json_t *e
     }
 }
 
-static json_t *empty_in_ms_json(const struct row *row) {
-    enum { MOST_S = 1000000000 };
+static void apply_pace(struct row *row) {
     if (row->queued == 0) {
-        return json_integer(0);
+        return;
     }
     if (row->is_stuck || row->is_open_ended || row->closed > 0 ||
         (row->pace == 0 && !row->is_paused)) {
-        return json_null();
+        row->needs_s = INFINITY;
+    } else if (!row->is_paused) {
+        row->needs_s = fmax(row->needs_s, (double)row->queued * MINUTE_S / (double)row->pace);
     }
-    const double at_pace = row->is_paused ? 0 : (double)row->queued * MINUTE_S / (double)row->pace;
-    return json_integer(1000 * (json_int_t)ceil(fmin(fmax(at_pace, row->rates_s), MOST_S)));
+}
+
+static json_t *empty_in_ms_json(const struct row *row) {
+    enum { MOST_S = 1000000000 };
+    return isinf(row->needs_s) ? json_null()
+                               : json_integer(1000 * (json_int_t)ceil(fmin(row->needs_s, MOST_S)));
+}
+
+/* ---- one row for each receiver ---- */
+
+/* Write "limit:google" for "limit:google,address:192.0.2.1". An address alone stays. */
+static void remove_address(char name[SLOTSHARE_COUNTER_MAX + 1]) {
+    char *part = strstr(name, "," ADDRESS_PREFIX);
+    if (part != NULL) {
+        const char *rest = strchrnul(part + 1, ',');
+        memmove(part, rest, strlen(rest) + 1);
+    } else if (strncmp(name, ADDRESS_PREFIX, strlen(ADDRESS_PREFIX)) == 0 &&
+               (part = strchr(name, ',')) != NULL) {
+        memmove(name, part + 1, strlen(part));
+    }
+}
+
+static struct row *find_shown_row(struct rows *rows, const char *name) {
+    for (size_t i = 0; i < rows->count; i++) {
+        if (strcmp(rows->row[i].shown_as, name) == 0) {
+            return &rows->row[i];
+        }
+    }
+    return NULL;
+}
+
+static void name_rows_that_matter(struct rows *rows) {
+    bool shows_stuck = false;
+    for (const struct row *row = rows->row; row < rows->row + rows->count; row++) {
+        shows_stuck |= row->is_stuck && !mail_row_is_minor(row->rank, row->queued);
+    }
+    for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
+        if (!mail_row_is_minor(row->rank, row->queued) || (row->is_stuck && !shows_stuck)) {
+            (void)snprintf(row->shown_as, sizeof row->shown_as, "%s", row->name);
+        }
+    }
+}
+
+/* Addresses send side by side, so the slowest one says when all mail is gone. */
+static void add_address(struct row *sum, const struct row *row) {
+    sum->queued += row->queued;
+    sum->sent += row->sent;
+    sum->closed += row->closed;
+    sum->used += row->used;
+    sum->limit += row->limit;
+    sum->limits_connections |= row->limits_connections;
+    sum->is_stuck |= row->is_stuck;
+    sum->oldest_s = larger(sum->oldest_s, row->oldest_s);
+    sum->opens_at = larger(sum->opens_at, row->opens_at);
+    sum->needs_s = fmax(sum->needs_s, row->needs_s);
+}
+
+/* A row that a limit for all addresses has of its own includes their mail already. */
+static void add_up_addresses(struct rows *rows) {
+    for (struct row *row = rows->row; row < rows->row + rows->count; row++) {
+        char receiver[sizeof row->shown_as];
+        memcpy(receiver, row->shown_as, sizeof receiver);
+        remove_address(receiver);
+        if (strcmp(receiver, row->shown_as) == 0) {
+            continue;
+        }
+        struct row *sum = find_shown_row(rows, receiver);
+        if (sum == NULL) {
+            memcpy(row->shown_as, receiver, sizeof receiver);
+        } else if (strcmp(sum->name, receiver) != 0) {
+            add_address(sum, row);
+            row->shown_as[0] = '\0';
+        }
+    }
 }
 
 /* ---- the table ---- */
@@ -180,10 +260,10 @@ static json_t *number_if(bool is_known, int64_t number) {
 }
 
 static json_t *row_json(const struct row *row, bool is_reported) {
-    return json_pack("{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name", text_json(row->name),
-                     "state", is_reported ? state_of(row) : MAIL_UNKNOWN, "connections",
-                     number_if(row->limits_connections, row->used), "connection_limit",
-                     number_if(row->limits_connections, row->limit), "queued",
+    return json_pack("{s:o, s:s, s:o, s:o, s:o, s:o, s:o, s:o, s:o}", "name",
+                     text_json(row->shown_as), "state", is_reported ? state_of(row) : MAIL_UNKNOWN,
+                     "connections", number_if(row->limits_connections, row->used),
+                     "connection_limit", number_if(row->limits_connections, row->limit), "queued",
                      number_if(is_reported, row->queued), "sent_per_minute",
                      number_if(is_reported, row->sent), "oldest_ms",
                      number_if(row->queued > 0, 1000 * row->oldest_s), "empty_in_ms",
@@ -256,10 +336,18 @@ json_t *mail_table_merge(const json_t *hosts) {
     json_object_foreach((json_t *)hosts, name, host) {
         estimate_host(rows, host);
     }
+    for (size_t i = 0; i < rows->count; i++) {
+        apply_pace(&rows->row[i]);
+    }
+    name_rows_that_matter(rows);
+    add_up_addresses(rows);
     qsort(rows->row, rows->count, sizeof *rows->row, compare_by_backlog);
     size_t shown = 0, senders_shown = 0;
     for (size_t i = 0; i < rows->count; i++) {
         size_t *of_kind = counter_is_of_sender(rows->row[i].name) ? &senders_shown : &shown;
+        if (rows->row[i].shown_as[0] == '\0') {
+            continue;
+        }
         if (++*of_kind <= MAIL_REPORT_LIMITS) {
             (void)json_array_append_new(limits, row_json(&rows->row[i], true));
         } else {
@@ -273,13 +361,26 @@ json_t *mail_table_merge(const json_t *hosts) {
     return table;
 }
 
+const json_t *mail_table_find_row(const json_t *table, const char *counter) {
+    char receiver[SLOTSHARE_COUNTER_MAX + 1];
+    mail_row_name(counter, receiver);
+    remove_address(receiver);
+    const json_t *row = mail_report_find_row(table, counter);
+    return row != NULL ? row : find_entry_by_name(json_object_get(table, "limits"), receiver);
+}
+
 void mail_table_add_unreported(json_t *table, slotshare *handle, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     struct slotshare_explanation why;
     struct row row = {.name = name};
     json_t *limits = json_object_get(table, "limits");
     mail_row_name(counter, name);
-    if (find_entry_by_name(limits, name) != NULL || json_array_size(limits) >= MAIL_REPORT_LIMITS) {
+    memcpy(row.shown_as, name, sizeof name);
+    /* If all hosts report and mail waits, this one is probably in the row of a tighter limit. */
+    const bool is_complete = json_array_size(json_object_get(table, "uncounted_on")) == 0 &&
+                             field_number(json_array_get(limits, 0), "queued") > 0;
+    if (is_complete || json_array_size(limits) >= MAIL_REPORT_LIMITS ||
+        mail_table_find_row(table, counter) != NULL) {
         return;
     }
     if (slotshare_explain_counter(handle, name, &why) == SLOTSHARE_OK &&

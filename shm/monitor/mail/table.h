@@ -2,8 +2,9 @@
 #pragma once
 /**
  * The table of mail: for each limit, how much mail waits on all hosts, how fast it leaves, and when
- * it will be gone. It is a JSON object, which snapshot_json_help() describes. A figure that nobody
- * has reported is null, never 0. Thread-safe.
+ * it will be gone. A receiver has one row, that of its tightest limit, with the sum of all source
+ * addresses. It is a JSON object, which snapshot_json_help() describes. A figure that nobody has
+ * reported is null, never 0. Thread-safe.
  */
 #include <jansson.h>
 
@@ -21,5 +22,8 @@
  * @return a new table; NULL: no memory */
 json_t *mail_table_merge(const json_t *hosts);
 
-/** Add a row for a counter that delays mail, unless a report has it or the table is full. */
+/** Return the row to which a counter belongs; NULL: it has none. */
+const json_t *mail_table_find_row(const json_t *table, const char *counter);
+
+/** Add a row for a counter that delays mail, unless the reports cover it or the table is full. */
 void mail_table_add_unreported(json_t *table, slotshare *handle, const char *counter);

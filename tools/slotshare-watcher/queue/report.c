@@ -8,12 +8,9 @@
  * rule knows no causes, so it also finds those that nobody has thought of. Mail that Postfix has
  * not tried has no class, and is stuck if none of it leaves while Postfix sends nothing else.
  */
-#include "tools/lib/report.h"
-
 #include <time.h>
 
 #include "conf/base/sender.h"
-#include "shm/monitor/mail/reports.h"
 #include "shm/system/clock.h"
 #include "tools/lib/mail_rows.h"
 #include "tools/slotshare-watcher/queue/census.h"
@@ -25,8 +22,6 @@ enum {
     STUCK_MS = 45000, /* with the pause between two listings, this is about a minute */
     MINUTE_MS = 60000,
 };
-
-static int file = -1;
 
 /* ---- why mail waits ---- */
 
@@ -124,7 +119,6 @@ static void add_class(json_t *rows, json_t *senders, struct mail_class *class) {
 
 static json_t *report_json(void) {
     json_t *rows = json_object(), *senders = json_object();
-    bool left_out = false;
     struct mail_class *class;
     note_open_connections();
     LIST_FOREACH(class, &census.classes, link) {
@@ -132,19 +126,14 @@ static json_t *report_json(void) {
             add_class(rows, senders, class);
         }
     }
-    json_t *limits = mail_rows_choose(rows, &left_out);
-    json_t *full_senders = mail_rows_choose(senders, &left_out);
-    (void)json_array_extend(limits, full_senders);
-    json_decref(full_senders);
-    json_decref(senders);
-    json_decref(rows);
-    return json_pack("{s:i, s:s, s:I, s:o, s:b, s:I, s:I, s:b, s:o}", "format", MAIL_REPORT_FORMAT,
-                     "server", "Postfix", "time", (json_int_t)time(NULL), "warnings",
-                     problems_to_json(), "listed", census.listed_at != 0, "untried",
-                     (json_int_t)census.untried.messages, "untried_stuck_s",
-                     (json_int_t)stuck_s(&census.untried, census.untried_moved_at,
-                                         settings->longest_rate_delay_ms),
-                     "left_out", left_out, "limits", limits);
+    json_t *report = mail_report_create("Postfix", problems_to_json(), census.listed_at != 0);
+    mail_report_add_rows(report, rows);
+    mail_report_add_rows(report, senders);
+    const int64_t untried_stuck_s =
+        stuck_s(&census.untried, census.untried_moved_at, settings->longest_rate_delay_ms);
+    (void)json_object_set_new(report, "untried", json_integer(census.untried.messages));
+    (void)json_object_set_new(report, "untried_stuck_s", json_integer(untried_stuck_s));
+    return report;
 }
 
 void report_update(void) {
@@ -153,13 +142,12 @@ void report_update(void) {
         return;
     }
     const int64_t began = clock_read_ms(CLOCK_THREAD_CPUTIME_ID);
-    file = file >= 0 ? file : mail_report_open(segment.handle);
-    report_write_json(&file, file >= 0 ? report_json() : NULL);
+    mail_report_publish(segment.handle, report_json());
     const int64_t pause = EVERY_MS + DUTY * (clock_read_ms(CLOCK_THREAD_CPUTIME_ID) - began);
     due_at = now + (pause < SLOWEST_MS ? pause : SLOWEST_MS);
     reported_listing = census.listed_at;
 }
 
 void report_close(void) {
-    report_write_json(&file, NULL);
+    mail_report_publish(NULL, NULL);
 }
