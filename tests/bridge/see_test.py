@@ -184,7 +184,7 @@ class See(unittest.TestCase):
         terminal.until_matches(r" peers mta2 \S+s, mta3 silent ")
         terminal.type("n")
         terminal.until_matches(rf"5 hosts 3   6 events  of {COUNTER}$")
-        terminal.until_matches(r"^HOST IN USE SHARE WANTS OLDEST STATE +ROLE +SILENT$")
+        terminal.until_matches(r"^NODE IN USE SHARE WANTS OLDEST STATE +ROLE +SILENT$")
         terminal.until_matches(r"^mta1 +0 .* this node ")
         terminal.until_matches(r"^WAITING FOR\nmta3 is lost: only its reserve is kept ")
         terminal.type("5")

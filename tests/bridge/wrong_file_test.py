@@ -199,7 +199,7 @@ class Members(unittest.TestCase):
             node.kill(signal.SIGTERM)
             node.start()
             wait_for("what operators wait for", lambda: node.says("event=coordinator"))
-            self.assertFalse(warns(node, "no contact with the cluster"))
+            self.assertFalse(warns(node, "no session"))
 
     def check_draft(self, node: Node) -> None:
         """An operator can try a file before it replaces the one of the bridge."""

@@ -55,7 +55,7 @@ class Cluster(Case):
     def test_text(self):
         status, out, errors = self.call(SHMSTAT)
         self.assertEqual((status, errors), (0, ""))
-        self.assertRegex(out, r"\nhost         mta1\nbridge       alive\n"
+        self.assertRegex(out, r"\nnode         mta1\nbridge       alive\n"
                               r"session      valid, (1h 0m|59m \d+s) left\ncoordinator  mta2\n"
                               r"peers        mta2 \S+s, mta3 silent 1\d+s, mta4 no contact\n")
         self.assertRegex(out, r"\nMEMBER  STATE       ROLE         SILENT  URL\n"

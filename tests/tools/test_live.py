@@ -83,7 +83,7 @@ class Display(Live):
             terminal.until_matches(r"^MEMBER +STATE ROLE SILENT URL\n nothing to show")
             terminal.type("1")
             terminal.until_matches(r"^COUNTER +IN USE SHARE LIMIT CLUSTER ")
-        for title in ("PROCESS", "COUNTER +PROCESS", "MEMBER", "HOST", " *TIME", "COUNTER +IN USE"):
+        for title in ("PROCESS", "COUNTER +PROCESS", "MEMBER", "NODE", " *TIME", "COUNTER +IN USE"):
             terminal.type("\t")
             terminal.until_matches(rf"^{title} ")
         self.quit(terminal)

@@ -59,7 +59,7 @@ class Text(Case):
         holder = self.hold()
         status, out, errors = self.call(SHMSTAT)
         self.assertEqual((status, errors), (0, ""))
-        for label in ("segment", "layout", "host", "bridge", "session", "coordinator", "owners",
+        for label in ("segment", "layout", "node", "bridge", "session", "coordinator", "owners",
                       "slots", "counters", "reaped"):
             self.assertRegex(out, rf"(?m)^{label} +\S")
         self.assertIn(f"segment      slotshare ({self.path('slotshare.seg')})\n", out)

@@ -126,7 +126,7 @@ static const struct view_column member_columns[] = {
 
 /* In the answers of the bridge. */
 static const struct view_column node_columns[] = {
-    {"name", "HOST", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "name of the member"},
+    {"name", "NODE", VIEW_MEMBER_TEXT, VIEW_PLAIN, VIEW_ALL, 0, "name of the member"},
     {"in_use", "IN USE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,
      "slots held, of the chosen counter or of all"},
     {"share", "SHARE", VIEW_MEMBER_NUMBER, VIEW_COUNT, VIEW_ALL, 0,

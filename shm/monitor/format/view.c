@@ -236,7 +236,7 @@ void view_summary_fields(const struct snapshot *snapshot, struct view_facts *out
     add_summary_field(out, false, "layout", "%u, rule set %" PRIu64 ", up %s since %s",
                       stat->layout, stat->rules, text_duration_ms((int64_t)stat->age_ms).text,
                       text_local_time(since, "%Y-%m-%d %H:%M").text);
-    add_summary_field(out, stat->drained, "host", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
+    add_summary_field(out, stat->drained, "node", "%s%s", stat->node[0] != '\0' ? stat->node : "-",
                       stat->drained ? " (DRAINED: takes no new slots)" : "");
     if (snapshot->from != NULL) {
         add_summary_field(out, false, "from", "%s, by its latest report", snapshot->from);

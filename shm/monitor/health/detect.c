@@ -195,7 +195,7 @@ void problem_add_no_session(struct problem_list *out, int64_t since) {
         .since = since,
         .cost = "it sends mail only slowly",
         .advice = "more than half of the hosts must run and reach each other"};
-    problem_add(out, &facts, "no contact with the cluster");
+    problem_add(out, &facts, "no session with the cluster");
 }
 
 void problem_add_if_table_is_full(struct problem_list *out, const struct problem_table *table,
@@ -330,7 +330,7 @@ static void add_bypass_problem(const json_t *found, struct problem_list *out) {
         }
         facts.advice = "there, run";
         facts.command = server->command;
-        problem_add(out, &facts, "%s ignores the limits", server->name);
+        problem_add(out, &facts, "%s ignores the limits, and does not ask for slots", server->name);
     }
 }
 
