@@ -239,6 +239,18 @@ class Clients(SendersCase):
         self.assertEqual(answers, ["ok", "ok", "full", "ok", "no", "ok"])
         self.assertEqual(self.in_use("limit:each,sender:other,messages"), 1)
 
+    def test_a_full_sender_of_the_socket_has_a_row_with_a_forecast(self):
+        def row():
+            for n in range(4):  # the service forgets mail that does not ask again
+                print(f"take sender=bob domain=a.example send message=m{n}", file=service, flush=True)
+                service.readline()
+            rows = json.loads(self.call(SLOTSHARE, "status", "--json")[1])["mail"]["limits"]
+            return [row for row in rows if row["name"] == "limit:each,sender:bob" and row["queued"] == 4]
+
+        self.assertEqual(self.sends("bob"), 3)
+        with self.start_service().makefile("rw") as service:
+            self.assertGreater(eventually("it has a row", row)[0]["empty_in_ms"], 3600000)
+
     def test_python(self):
         self.use_python()
         self.assertEqual(self.call(sys.executable, "-B", "-c", """if True:

@@ -62,6 +62,14 @@ class ReportTest(test_watcher.WatcherCase):
         self.assertNotIn("mallory", self.call(SHMSTAT, "--prometheus")[1])
         self.assertIn('mail_queued{limit="limit:each,sender:mallory"} 3', self.call(SHMSTAT, "--prometheus", "--senders")[1])
 
+    def test_a_sender_closes_no_receiver(self):
+        self.begin('[limit "each"]\ncount_per = sender\nmessage_rate = 9/1\n' + ONE)
+        self.assertEqual(self.call(SLOTSHARE, "override", "set", "0", "--sender", "mallory", "--for", "1d")[0], 0)
+        self.queue(*[("deferred", f"A{n}", 5, refusal().replace(">", " sender=mallory>"), "a.example") for n in range(3)])
+        eventually("only the sender is closed", lambda: self.rows("state") ==
+                   {COUNTER: "queued", "senders": "queued", "limit:each,sender:mallory": "closed"})
+        self.assertIsNone(self.rows("opens_at")[COUNTER])
+
     def test_mail_with_more_recipients_than_its_sender_may_have(self):
         def warnings():
             return [entry["cost"] for entry in self.status()["trouble"] if entry["about"] == "recipients"]

@@ -91,26 +91,31 @@ static void add_rate(json_t *row, const struct bound *bound, const char *counter
                          (json_int_t)(bound->window_ms / 1000), "retry_s", (json_int_t)retry_s));
 }
 
-/* Add what one limit of a class means for a row of that class. */
-static void add_limit(json_t *row, const struct mail_class_view *class, const struct bound *bound,
-                      const struct slotshare_limit *limit) {
+/* Add what one limit of a class means for a row of that class.
+ * @return it closes that row. A stopped sender does not close the row of a receiver */
+static bool add_limit(json_t *row, const struct mail_class_view *class, const struct bound *bound) {
+    const struct slotshare_limit *limit = &class->why.counter[bound->index];
     char name[SLOTSHARE_COUNTER_MAX + 1];
     mail_row_name(limit->counter, name);
-    if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && field_equals(row, "name", name)) {
+    const bool is_own = field_equals(row, "name", name);
+    if (bound->unit == SLOTSHARE_UNIT_OPEN_CONNECTIONS && is_own) {
         set_connections(row, bound);
     }
     if (class->mail.queued == 0) {
-        return;
+        return false;
     }
-    if (bound->is_closed) {
+    if (bound->is_closed && (is_own || !bound_is_by_sender(bound))) {
         raise_number(row, "opens_at",
                      get_limit_details(class->handle, limit, class->binding).until);
-    } else if (counter_is_of_sender(limit->counter) ||
-               (bound->unit == SLOTSHARE_UNIT_CONNECTIONS && bound->window_ms > MINUTE_MS)) {
+        return true;
+    }
+    if (bound->is_closed || (counter_is_of_sender(limit->counter) && !is_own) ||
+        (bound->unit == SLOTSHARE_UNIT_CONNECTIONS && bound->window_ms > MINUTE_MS)) {
         (void)json_object_set_new(row, "open_ended", json_true());
     } else if (bound_counts_messages(bound)) {
         add_rate(row, bound, limit->counter);
     }
+    return false;
 }
 
 static json_t *find_or_add_row(json_t *rows, const char *name) {
@@ -187,27 +192,46 @@ void mail_rows_add(json_t *rows, const struct mail_class_view *class) {
     }
     for (size_t at = 0; at < count; at++) {
         add_figures(own[at], &class->mail);
-        add_number(own[at], "closed", limits_find_closed(limits) != NULL ? class->mail.queued : 0);
+        bool is_closed = false;
         for (unsigned i = 0; i < limits->count; i++) {
-            if (limits->bound[i].limit >= 0) {
-                add_limit(own[at], class, &limits->bound[i],
-                          &class->why.counter[limits->bound[i].index]);
-            }
+            const struct bound *bound = &limits->bound[i];
+            is_closed |= bound->limit >= 0 ? add_limit(own[at], class, bound) : bound->is_closed;
         }
+        add_number(own[at], "closed", is_closed ? class->mail.queued : 0);
     }
     rank_rows(rows, class);
 }
 
+/* After its start, a host waits out a short window, because it does not know what it has sent. */
+bool bound_explains_wait(const struct bound *bound) {
+    const bool is_used = bound->in_use > 0 || bound->cluster_in_use > 0;
+    const bool is_starting = bound->window_ms != 0 && bound->window_ms <= MINUTE_MS &&
+                             bound->retry_ms > 0 && bound->retry_ms <= INT64_C(2) * MINUTE_MS;
+    if (bound->admits || (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
+        return false;
+    }
+    return bound->is_closed || is_used || is_starting;
+}
+
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
-                          const struct bound *full, const struct mail_figures *own) {
-    const struct slotshare_limit *limit = &class->why.counter[full->index];
+                          const struct mail_figures *own) {
+    const struct bound *full = NULL;
+    for (unsigned i = 0; i < class->limits.count; i++) {
+        const struct bound *bound = &class->limits.bound[i];
+        if (counter_is_of_sender(class->why.counter[bound->index].counter) &&
+            bound_explains_wait(bound) && (full == NULL || bound->is_closed)) {
+            full = bound;
+        }
+    }
+    if (full == NULL || own->queued == 0) {
+        return;
+    }
     char name[SLOTSHARE_COUNTER_MAX + 1];
-    mail_row_name(limit->counter, name);
+    mail_row_name(class->why.counter[full->index].counter, name);
     json_t *row = find_or_add_row(rows, name);
     set_number(row, "rank", MAIL_RANK_HOLDS);
     add_figures(row, own);
-    add_number(row, "closed", full->is_closed ? own->queued : 0);
-    add_limit(row, class, full, limit);
+    add_number(row, "closed", add_limit(row, class, full) ? own->queued : 0);
 }
 
 static bool goes_before(const json_t *a, const json_t *b) {

@@ -27,10 +27,13 @@ struct mail_class_view {
 /** Add a class to an object that has a row for each name. */
 void mail_rows_add(json_t *rows, const struct mail_class_view *class);
 
-/** Add a row for the one sender whose limit is `full`. own: the part of the class that is its mail
- */
+/** Is this limit a reason for mail to wait? */
+bool bound_explains_wait(const struct bound *bound);
+
+/** Add a row for the sender of a class, if its own limit is full.
+ * @param own  the part of the class that is known to be its mail */
 void mail_rows_add_sender(json_t *rows, const struct mail_class_view *class,
-                          const struct bound *full, const struct mail_figures *own);
+                          const struct mail_figures *own);
 
 /** Return a new report without rows. It takes over the array of warnings. */
 json_t *mail_report_create(const char *server, json_t *warnings, bool is_listed);

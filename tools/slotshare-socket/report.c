@@ -7,7 +7,8 @@
 
 enum { EVERY_MS = 2000 };
 
-static void add_class(slotshare *handle, json_t *rows, const struct backlog_class *class) {
+static void add_class(slotshare *handle, json_t *rows, json_t *senders,
+                      const struct backlog_class *class) {
     struct slotshare_connection to = {class->binding, class->domain, class->host};
     struct mail_class_view view = {.handle = handle, .binding = class->binding};
     view.mail = mail_figures_of_meter(&class->meter, service_clock());
@@ -17,18 +18,20 @@ static void add_class(slotshare *handle, json_t *rows, const struct backlog_clas
     if (view.mail.queued > 0 || view.mail.sent > 0) {
         (void)limits_read(handle, &to, 1, &view.why, &view.limits);
         mail_rows_add(rows, &view);
+        mail_rows_add_sender(senders, &view, &view.mail);
     }
 }
 
-static json_t *rows_json(slotshare *handle) {
+static void add_rows(json_t *report, slotshare *handle) {
     const struct backlog_class *classes = backlog_count();
-    json_t *rows = json_object();
+    json_t *rows = json_object(), *senders = json_object();
     for (size_t i = 0; i < BACKLOG_CLASSES; i++) {
         if (classes[i].cached.key != 0) {
-            add_class(handle, rows, &classes[i]);
+            add_class(handle, rows, senders, &classes[i]);
         }
     }
-    return rows;
+    mail_report_add_rows(report, rows);
+    mail_report_add_rows(report, senders);
 }
 
 /* @return NULL: there is nothing to report */
@@ -45,7 +48,7 @@ static json_t *report_json(const struct service *service) {
     json_t *report = mail_report_create(service->server != NULL ? service->server : service_program,
                                         warnings, is_listed);
     if (is_listed) {
-        mail_report_add_rows(report, rows_json(service->segment.handle));
+        add_rows(report, service->segment.handle);
     }
     return report;
 }

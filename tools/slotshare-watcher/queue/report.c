@@ -10,7 +10,6 @@
  */
 #include <time.h>
 
-#include "conf/base/sender.h"
 #include "shm/system/clock.h"
 #include "tools/lib/mail_rows.h"
 #include "tools/slotshare-watcher/queue/census.h"
@@ -24,17 +23,6 @@ enum {
 };
 
 /* ---- why mail waits ---- */
-
-/* After its start, a host waits out a short window, because it does not know what it has sent. */
-static bool bound_explains_wait(const struct bound *bound) {
-    const bool is_used = bound->in_use > 0 || bound->cluster_in_use > 0;
-    const bool is_starting = bound->window_ms != 0 && bound->window_ms <= MINUTE_MS &&
-                             bound->retry_ms > 0 && bound->retry_ms <= INT64_C(2) * MINUTE_MS;
-    if (bound->admits || (bound->flags & SLOTSHARE_DETAIL_NOT_STORED) != 0) {
-        return false;
-    }
-    return bound->is_closed || is_used || is_starting;
-}
 
 static bool wait_is_explained(const struct mail_class *class, const struct limits_view *limits) {
     for (unsigned i = 0; i < limits->count; i++) {
@@ -78,26 +66,6 @@ static struct mail_figures figures_of(const struct mail_class *class) {
     return mail;
 }
 
-/* A sender whose own limit is full also gets a row, with the mail that is known to be its own. */
-static void add_full_sender(json_t *senders, const struct mail_class *class,
-                            const struct mail_class_view *view) {
-    const struct bound *full = NULL;
-    for (unsigned i = 0; i < view->limits.count; i++) {
-        const struct bound *bound = &view->limits.bound[i];
-        if (counter_is_of_sender(view->why.counter[bound->index].counter) &&
-            bound_explains_wait(bound) && (full == NULL || bound->is_closed)) {
-            full = bound;
-        }
-    }
-    if (full != NULL && class->deferred.messages > 0) {
-        const struct mail_figures own = {.queued = class->deferred.messages,
-                                         .recipients = class->deferred.recipients,
-                                         .sent = view->mail.sent,
-                                         .oldest_s = oldest_s(&class->deferred)};
-        mail_rows_add_sender(senders, view, full, &own);
-    }
-}
-
 static void add_class(json_t *rows, json_t *senders, struct mail_class *class) {
     struct slotshare_connection names = route_names(&class->route);
     struct mail_class_view view = {.handle = segment.handle, .binding = class->route.binding};
@@ -111,7 +79,12 @@ static void add_class(json_t *rows, json_t *senders, struct mail_class *class) {
         class->explained_at = now;
     }
     view.mail = figures_of(class);
-    add_full_sender(senders, class, &view);
+    struct mail_figures own = view.mail; /* only deferred mail is known to be of one sender */
+    own.queued = class->deferred.messages;
+    own.recipients = class->deferred.recipients;
+    own.oldest_s = oldest_s(&class->deferred);
+    own.stuck_s = 0;
+    mail_rows_add_sender(senders, &view, &own);
     mail_rows_add(rows, &view);
 }
 
