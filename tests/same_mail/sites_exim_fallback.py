@@ -74,7 +74,7 @@ def logged_wait(t):
     t.start(macros=NO_WAIT, transport="  fallback_hosts = mx2.one.example\n")
     t.send(to("one.example", 4))
     t.finish()
-    log = t.servers[0].host.read("/var/log/exim4/mainlog")
+    log = t.servers[0].host.read("/var/log/exim4/mainlog").replace('\\"', '"')  # Exim 4.100 escapes quotes
     t.require('slotshare: mail waits for [host "mx1.one.example"]: ' in log, "the limit is not in the log")
 
 
