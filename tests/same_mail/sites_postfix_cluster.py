@@ -10,6 +10,7 @@ import ssl
 import time
 
 from mail_server import OUTPUT
+from namespaces import Failed
 from server_postfix import table
 from sites import POSTFIX
 from trial import SENDER, mixed, site, to
@@ -29,6 +30,20 @@ def refusals(t):
 def counted(t, name):
     return sum(counter["in_use"] for server in t.servers for counter in json.loads(
         server.run("shmstat", "--json", "--idle"))["counters"] if counter["name"] == name)
+
+
+def override(t, *words):
+    """A cluster that has just started refuses changes for a moment."""
+    def is_accepted():
+        try:
+            t.servers[0].run("slotshare", "override", *words)
+        except Failed as problem:
+            if "no coordinator with a majority" not in str(problem):
+                raise
+            return False
+        return True
+
+    t.until("the cluster accepts an override", is_accepted)
 
 
 @contextlib.contextmanager
@@ -139,7 +154,7 @@ def limit_is_raised(t):
             if t.with_slotshare:
                 t.until("all mail is deferred", lambda sent=sent: all(f"<{one.recipients[0]}>" in "".join(refusals(t)) for one in sent))
                 limit.closed_until = min(limit.closed_until, time.monotonic())
-                t.servers[0].run("slotshare", "override", "--host", name, "--for", "1h", "--wait", "600", "set", str(number))
+                override(t, "--host", name, "--for", "1h", "--wait", "600", "set", str(number))
             t.options.patience = min(t.options.patience, 240)  # Postfix alone would take 5 minutes
             t.finish()
     others = [line for line in t.log().splitlines() if "status=deferred" in line and f"slotshare: no slot for {name}" not in line]
