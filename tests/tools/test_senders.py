@@ -31,6 +31,13 @@ class SendersCase(Case):
     def sends(self, sender, *more):
         return [self.send(sender, *more) for _ in range(5)].count(0)
 
+    def start_service(self):
+        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"), stderr=subprocess.DEVNULL)
+        client = socket.socket(socket.AF_UNIX)
+        self.addCleanup(client.close)
+        eventually("the service listens", lambda: client.connect_ex(self.path("socket")) == 0)
+        return client
+
     def override(self, *words):
         return self.call(SLOTSHARE, "override", *words)
 
@@ -210,6 +217,53 @@ class Commands(SendersCase):
             self.assertIn(words, out)
 
 
+class Backlog(SendersCase):
+    """What the screens say of mail that waits at slotshare-socket."""
+
+    def setUp(self):
+        super().setUp()
+        self.begin(EACH + '[global]\ncount_per = domain\nconnections = 50\n'
+                   '[limit "slow"]\ndomains = slow.example\nmessage_rate = 1/day\n')
+        self.service = self.enterContext(self.start_service().makefile("rw"))
+
+    def take(self, sender, domain, message):
+        print(f"take sender={sender} domain={domain} send wait=30 message={message}", file=self.service, flush=True)
+        return self.service.readline().split()[0]
+
+    def status(self):
+        return json.loads(self.call(SLOTSHARE, "status", "--json")[1])
+
+    def hours_until_empty(self, name):
+        rows = self.status()["mail"]["limits"]
+        return [round(row["empty_in_ms"] / 3600000) for row in rows if row["name"] == name and row["empty_in_ms"]]
+
+    def test_a_sender_with_room_leaves_the_forecast_to_the_receiver(self):
+        self.assertEqual([self.take("bob", "slow.example", message) for message in "ab"], ["ok", "full"])
+        self.assertIn(eventually("it has a forecast", lambda: self.hours_until_empty("limit:slow"))[0], (24, 25))
+
+    def test_a_full_sender_concerns_only_the_receivers_of_its_mail(self):
+        def explanation(domain):
+            return self.call(SLOTSHARE, "explain", "--domain", domain, "--host", "mx.example")[1]
+
+        self.assertEqual([self.take("bob", "b.example", message) for message in "abcd"], ["ok", "ok", "ok", "full"])
+        eventually("the receiver has the sender's forecast", lambda: self.hours_until_empty("domain:b.example") == [1])
+        self.assertIn("sender:bob is full", explanation("b.example"))
+        self.assertNotIn("bob", explanation("c.example"))
+
+    def test_the_note_ends_with_the_mail_of_its_own_sender(self):
+        def waiting():
+            return sorted(entry["about"].split(",")[1] for entry in self.status()["trouble"] if entry["kind"] == "mail-waits")
+
+        def both_wait():
+            self.assertEqual([self.take(sender, "b.example", sender) for sender in ("bob", "eve")], ["full", "full"])
+            return waiting() == ["sender:bob", "sender:eve"]
+
+        self.assertEqual([self.sends("bob"), self.sends("eve")], [3, 3])
+        eventually("both wait", both_wait)
+        self.assertEqual(self.take("other", "b.example", "bob"), "ok")  # so the service forgets it
+        eventually("one waits", lambda: waiting() == ["sender:eve"])
+
+
 class Clients(SendersCase):
     """Each client counts an unusual name as `slotshare run` does."""
 
@@ -219,13 +273,6 @@ class Clients(SendersCase):
         super().setUp()
         self.begin(EACH)
         self.assertEqual(self.send(self.NAME), 0)
-
-    def start_service(self):
-        self.start(os.path.join(BUILD, "bin", "slotshare-socket"), "--socket", self.path("socket"), stderr=subprocess.DEVNULL)
-        client = socket.socket(socket.AF_UNIX)
-        self.addCleanup(client.close)
-        eventually("the service listens", lambda: client.connect_ex(self.path("socket")) == 0)
-        return client
 
     def test_socket(self):
         word = "".join(f"\\x{byte:02x}" for byte in self.NAME.encode())

@@ -71,14 +71,15 @@ static void set_connections(json_t *row, const struct bound *bound) {
     }
 }
 
-static void add_rate(json_t *row, const struct bound *bound, const char *counter) {
+/* @return false: the row has no room for it */
+static bool add_rate(json_t *row, const struct bound *bound, const char *counter) {
     char name[SLOTSHARE_COUNTER_MAX + 1];
     json_t *rates = json_object_get(row, "rates");
     size_t i;
     json_t *rate;
     json_array_foreach(rates, i, rate) {
         if (field_equals(rate, "counter", counter) || i + 1 == RATES_MAX) {
-            return;
+            return field_equals(rate, "counter", counter);
         }
     }
     mail_row_name(counter, name);
@@ -89,6 +90,7 @@ static void add_rate(json_t *row, const struct bound *bound, const char *counter
                          bound->unit == SLOTSHARE_UNIT_RECIPIENTS, "per_node", is_per_node(bound),
                          "used", used_of(bound), "limit", bound->limit, "window_s",
                          (json_int_t)(bound->window_ms / 1000), "retry_s", (json_int_t)retry_s));
+    return true;
 }
 
 /* Add what one limit of a class means for a row of that class.
@@ -109,11 +111,16 @@ static bool add_limit(json_t *row, const struct mail_class_view *class, const st
                      get_limit_details(class->handle, limit, class->binding).until);
         return true;
     }
-    if (bound->is_closed || (counter_is_of_sender(limit->counter) && !is_own) ||
-        (bound->unit == SLOTSHARE_UNIT_CONNECTIONS && bound->window_ms > MINUTE_MS)) {
+    bool is_open_ended = bound->is_closed || (bound->unit == SLOTSHARE_UNIT_CONNECTIONS &&
+                                              bound->window_ms > MINUTE_MS);
+    /* Only a full sender has a row, which says how much of the mail is its own. */
+    const bool is_of_sender = counter_is_of_sender(limit->counter);
+    if (!is_open_ended && bound_counts_messages(bound) &&
+        (!is_of_sender || bound_explains_wait(bound))) {
+        is_open_ended = !add_rate(row, bound, limit->counter) && is_of_sender;
+    }
+    if (is_open_ended) {
         (void)json_object_set_new(row, "open_ended", json_true());
-    } else if (bound_counts_messages(bound)) {
-        add_rate(row, bound, limit->counter);
     }
     return false;
 }

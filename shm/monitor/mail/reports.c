@@ -99,12 +99,14 @@ const json_t *mail_report_find_row(const json_t *report, const char *counter) {
 }
 
 bool mail_reports_deny_backlog(const json_t *reports, const char *counter) {
+    char name[SLOTSHARE_COUNTER_MAX + 1];
     size_t i;
     json_t *report;
+    mail_row_name(counter, name); /* a full sender with mail has a row of its own */
     json_array_foreach(reports, i, report) {
+        const json_t *row = find_entry_by_name(json_object_get(report, "limits"), name);
         if (!field_is_true(report, "listed") || field_is_true(report, "silent") ||
-            field_is_true(report, "left_out") ||
-            mail_report_number(mail_report_find_row(report, counter), "queued") > 0) {
+            field_is_true(report, "left_out") || mail_report_number(row, "queued") > 0) {
             return false;
         }
     }

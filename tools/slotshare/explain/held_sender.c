@@ -41,11 +41,27 @@ static bool row_is_full_limit(const json_t *entry, const struct conf_limit *limi
     return why.counter[why.decisive].in_use >= why.counter[why.decisive].share;
 }
 
+/* Mail for a receiver is in the row of one of its limits, also while it waits for its sender. */
+static bool table_denies_mail_for_receiver(const struct found *found) {
+    const json_t *table = found->snapshot.mail;
+    bool has_limit = false;
+    for (uint32_t i = 0; i < found->why.count; i++) {
+        const struct slotshare_limit *limit = &found->why.counter[i];
+        if (field_number(mail_table_find_row(table, limit->counter), "queued") > 0) {
+            return false;
+        }
+        has_limit |= limit->limit >= 0 && !limit->observed;
+    }
+    return has_limit && *found->connection.host != '\0' && !field_is_true(table, "left_out") &&
+           json_array_size(json_object_get(table, "uncounted_on")) == 0;
+}
+
 const json_t *explain_find_held_sender(const struct found *found, slotshare *handle) {
     size_t i;
     const json_t *row;
     if (found->conf == NULL || found->target.counter[0] != '\0' ||
-        identity_split(found->connection.binding).sender[0] != '\0') {
+        identity_split(found->connection.binding).sender[0] != '\0' ||
+        table_denies_mail_for_receiver(found)) {
         return NULL;
     }
     json_array_foreach(json_object_get(found->snapshot.mail, "limits"), i, row) {
