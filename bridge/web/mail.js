@@ -5,7 +5,7 @@
 /**
  * @typedef {{name: string, state: string, connections: ?number, connection_limit: ?number, queued: ?number,
  *   sent_per_minute: ?number, oldest_ms: ?number, empty_in_ms: ?number, opens_at: ?number}} MailRow
- * @typedef {{limits: MailRow[], untried: number, uncounted_on: string[], left_out: boolean}} Mail
+ * @typedef {{limits: MailRow[], untried: number, uncounted_on: string[], left_out: boolean, tried_only: boolean}} Mail
  */
 
 /**
@@ -21,14 +21,23 @@ function roughly(ms) {
 }
 
 /**
+ * @param {Mail} mail
+ * @returns {string} what follows a figure that can be too low
+ */
+function orMore(mail) {
+  return mail.tried_only ? " or more" : "";
+}
+
+/**
  * @param {MailRow} row
+ * @param {Mail} mail
  * @returns {string | Element}
  */
-function forecastOf(row) {
+function forecastOf(row, mail) {
   if (row.state === "empty") return "–";
   if (row.state === "stuck") return make("b", {class: "critical"}, "stuck");
   if (row.state === "closed") return row.opens_at ? `opens ${when(row.opens_at)}` : "closed";
-  return row.empty_in_ms === null ? "unknown" : roughly(row.empty_in_ms);
+  return row.empty_in_ms === null ? "unknown" : roughly(row.empty_in_ms) + orMore(mail);
 }
 
 /**
@@ -40,9 +49,9 @@ function mailSentence(mail) { // eslint-disable-line no-unused-vars -- cluster.j
   const [row, ...others] = mail.limits.filter(each => (each.queued ?? 0) > 0);
   if (!row) return "";
   const one = row.queued === 1;
-  const what = `${counted(row.queued, "message")} ${nameOf(row.name).mail}`;
+  const what = `${counted(row.queued, "message")}${orMore(mail)} ${nameOf(row.name).mail}`;
   if (row.state === "stuck") return `Mail ${nameOf(row.name).mail} is stuck`;
-  const end = row.opens_at ? ` until ${when(row.opens_at)}` : row.empty_in_ms ? ` for about ${roughly(row.empty_in_ms)}` : "";
+  const end = row.opens_at ? ` until ${when(row.opens_at)}` : row.empty_in_ms ? ` for about ${roughly(row.empty_in_ms)}${orMore(mail)}` : "";
   return `${what} ${one ? "waits" : "wait"}${end}${others.length > 0 ? ` (${counted(others.length, "more limit")} below)` : ""}`;
 }
 
@@ -71,12 +80,13 @@ function showMail(mail, past) { // eslint-disable-line no-unused-vars -- cluster
   const figure = (/** @type {?number} */ n) => n === null ? "unknown" : number(n);
   const rows = mail.limits.map(row => [row.name, row.name === "senders" ? "limits of senders" : counterLink(row.name),
     row.connections === null ? "–" : usage({in_use: row.connections, limit: row.connection_limit}),
-    figure(row.queued), figure(row.sent_per_minute),
-    row.oldest_ms !== null ? roughly(row.oldest_ms) : row.state === "empty" ? "–" : "unknown", forecastOf(row)]);
+    figure(row.queued) + (row.queued === null ? "" : orMore(mail)), figure(row.sent_per_minute),
+    row.oldest_ms !== null ? roughly(row.oldest_ms) : row.state === "empty" ? "–" : "unknown", forecastOf(row, mail)]);
   const uncounted = mail.uncounted_on.map(node => node || "this host");
   show("queues",
     rows.length > 0 && table("Mail", ["limit", "#connections", "#queued", "#sent per minute", "#oldest", "#empty in"], rows),
-    rows.length + uncounted.length + mail.untried === 0 && note("No mail waits for a limit."),
+    rows.length + uncounted.length + mail.untried === 0 && !mail.tried_only && note("No mail waits for a limit."),
+    mail.tried_only && note("Mail that Exim has not tried yet is not counted."),
     mail.left_out && note("Further limits have shorter queues."),
     mail.untried > 0 && note(`Not tried yet, so under no known limit: ${counted(mail.untried, "message")}.`),
     uncounted.length > 0 && note(`Queued mail is not counted on ${listed(uncounted)}: no mail server there reports its queue.`));

@@ -32,6 +32,8 @@ class InACluster(page_test.Case):
                 self.check_access("Mail", "To do", "Mail over time", "What waits", "Hosts", "Changes since yesterday",
                                   "Full today", "Limits")
                 self.assertIn('slotshare_mail_queued{limit="limit:google"} 4210\n', cluster.get("/metrics")[2])
+            with report(second, ROW, tried_only=True):
+                self.see("#queues", "2,105 or more 305 7 min 7 min or more .*Exim has not tried")
             with report(second, ROW | {"stuck_s": 70}, warnings=[{"about": "expiry", "text": page_test.MARKUP}]):
                 self.see("h1", "^Mail under limit “google” is stuck")
                 self.see("#tasks", "mta2: Postfix needs attention.*<img src=x.*mta2: mail under limit:google is stuck")

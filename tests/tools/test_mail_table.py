@@ -43,7 +43,7 @@ class MailTableTest(Case):
             self.assertEqual(lines[2:4], table)
             self.assertEqual(self.on_terminal("--verbose"), self.call(SLOTSHARE, "status")[1].splitlines())
             self.assertIn("\n".join(table), self.call(SLOTSHARE, "status")[1])
-            self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "limits": [{
+            self.assertEqual(self.status()["mail"], {"untried": 0, "uncounted_on": [], "left_out": False, "tried_only": False, "limits": [{
                 "name": "limit:google", "state": "queued", "connections": 5, "connection_limit": 5, "queued": 4210,
                 "sent_per_minute": 610, "oldest_ms": 420000, "empty_in_ms": 415000, "opens_at": None}]})
             self.assertEqual(self.json()["mail"], self.status()["mail"])
@@ -99,13 +99,25 @@ class MailTableTest(Case):
                 ("recipients", {"recipients": 9000, "rates": [rate(4000, hour, 0, recipients=True)]}, 2 * hour),
                 ("nothing was sent yet", {"pace": 0}, None),
                 ("a part is closed", {"closed": 1}, None),
-                ("a limit of senders", {"open_ended": True}, None)]:
+                ("a stopped sender", {"open_ended": True}, None)]:
             with self.subTest(what), self.report(GOOGLE | row):
                 self.assertEqual(self.status()["mail"]["limits"][0]["empty_in_ms"], seconds and 1000 * seconds)
 
     def test_mail_waits_for_the_quota_of_another_name(self):
         with self.report(GOOGLE, GOOGLE | {"name": "host:mx", "queued": 5, "rates": [rate(4000, 86400, 100)]}):
             self.assertEqual(self.status()["mail"]["limits"][1]["empty_in_ms"], 86400000)
+
+    def test_a_full_sender_hides_no_longer_backlog_of_others(self):
+        bob = {"name": "limit:each,sender:bob", "queued": 5}
+        for retry_s, seconds in (60, 415), (3000, 3000):
+            with self.report(GOOGLE | {"rates": [rate(200, 3600, 200, retry_s, of=bob["name"])]}, bob | {"idle_s": 3600 - retry_s}):
+                self.assertEqual(self.status()["mail"]["limits"][0]["empty_in_ms"], 1000 * seconds)
+
+    def test_figures_that_can_be_too_low_say_so(self):
+        with self.report(GOOGLE), self.report(number=1, tried_only=True):
+            self.assertRegex(self.call(SLOTSHARE, "status")[1], r"google +5 of 5 +4,210 or more +610 +7 min +7 min or more\n.*exim -bpc")
+        with self.report(tried_only=True):
+            self.assertNotIn("No mail waits", "".join(self.on_terminal()))
 
     def test_problems(self):
         for kind, status, row, fields in [(None, 0, {}, {}), (None, 0, {"closed": 4210}, {}), ("stuck", 1, {"stuck_s": 70}, {}),

@@ -12,6 +12,7 @@ import unittest
 from support import BUILD, CONFIG, HOST, SLOTSHARE, Case, eventually
 
 LIMITS = CONFIG + '[host "shut.example"]\nconnections = 0\n[host "one.example"]\nconnections = 1\n'
+LIMITS += '[host "few.example"]\nrecipient_rate = 2/1\n'
 CLOSED = 'no mail waits for [host "shut.example"]: the limit is 0: closed'
 
 
@@ -36,8 +37,8 @@ class EximTest(Case):
         self.delivery = multiprocessing.get_context("fork").Pool(1)  # it must be younger than the service
         self.addCleanup(self.delivery.terminate)
 
-    def ask(self, event, host="", more="", message="m"):
-        words = f"message={message} queued=3600 recipients=1 domain=d.example host={host} address=192.0.2.1 port=25 single wait=0"
+    def ask(self, event, host="", more="", message="m", single="single"):
+        words = f"message={message} queued=3600 recipients=1 domain=d.example host={host} address=192.0.2.1 port=25 {single} wait=0"
         return self.delivery.apply(request, (self.path("run/socket"), f"exim {words} event={event} {more}"))
 
     def pattern(self):
@@ -110,6 +111,22 @@ class EximTest(Case):
         eventually("three messages wait", lambda: self.backlog() == {"host:shut.example": (3, 2)})
         self.assertRegex(request(self.path("run/socket"), f"take host={HOST} message=d"), "^ok")
         eventually("two messages wait", lambda: self.backlog() == {"host:shut.example": (2, 1)})
+        self.assertRegex(self.call(SLOTSHARE, "status")[1], r"host:shut.example +0 of 0 +2 or more ")
+
+    def test_the_warning_about_too_many_recipients_ends_when_the_message_has_a_slot(self):
+        def warnings():
+            trouble = json.loads(self.call(SLOTSHARE, "status", "--json")[1])["trouble"]
+            return [entry["cost"] for entry in trouble if entry["kind"] == "holder"]
+
+        def deliver(event, more=""):
+            return self.ask(event, "few.example", f"recipients=3 {more}", single="")
+
+        eventually("the limit is open", lambda: self.is_free("few.example"))
+        self.assertIn("has 3 recipients, but the limit allows only 2", deliver("tcp:connect"))
+        self.assertRegex(request(self.path("run/socket"), f"take host={HOST} domain=d.example message=other"), "^ok")
+        self.assertRegex(eventually("status warns", warnings)[0], "^message m for d.example .*_MAX_RCPT = 2 into /etc/.* reload Exim$")
+        eventually("a part has a slot", lambda: deliver("routed", "max_rcpt=2").startswith("ok"))
+        eventually("the warning ends", lambda: not warnings())
 
     def test_a_failure_is_remembered_among_many_other_hosts(self):
         """Behind a host that has failed, one batch goes ahead without a slot."""

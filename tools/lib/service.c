@@ -4,6 +4,7 @@
 #include <pthread.h>
 #include <stdarg.h>
 #include <stdio.h>
+#include <string.h>
 #include <sys/resource.h>
 
 #include "shm/system/clock.h"
@@ -41,6 +42,14 @@ void service_warn(const char *format, ...) {
     va_start(arguments, format);
     log_line(true, format, arguments);
     va_end(arguments);
+}
+
+void service_end_warning(const char *start) {
+    (void)pthread_mutex_lock(&warning.lock);
+    if (strncmp(warning.text, start, strlen(start)) == 0) {
+        warning.until = 0;
+    }
+    (void)pthread_mutex_unlock(&warning.lock);
 }
 
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]) {

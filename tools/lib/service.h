@@ -17,7 +17,10 @@ enum { SERVICE_WARNING_BYTES = 400 };
 /** Log a fault that an operator must fix, and keep it for the service's report. */
 void service_warn(const char *format, ...) __attribute__((format(printf, 1, 2)));
 
-/** Copy the last warning. Nothing says when its cause is gone, so it is "" after ten minutes. */
+/** End the last warning, if it begins with this text. */
+void service_end_warning(const char *start);
+
+/** Copy the last warning. Few say when their cause is gone, so it is "" after ten minutes. */
 void service_recent_warning(char out[SERVICE_WARNING_BYTES]);
 
 /** Allow as many descriptors as possible, because the usual limit is 1024. @return their number */

@@ -3,6 +3,7 @@
 
 #include <stdio.h>
 
+#include "tools/lib/service.h"
 #include "tools/slotshare-socket/line_protocol.h"
 
 enum { MESSAGES = 1 << 18, FORGET_S = 300, MISSED_ATTEMPTS = 3 };
@@ -85,7 +86,31 @@ void backlog_replace(struct service *service, const struct request *request) {
     }
 }
 
+struct message_name {
+    char text[128];
+};
+
+static struct message_name name_of_message(const struct request *request) {
+    struct message_name name;
+    (void)snprintf(name.text, sizeof name.text, "message %.40s for %.64s ",
+                   empty_if_null(request->message), empty_if_null(request->to.domain));
+    return name;
+}
+
+void backlog_note_oversized(struct service *service, const struct request *request) {
+    struct slotshare_explanation why;
+    if (slotshare_refused(service->segment.handle, &why) == SLOTSHARE_OK) {
+        service_warn("%shas more recipients than %s allows: write SLOTSHARE_MAX_RCPT = %d into "
+                     "/etc/exim4/exim4.conf.localmacros (split configuration: "
+                     "conf.d/main/000_localmacros; single file: at its top), and reload Exim",
+                     name_of_message(request).text, why.counter[0].counter, why.counter[0].limit);
+    }
+}
+
 void backlog_note_slot(struct service *service, const struct request *request) {
+    if (request->message != NULL) {
+        service_end_warning(name_of_message(request).text);
+    }
     service->names_messages |= request->message != NULL;
     if (request->message != NULL && any_has_waited) {
         const uint64_t key = key_of_message(request);

@@ -28,6 +28,9 @@ void backlog_note_wait(struct service *service, const struct request *request);
  * the name of the request's message. */
 void backlog_replace(struct service *service, const struct request *request);
 
+/** The library has just refused Exim's message for its recipients: warn until it gets a slot. */
+void backlog_note_oversized(struct service *service, const struct request *request);
+
 /** The message has got a slot. */
 void backlog_note_slot(struct service *service, const struct request *request);
 

@@ -134,7 +134,7 @@ void answer_no_slot(struct service *service, struct client *client, int result) 
     } else if (result == SLOTSHARE_ERECIPIENTS) {
         char reason[2 * REASON_BYTES];
         explain_too_many_recipients(service->segment.handle, reason, sizeof reason);
-        service_warn("%s", reason);
+        backlog_note_oversized(service, &client->request);
         client_append(client, "no mail waits: %s\n", reason);
     } else if (result_holds_mail(&client->request, result)) {
         service_handle_error(service, result);

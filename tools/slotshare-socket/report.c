@@ -1,5 +1,7 @@
 /* SPDX-License-Identifier: MIT */
 /* Publish the service's last warning, and the backlog of its clients, for `slotshare status`. */
+#include <string.h>
+
 #include "shm/util/text.h"
 #include "tools/lib/mail_rows.h"
 #include "tools/lib/service.h"
@@ -48,6 +50,8 @@ static json_t *report_json(const struct service *service) {
     json_t *report = mail_report_create(service->server != NULL ? service->server : service_program,
                                         warnings, is_listed);
     if (is_listed) {
+        const bool is_exim = service->server != NULL && strcmp(service->server, "Exim") == 0;
+        (void)json_object_set_new(report, "tried_only", json_boolean(is_exim));
         add_rows(report, service->segment.handle);
     }
     return report;

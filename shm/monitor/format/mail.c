@@ -74,7 +74,14 @@ static void set_forecast(char cell[CELL_BYTES], const json_t *row) {
     }
 }
 
-static struct line line_of(const json_t *row) {
+static void mark_as_least(char cell[CELL_BYTES]) {
+    const size_t length = strlen(cell);
+    if (cell[0] >= '0' && cell[0] <= '9') {
+        (void)snprintf(cell + length, CELL_BYTES - length, " or more");
+    }
+}
+
+static struct line line_of(const json_t *row, bool tried_only) {
     static const char prefix[] = "limit:";
     struct line line = {.cell = {"-"}};
     const char *name = field_text(row, "name");
@@ -90,6 +97,10 @@ static struct line line_of(const json_t *row) {
     set_cell(line.cell[2], row, "sent_per_minute", grouped);
     set_cell(line.cell[3], row, "oldest_ms", rounded_duration);
     set_forecast(line.cell[4], row);
+    if (tried_only) {
+        mark_as_least(line.cell[1]);
+        mark_as_least(line.cell[4]);
+    }
     return line;
 }
 
@@ -109,7 +120,7 @@ static void print_aligned(FILE *out, const struct line *line, const int width[CO
     fputc('\n', out);
 }
 
-static void print_rows(FILE *out, const json_t *rows) {
+static void print_rows(FILE *out, const json_t *rows, bool tried_only) {
     static const struct line titles = {"LIMIT",
                                        {"CONNECTIONS", "QUEUED", "SENT/MIN", "OLDEST", "EMPTY IN"}};
     int width[COLUMNS + 1] = {0};
@@ -117,12 +128,12 @@ static void print_rows(FILE *out, const json_t *rows) {
     json_t *row;
     widen_columns(&titles, width);
     json_array_foreach(rows, i, row) {
-        const struct line line = line_of(row);
+        const struct line line = line_of(row, tried_only);
         widen_columns(&line, width);
     }
     print_aligned(out, &titles, width);
     json_array_foreach(rows, i, row) {
-        const struct line line = line_of(row);
+        const struct line line = line_of(row, tried_only);
         print_aligned(out, &line, width);
     }
 }
@@ -154,10 +165,14 @@ void mail_table_print(FILE *out, const json_t *table) {
     const json_t *rows = json_object_get(table, "limits");
     const json_t *uncounted = json_object_get(table, "uncounted_on");
     const int64_t untried = field_number(table, "untried");
+    const bool tried_only = field_is_true(table, "tried_only");
     if (json_array_size(rows) > 0) {
-        print_rows(out, rows);
-    } else if (json_array_size(uncounted) == 0 && untried == 0) {
+        print_rows(out, rows, tried_only);
+    } else if (json_array_size(uncounted) == 0 && untried == 0 && !tried_only) {
         fputs("No mail waits for a limit.\n", out);
+    }
+    if (tried_only) {
+        fputs("Mail that Exim has not tried yet is not counted. 'exim -bpc' counts all.\n", out);
     }
     if (field_is_true(table, "left_out")) {
         fputs("Further limits have shorter queues.\n", out);
@@ -217,20 +232,23 @@ void mail_table_describe_metrics(FILE *out) {
 }
 
 void mail_table_describe_json(FILE *out) {
-    fputs("  mail: the mail that waits in the whole cluster; an unknown figure is null\n"
-          "    uncounted_on     an array of the hosts that report no queue; empty name: this one\n"
-          "    untried          messages whose limits are not known yet\n"
-          "    left_out         whether further limits have queued mail\n"
-          "    limits           an array, the longest queue first, and then each sender whose own\n"
-          "                     limit is full, with these fields:\n"
-          "    name             of the tightest limit: its counter, without the address\n"
-          "    state            queued, empty, closed, stuck or unknown\n"
-          "    connections      in use\n"
-          "    connection_limit the most that are allowed\n"
-          "    queued           messages, without those that a receiver has deferred\n"
-          "    sent_per_minute  messages in the last minute\n"
-          "    oldest_ms        age of the oldest queued message\n"
-          "    empty_in_ms      estimated time until they are sent, if no more mail comes\n"
-          "    opens_at         of closed: in seconds since 1970\n",
-          out);
+    fputs(
+        "  mail: the mail that waits in the whole cluster; an unknown figure is null\n"
+        "    uncounted_on     an array of the hosts that report no queue; empty name: this one\n"
+        "    untried          messages whose limits are not known yet\n"
+        "    tried_only       whether mail that Exim has not tried yet is missing, so that queued\n"
+        "                     and empty_in_ms can be too low\n"
+        "    left_out         whether further limits have queued mail\n"
+        "    limits           an array, the longest queue first, and then each sender whose own\n"
+        "                     limit is full, with these fields:\n"
+        "    name             of the tightest limit: its counter, without the address\n"
+        "    state            queued, empty, closed, stuck or unknown\n"
+        "    connections      in use\n"
+        "    connection_limit the most that are allowed\n"
+        "    queued           messages, without those that a receiver has deferred\n"
+        "    sent_per_minute  messages in the last minute\n"
+        "    oldest_ms        age of the oldest queued message\n"
+        "    empty_in_ms      estimated time until they are sent, if no more mail comes\n"
+        "    opens_at         of closed: in seconds since 1970\n",
+        out);
 }

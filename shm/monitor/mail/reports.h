@@ -11,6 +11,7 @@
  *     time        of writing, in seconds since 1970
  *     warnings    [{"about": a word, "text"}]
  *     listed      whether the queue could be listed
+ *     tried_only  whether mail is missing until its server has tried it
  *     untried     messages whose limits are not known, because none like them was tried yet
  *     untried_stuck_s  for how long none of those has left; 0: they are not stuck
  *     left_out    whether further limits have queued mail

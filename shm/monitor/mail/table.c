@@ -30,7 +30,7 @@ struct rows {
     struct row row[ROWS_MAX];
     size_t count;
     int64_t untried;
-    bool left_out;
+    bool left_out, tried_only;
 };
 
 static int64_t larger(int64_t a, int64_t b) {
@@ -141,8 +141,9 @@ static void apply_rate(struct rows *rows, struct row *row, const json_t *report,
     }
     const double seconds = seconds_to_admit(rate, demand, of->idle_s);
     row->needs_s = fmax(row->needs_s, seconds);
-    row->is_paused |=
-        seconds > 0 && is_used_up(rate) && mail_report_number(rate, "window_s") >= MINUTE_S;
+    const bool is_small_part = row->pace > 0 && 2 * of->queued < row->queued; /* as one sender's */
+    row->is_paused |= seconds > 0 && is_used_up(rate) && !is_small_part &&
+                      mail_report_number(rate, "window_s") >= MINUTE_S;
 }
 
 static void apply_rates(struct rows *rows, const json_t *report, const json_t *entry) {
@@ -301,6 +302,7 @@ static bool add_host(struct rows *rows, const json_t *host) {
         }
         rows->untried += mail_report_number(report, "untried");
         rows->left_out |= field_is_true(report, "left_out");
+        rows->tried_only |= field_is_true(report, "tried_only");
         json_array_foreach(json_object_get(report, "limits"), j, entry) {
             add_entry(rows, host, entry);
         }
@@ -354,9 +356,9 @@ json_t *mail_table_merge(const json_t *hosts) {
             rows->left_out |= rows->row[i].queued > 0;
         }
     }
-    json_t *table =
-        json_pack("{s:o, s:I, s:o, s:b}", "limits", limits, "untried", (json_int_t)rows->untried,
-                  "uncounted_on", uncounted, "left_out", rows->left_out);
+    json_t *table = json_pack("{s:o, s:I, s:o, s:b, s:b}", "limits", limits, "untried",
+                              (json_int_t)rows->untried, "uncounted_on", uncounted, "left_out",
+                              rows->left_out, "tried_only", rows->tried_only);
     free(rows);
     return table;
 }
