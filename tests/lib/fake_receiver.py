@@ -36,6 +36,7 @@ class Session:
     login: str = ""
     domain: str = ""
     messages: int = 0
+    has_quit_early: bool = False  # as Exim: it has sent QUIT with its text and closed its side, but awaits the reply
 
 
 @dataclasses.dataclass
@@ -69,9 +70,10 @@ class Ledger:
         self.censuses = []  # (time, [Open])
         self.takes_censuses = takes_censuses
         self.strict_since = float("inf")  # a session that begins after this time counts until the receiver has closed it
+        self.killed_until = 0.0  # a sender that began before this time may be dead, although it has quit early
 
     def counts(self, receiver, session, connection):
-        if receiver.closes_s:
+        if receiver.closes_s or (session.has_quit_early and session.began > self.killed_until):
             return tcp_state(connection) != TCP_CLOSE
         return tcp_state(connection) == TCP_ESTABLISHED or (session.began > self.strict_since and is_just_left(connection))
 
@@ -319,8 +321,10 @@ class Dialogue:
         message = Message(dataclasses.replace(self.session), self.session, self.receiver.port, self.sender, self.recipients, text,
                           self.earliest, latest)
         self.receiver.ledger.messages.append(message)
+        self.session.has_quit_early = self.unread.startswith(b"QUIT")
         time.sleep(self.receiver.message_s)
         self.receiver.flowing.wait()
+        self.session.has_quit_early = False
         self.receiver.mails.append(message)
         self.earliest = time.monotonic()
         return self.smtp_rset("")
